@@ -66,12 +66,13 @@ pub async fn run(arguments: &Soak) -> Result<()> {
         arguments.seconds,
         Schedule::of(arguments.seconds).warm_up.as_secs()
     );
-    println!("{}", line(&HEADING.map(String::from)));
-    let soaked = vec![
-        soak(Kind::Quorate, &quorate, &data.0, (rate, arguments)).await?,
-        soak(Kind::Etcd, &etcd, &data.0, (rate, arguments)).await?,
-    ];
-    println!("\n{}", table::aligned(&page::bounds(&soaked)));
+    let mut soaked = Vec::new();
+    for (kind, program) in [(Kind::Quorate, &quorate), (Kind::Etcd, &etcd)] {
+        println!("{}", line(&HEADING.map(String::from)));
+        soaked.push(soak(kind, program, &data.0, (rate, arguments)).await?);
+        // After each server, because the next one may take an hour, and be interrupted.
+        println!("\n{}", table::aligned(&page::bounds(&soaked)));
+    }
     let report = Report {
         machine,
         versions,
