@@ -65,7 +65,8 @@ fn a_soak_finds_every_acknowledged_write_again_and_its_exit_status_tells_the_ver
         let is_above = |figure: &str, limit: f64| all_rows().any(|row| row[figure].as_f64() > Some(limit));
         let stood_still = is_above("slowest_ms", STOOD_STILL_MS) || is_above("elections", 0.0);
         assert!(stood_still || of["refused"]["count"] == 0, "{said}");
-        for figure in ["operations_per_second", "resident_bytes", "disk_bytes", "disk_over_use"] {
+        for figure in ["operations_per_second", "resident_bytes", "disk_bytes", "disk_over_use", "cpu_us_per_operation"]
+        {
             assert!(is_above(figure, 0.0), "{figure}: {said}");
         }
     }

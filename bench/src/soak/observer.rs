@@ -11,6 +11,7 @@ use super::load::Load;
 use super::reading::{Reading, read_all};
 use super::row::{Row, Stretch};
 use crate::error::Result;
+use crate::process::Processors;
 use crate::server::Server;
 
 /// A member that has ended is noticed so soon, and not only when a row is due.
@@ -20,10 +21,11 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 pub struct Observer {
     cluster: Cluster,
     load: Rc<Load>,
-    /// What the members showed at the end of the last row, when that was, and the term then.
+    /// What the members showed at the end of the last row, when that was, and the term and the machine's times then.
     before: Vec<Reading>,
     since: Instant,
     term: u64,
+    processors: Processors,
 }
 
 impl Observer {
@@ -31,7 +33,7 @@ impl Observer {
     pub async fn start(mut cluster: Cluster, load: Rc<Load>) -> Result<Self> {
         let before = read_all(&mut cluster).await?;
         let term = load.ledger.borrow().term;
-        Ok(Self { cluster, load, before, since: Instant::now(), term })
+        Ok(Self { cluster, load, before, since: Instant::now(), term, processors: Processors::now()? })
     }
 
     /// Waits, and fails when a member ends meanwhile.
@@ -45,15 +47,22 @@ impl Observer {
 
     /// The figures since the last row, with all latencies in them. This one ends so long after the warm-up.
     pub async fn row(&mut self, end: Duration) -> Result<(Row, Histogram<u64>)> {
-        let (meter, now) = (self.load.take_meter(), Instant::now());
+        let (meter, now, processors) = (self.load.take_meter(), Instant::now(), Processors::now()?);
         let after = read_all(&mut self.cluster).await?;
         let (term, given_up) = {
             let ledger = self.load.ledger.borrow();
             (ledger.term, ledger.given_up)
         };
-        let stretch = Stretch { end, length: now - self.since, meter: &meter, elections: term - self.term, given_up };
+        let stretch = Stretch {
+            end,
+            length: now - self.since,
+            meter: &meter,
+            elections: term - self.term,
+            given_up,
+            stolen_percent: processors.stolen_percent_since(self.processors),
+        };
         let row = Row::of(&stretch, &self.before, &after);
-        (self.before, self.since, self.term) = (after, now, term);
+        (self.before, self.since, self.term, self.processors) = (after, now, term, processors);
         Ok((row, meter.latencies))
     }
 }

@@ -111,7 +111,8 @@ A `!` marks what is above its limit. The limits are Quorate's; etcd's figures ar
 
 ## Minute by minute
 
-The first row of each server is its warm-up, whose latencies are compared with nothing. Memory, disk and rows that a compaction gave up and that are still there: of the member that has most. Late heartbeats: of all members. Bytes written: by one member for each write.
+The first row of each server is its warm-up, whose latencies are compared with nothing. Memory, disk and rows that a compaction gave up and that are still there: of the member that has most. Late heartbeats and CPU: of all members. Bytes written: by one member for each write.
+Stolen: the part of the processors' time in which the host of a virtual machine ran something else. Latency rises with it, whatever the server does.
 
 {minutes}
 ",

@@ -28,6 +28,8 @@ const BLOCK_BYTES: u64 = 512;
 pub struct Reading {
     /// Resident memory.
     pub resident_bytes: u64,
+    /// Processor time, in user mode and in the kernel.
+    pub cpu_us: u64,
     /// Sent to the disk.
     pub written_bytes: u64,
     /// What its files take.
@@ -61,9 +63,11 @@ async fn read(member: &mut Server) -> Result<Reading> {
     member.check()?;
     let page = timeout(METRICS_LIMIT, metrics(member.address)).await;
     let page = page.unwrap_or_else(|_| Ok(String::new())).unwrap_or_default();
+    let usage = Usage::of(member.pid())?;
     Ok(Reading {
         resident_bytes: Status::of(member.pid())?.resident_bytes()?,
-        written_bytes: Usage::of(member.pid())?.written_bytes,
+        cpu_us: usage.cpu_us(),
+        written_bytes: usage.written_bytes,
         disk: Disk::of(&member.data()),
         in_use_bytes: metric(&page, "etcd_mvcc_db_total_size_in_use_in_bytes"),
         late_heartbeats: metric(&page, "etcd_server_heartbeat_send_failures_total"),

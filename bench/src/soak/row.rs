@@ -22,6 +22,8 @@ pub struct Stretch<'a> {
     pub elections: u64,
     /// Rows that compactions had given up by its end.
     pub given_up: u64,
+    /// What the host of a virtual machine took of its processors' time.
+    pub stolen_percent: Option<f64>,
 }
 
 /// One row. Where members differ it has the largest; none where a member shows nothing of the kind.
@@ -45,13 +47,20 @@ pub struct Row {
     pub written_bytes_per_put: Option<f64>,
     /// Rows that a compaction gave up and a member still has.
     pub rows_to_sweep: Option<f64>,
+    /// Of all members together.
+    pub cpu_us_per_operation: Option<f64>,
+    /// With the figure before, this tells a server that gets slower from a machine that does.
+    pub stolen_percent: Option<f64>,
 }
 
 impl Row {
     /// Of the same members before and after.
     pub fn of(stretch: &Stretch<'_>, before: &[Reading], after: &[Reading]) -> Self {
         let sum = |readings: &[Reading]| readings.iter().map(|member| member.late_heartbeats).sum::<Option<f64>>();
-        let written = |readings: &[Reading]| readings.iter().map(|member| member.written_bytes).sum::<u64>();
+        let each = |count: u64, figure: fn(&Reading) -> u64| {
+            let grown = after.iter().map(figure).sum::<u64>() - before.iter().map(figure).sum::<u64>();
+            (count > 0).then(|| float(grown) / float(count))
+        };
         let most = |figure: fn(&Reading) -> u64| float(after.iter().map(figure).max().unwrap_or(0));
         let over_use =
             |member: &Reading| Some(float(member.disk.rest) / member.in_use_bytes.filter(|size| *size > 0.0)?);
@@ -69,8 +78,10 @@ impl Row {
             resident_bytes: most(|member| member.resident_bytes),
             disk_bytes: most(|member| member.disk.log + member.disk.rest),
             disk_over_use: largest(after.iter().map(over_use)),
-            written_bytes_per_put: (writes > 0).then(|| float(written(after) - written(before)) / float(writes)),
+            written_bytes_per_put: each(writes, |member| member.written_bytes),
             rows_to_sweep: largest(after.iter().map(to_sweep)),
+            cpu_us_per_operation: each(latencies.len(), |member| member.cpu_us),
+            stolen_percent: stretch.stolen_percent,
         }
     }
 
@@ -92,12 +103,14 @@ impl Row {
             mebibytes(self.disk_bytes),
             known(self.written_bytes_per_put),
             known(self.rows_to_sweep),
+            known(self.cpu_us_per_operation),
+            known(self.stolen_percent),
         ]
     }
 }
 
 /// The columns.
-pub const HEADING: [&str; 12] = [
+pub const HEADING: [&str; 14] = [
     "until",
     "server",
     "op/s",
@@ -110,12 +123,16 @@ pub const HEADING: [&str; 12] = [
     "disk MiB",
     "written B/put",
     "rows to sweep",
+    "CPU µs/op",
+    "stolen %",
 ];
 
 /// One line for a terminal, where the rows come one by one.
 pub fn line(cells: &[String]) -> String {
-    let cells =
-        cells.iter().zip(HEADING).map(|(cell, heading)| format!("{cell:>width$}", width = heading.len().max(7)));
+    let cells = cells
+        .iter()
+        .zip(HEADING)
+        .map(|(cell, heading)| format!("{cell:>width$}", width = heading.chars().count().max(7)));
     cells.collect::<Vec<_>>().join("  ")
 }
 
@@ -141,6 +158,7 @@ pub(super) mod tests {
         let before = Reading { written_bytes: 1000, late_heartbeats: Some(1.0), ..Reading::default() };
         let after = Reading {
             resident_bytes: 5 << 20,
+            cpu_us: 30_000,
             written_bytes: 201_000,
             disk: Disk { log: 8 << 20, rest: 2 << 20 },
             in_use_bytes: Some(f64::from(1 << 20)),
@@ -149,7 +167,7 @@ pub(super) mod tests {
         };
         let smaller = Reading { swept: Some(70.0), resident_bytes: 1, ..after };
         let (end, length) = (Duration::from_secs(90), Duration::from_secs(10));
-        let stretch = Stretch { end, length, meter: &meter, elections: 1, given_up: 60 };
+        let stretch = Stretch { end, length, meter: &meter, elections: 1, given_up: 60, stolen_percent: Some(7.0) };
         Row::of(&stretch, &[before, before], &[after, smaller])
     }
 
@@ -158,7 +176,7 @@ pub(super) mod tests {
         let cells = row().cells(Kind::Quorate);
         assert_eq!(cells.len(), HEADING.len());
         assert_eq!(cells[..3], ["1:30", "quorate", "20"]);
-        assert_eq!(cells[6..], ["1", "4", "5", "10", "2000", "20"]);
+        assert_eq!(cells[6..], ["1", "4", "5", "10", "2000", "20", "300", "7"]);
         // The histogram keeps three digits.
         assert_eq!(row().disk_over_use, Some(2.0));
         assert!((row().p50_ms - 100.0).abs() < 0.2 && (row().slowest_ms - 200.0).abs() < 0.2, "{:?}", row());
@@ -173,9 +191,9 @@ pub(super) mod tests {
     fn what_a_member_does_not_show_is_left_out() {
         let stretch_meter = Meter { latencies: histogram(), writes: 0 };
         let (end, length) = (Duration::from_secs(1), Duration::from_secs(1));
-        let stretch = Stretch { end, length, meter: &stretch_meter, elections: 0, given_up: 0 };
+        let stretch = Stretch { end, length, meter: &stretch_meter, elections: 0, given_up: 0, stolen_percent: None };
         let row = Row::of(&stretch, &[Reading::default()], &[Reading::default()]);
-        assert_eq!(row.cells(Kind::Etcd)[7..], ["-", "0", "0", "-", "-"]);
+        assert_eq!(row.cells(Kind::Etcd)[7..], ["-", "0", "0", "-", "-", "-", "-"]);
         assert_eq!(row.disk_over_use, None);
     }
 }
