@@ -83,9 +83,14 @@ impl Processors {
         Some(Self { used: user + nice + system + irq + softirq, idle: idle + iowait, stolen })
     }
 
+    /// All that was not idle.
+    fn taken(self) -> u64 {
+        self.used + self.stolen
+    }
+
     /// The part of all time since then that was stolen, in percent; none if no tick has passed.
     pub fn stolen_percent_since(self, before: Self) -> Option<f64> {
-        let all = |of: Self| of.used + of.idle + of.stolen;
+        let all = |of: Self| of.taken() + of.idle;
         // The kernel may lower iowait afterwards.
         let passed = all(self).saturating_sub(all(before));
         (passed > 0).then(|| 100.0 * float(self.stolen.saturating_sub(before.stolen)) / float(passed))
@@ -94,7 +99,7 @@ impl Processors {
 
 /// CPU that all programs of the machine have taken since it started, µs; stolen time counts as taken.
 pub fn machine_cpu_us() -> Result<u64> {
-    Processors::now().map(|ticks| (ticks.used + ticks.stolen) * TICK_US)
+    Processors::now().map(|ticks| ticks.taken() * TICK_US)
 }
 
 /// Content of a file of /proc.
@@ -139,6 +144,7 @@ mod tests {
     fn idle_and_waiting_time_is_not_taken_by_anyone() {
         let ticks = Processors::of("cpu  1 2 4 1000 1000 8 16 32 64 128\ncpu0 9 9 9\n");
         assert_eq!(ticks, Some(Processors { used: 31, idle: 2000, stolen: 32 }));
+        assert_eq!(ticks.map(Processors::taken), Some(63));
         assert_eq!(Processors::of("intr 5\n"), None);
     }
 
