@@ -230,8 +230,8 @@ async fn run_scope(shared: Arc<Shared>, scope: Option<&str>, stop: impl Future<O
     let others = shared.clone();
     let (arrivals, with_new_orders) = mpsc::channel(open_orders::ARRIVALS_MAX);
     let orders = open_orders::watch(&others, &client, scope, arrivals);
-    let (mut missing, told) = mpsc::channel(open_orders::ARRIVALS_MAX);
-    let orders_of_missing = open_orders::tell_of_missing(&others, &client, told);
+    let (mut missing, arrivals) = mpsc::channel(open_orders::ARRIVALS_MAX);
+    let orders_of_missing = open_orders::tell_of_missing(&others, &client, arrivals);
     let controller = Controller::new(api::<Trigger>(&client, scope), watcher::Config::default())
         .with_config(config)
         .watches(api::<StatefulSet>(&client, scope), children(), of_set(&others))

@@ -189,7 +189,7 @@ mod tests {
     use kube::Client;
 
     use super::*;
-    use crate::observe::{self, Credentials, Observation, Reads};
+    use crate::observe::{self, Credentials, Extras, Observation};
     use crate::observed::RecordSeen;
     use crate::plan::fixture;
     use crate::record::Work;
@@ -226,8 +226,8 @@ mod tests {
     }
 
     async fn observation(client: &Client, desired: &Desired) -> Observation {
-        let reads = Reads { orders: false, secrets: true };
-        let objects = observe::read(client, desired, &Credentials::default(), reads).await.unwrap();
+        let extras = Extras { orders: false, secrets: true };
+        let objects = observe::read(client, desired, &Credentials::default(), extras).await.unwrap();
         objects.ask(client, desired).await.unwrap()
     }
 

@@ -106,12 +106,12 @@ pub fn shown(observed: &Observed, before: Option<&ContinuousBackupStatus>) -> Op
     let seen = observed.continuous.as_ref()?;
     let is_usual = seen.behind <= USUAL;
     let beyond_usual = |value: i64| if is_usual { 0 } else { coarse(value) };
-    let told = seen.report.as_ref().map(|report| beyond_usual(report.behind_revisions));
+    let reported = seen.report.as_ref().map(|report| beyond_usual(report.behind_revisions));
     // A pod that is busy misses a question now and then. That says nothing new until more may be missing.
     let known = || before.and_then(|before| before.behind_revisions).filter(|revisions| is_usual && *revisions == 0);
     Some(ContinuousBackupStatus {
         behind_seconds: beyond_usual(seen.behind.as_secs()),
-        behind_revisions: told.or_else(known),
+        behind_revisions: reported.or_else(known),
     })
 }
 

@@ -75,8 +75,8 @@ fn schedules<'a>(desired: &'a Desired, seen: &'a Backups, now: Timestamp) -> imp
     let objects = seen.schedules.iter().map(move |object| {
         let schedule = Schedule::new(&object.name, &object.name, object.spec.clone(), (desired, &seen.made), now);
         // Its backups may have been deleted.
-        let told = object.status.last_run_at.as_ref().map(|at| at.0);
-        Schedule { last: last(schedule.last.into_iter().chain(told), now), object: Some(object), ..schedule }
+        let recorded = object.status.last_run_at.as_ref().map(|at| at.0);
+        Schedule { last: last(schedule.last.into_iter().chain(recorded), now), object: Some(object), ..schedule }
     });
     of_cluster(desired, &seen.made, now).into_iter().chain(objects)
 }

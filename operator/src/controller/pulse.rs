@@ -67,13 +67,13 @@ struct Pulse {
 /// The members that were asked last, with the connections to them: new ones would cost both sides more than the question.
 type Lines = BTreeMap<SocketAddr, Line>;
 
-/// What a watch has told last of each pod, by its ordinal. A round knows only what was so when it began, and takes seconds when members die
+/// What a watch has observed last of each pod, by its ordinal. A round knows only what was so when it began, and takes seconds when members die
 /// meanwhile. The watch may be late, too.
 #[derive(Debug, Default)]
-struct Watched(BTreeMap<u32, Told>);
+struct Watched(BTreeMap<u32, PodWatched>);
 
 #[derive(Debug)]
-struct Told {
+struct PodWatched {
     uid: String,
     ready: bool,
     serving: bool,
@@ -83,11 +83,11 @@ impl Watched {
     /// Adds to what a round knew of the pods. Who is ready and in service by either of them may have clients.
     fn complete(&self, pods: &mut BTreeMap<u32, PodSeen>) {
         for (ordinal, pod) in pods {
-            if let Some(told) = self.0.get(ordinal)
-                && told.uid == pod.uid
+            if let Some(watched) = self.0.get(ordinal)
+                && watched.uid == pod.uid
             {
-                pod.ready |= told.ready;
-                pod.serving |= told.serving;
+                pod.ready |= watched.ready;
+                pod.serving |= watched.serving;
             }
         }
     }
@@ -128,7 +128,7 @@ impl Clusters {
         let pulse = all.values_mut().find(|pulse| name_of(&pulse.known.object) == cluster);
         let Some(pulse) = pulse else { return };
         if let Some((ordinal, uid)) = pulse.known.desired.ordinal(&pod.name_any()).zip(pod.uid()) {
-            pulse.watched.0.insert(ordinal, Told { uid, ready: is_ready(pod), serving: is_serving(pod) });
+            pulse.watched.0.insert(ordinal, PodWatched { uid, ready: is_ready(pod), serving: is_serving(pod) });
         }
     }
 
@@ -296,8 +296,8 @@ mod tests {
         assert_eq!(heard.note(&replaced, &both), silent);
     }
 
-    fn told(uid: &str, is_so: bool) -> Told {
-        Told { uid: uid.to_owned(), ready: is_so, serving: is_so }
+    fn watched(uid: &str, is_so: bool) -> PodWatched {
+        PodWatched { uid: uid.to_owned(), ready: is_so, serving: is_so }
     }
 
     #[test]
@@ -315,15 +315,15 @@ mod tests {
                 plan::unheard(&desired, &observed, &pods, &others, &all).len()
             };
             assert_eq!(leave(&Watched::default()), 0);
-            assert_eq!(leave(&Watched(BTreeMap::from([(2, told(uid, true))]))), 1);
-            assert_eq!(leave(&Watched(BTreeMap::from([(2, told("another", true))]))), 0);
+            assert_eq!(leave(&Watched(BTreeMap::from([(2, watched(uid, true))]))), 1);
+            assert_eq!(leave(&Watched(BTreeMap::from([(2, watched("another", true))]))), 0);
         }
     }
 
     #[test]
     fn a_watch_that_is_late_does_not_keep_a_pod_in_service_that_the_last_round_knew_to_be_ready() {
         let mut pods = fixture::running(&fixture::desired(3), 3).pods;
-        let late = pods.iter().map(|(ordinal, pod)| (*ordinal, told(&pod.uid, false))).collect();
+        let late = pods.iter().map(|(ordinal, pod)| (*ordinal, watched(&pod.uid, false))).collect();
         Watched(late).complete(&mut pods);
         assert!(pods.len() == 3 && pods.values().all(|pod| pod.ready && pod.serving), "{pods:?}");
     }

@@ -17,7 +17,7 @@ use super::{Error, STEADY, Shared, Trigger, WAITING, backups, name_of, rest, wan
 use crate::act::{self, Context};
 use crate::crd::{QuorateCluster, QuorateClusterStatus, Stored};
 use crate::desired::Desired;
-use crate::observe::{self, Observation, Reads, Secrets};
+use crate::observe::{self, Extras, Observation, Secrets};
 use crate::observed::Observed;
 use crate::plan::{self, Action, Decision, Stall, Step};
 use crate::rights::{self, Obtained};
@@ -89,14 +89,14 @@ async fn observe_cluster(
     now: Timestamp,
     permit: SemaphorePermit<'_>,
 ) -> Result<Option<(Desired, Observation)>, Error> {
-    let reads = Reads { orders: shared.open_orders.is_due(&desired.namespace, &desired.name, now), secrets: true };
-    let look = |reads| observe::read(&shared.client, &desired, &shared.credentials, reads);
-    let mut read = look(reads).await;
+    let extras = Extras { orders: shared.open_orders.is_due(&desired.namespace, &desired.name, now), secrets: true };
+    let look = |extras| observe::read(&shared.client, &desired, &shared.credentials, extras);
+    let mut read = look(extras).await;
     if read.as_ref().is_err_and(rights::is_missing) {
         shared.check_lease()?;
         match rights::obtain(&shared.client, &desired).await? {
             Obtained::Now => return Ok(None),
-            Obtained::Never if desired.deleting => read = look(Reads { secrets: false, ..reads }).await,
+            Obtained::Never if desired.deleting => read = look(Extras { secrets: false, ..extras }).await,
             Obtained::Before | Obtained::Never => {}
         }
     }

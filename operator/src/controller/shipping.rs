@@ -58,9 +58,9 @@ impl Shipping {
             return;
         };
         let memory = all.entry(cluster).or_default();
-        let told = seen.report.as_ref().and_then(|report| report.behind_seconds).map(ago);
+        let reported = seen.report.as_ref().and_then(|report| report.behind_seconds).map(ago);
         // Where the operator cannot reach the pod, its kubelet can.
-        let until = told.or_else(|| seen.is_ready.then_some(now)).or(memory.until).or(before).unwrap_or(now);
+        let until = reported.or_else(|| seen.is_ready.then_some(now)).or(memory.until).or(before).unwrap_or(now);
         memory.until = Some(until);
         seen.behind = now.duration_since(until);
     }

@@ -13,7 +13,7 @@ use super::pulse::Known;
 use super::round::perform;
 use super::{Error, Shared, name_of};
 use crate::act::Context;
-use crate::observe::{self, Reads};
+use crate::observe::{self, Extras};
 use crate::plan::{self, Step};
 
 /// Longest time for all clusters. Kubernetes kills the operator 30 s after it was told to end, and another replica waits for the lease meanwhile.
@@ -43,9 +43,9 @@ async fn take_back(shared: &Shared, known: &Known) {
 /// Acts until nothing is left to take back; whoever calls it limits the time.
 async fn act(shared: &Shared, Known { object, desired, .. }: &Known) -> Result<(), Error> {
     loop {
-        let reads = Reads { orders: false, secrets: true };
+        let extras = Extras { orders: false, secrets: true };
         let objects =
-            observe::read(&shared.client, desired, &shared.credentials, reads).await.map_err(Error::Observe)?;
+            observe::read(&shared.client, desired, &shared.credentials, extras).await.map_err(Error::Observe)?;
         let observation = objects.ask(&shared.client, desired).await.map_err(Error::Observe)?;
         match plan::shutdown(desired, &observation.observed, Timestamp::now()) {
             Step::Act { action, why } => {

@@ -61,7 +61,7 @@ pub struct Observation {
 
 /// What there is to read beside the rest.
 #[derive(Clone, Copy, Debug)]
-pub struct Reads {
+pub struct Extras {
     /// Whether the cluster may have orders.
     pub orders: bool,
     /// Whether the namespace still has Secrets.
@@ -73,7 +73,7 @@ pub async fn read(
     client: &Client,
     desired: &Desired,
     credentials: &Credentials,
-    reads: Reads,
+    extras: Extras,
 ) -> Result<Objects, kube::Error> {
     let namespace = desired.namespace.as_str();
     let selector = ListParams::default().labels(&format!("{LABEL_CLUSTER}={}", desired.name));
@@ -87,9 +87,9 @@ pub async fn read(
         sets.get_opt(&desired.name),
         pods.list(&selector),
         claims.list(&selector),
-        async { if reads.secrets { Secrets::read(client, desired).await } else { Ok(Secrets::default()) } },
+        async { if extras.secrets { Secrets::read(client, desired).await } else { Ok(Secrets::default()) } },
         children::documents(client, desired),
-        async { if reads.orders { orders::orders(client, desired).await } else { Ok((Vec::new(), false)) } },
+        async { if extras.orders { orders::orders(client, desired).await } else { Ok((Vec::new(), false)) } },
         async { Ok::<_, kube::Error>(backups::seen(client, desired).await) },
         async { Ok::<_, kube::Error>(continuous::seen(client, desired).await) },
     )?;
@@ -148,7 +148,7 @@ pub async fn read(
         restoration,
     };
     let access = credentials.access(desired, &secrets);
-    Ok(Objects { observed, secrets, access, documents, set, has_orders: reads.orders })
+    Ok(Objects { observed, secrets, access, documents, set, has_orders: extras.orders })
 }
 
 impl Objects {
@@ -305,8 +305,8 @@ mod tests {
         let version = Arc::new(AtomicU32::new(1));
         let server: Router = Router::new().fallback(answer).with_state(version.clone());
         let (client, desired) = (Client::new(server, "team"), fixture::desired(1));
-        let reads = Reads { orders: false, secrets: true };
-        let objects = read(&client, &desired, &Credentials::default(), reads).await.unwrap();
+        let extras = Extras { orders: false, secrets: true };
+        let objects = read(&client, &desired, &Credentials::default(), extras).await.unwrap();
         let mut before = objects.ask(&client, &desired).await.unwrap();
         assert!(is_unchanged(&client, &desired, &before).await.unwrap());
         version.store(2, Ordering::Relaxed);

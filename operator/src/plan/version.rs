@@ -99,12 +99,12 @@ fn oldest(observed: &Observed, facts: &Facts, record: &Record) -> Option<Minor> 
         let is_ours = state.phase == MemberPhase::Running && state.cluster_id == Some(record.cluster_id);
         Minor::of(&state.oldest_release).filter(|_| is_ours)
     };
-    let told = answered(observed).filter_map(|(_, state)| of_disk(state)).max();
+    let reported = answered(observed).filter_map(|(_, state)| of_disk(state)).max();
     // Only a downgrade takes a finalized upgrade back. Then every member says so, and uses no more than it does now.
     let is_settled = |state: &MemberState| of_disk(state).is_some() && state.known_feature_level <= state.feature_level;
     let is_certain = facts.voters.keys().all(|ordinal| state(observed, *ordinal).is_some_and(is_settled));
     let finalized = record.editions.finalized.as_ref().filter(|_| !is_certain);
-    told.max(finalized.and_then(|one| Minor::of(&one.version)))
+    reported.max(finalized.and_then(|one| Minor::of(&one.version)))
 }
 
 #[cfg(test)]

@@ -198,8 +198,8 @@ pub fn view(view: &View<'_>) -> QuorateClusterStatus {
 /// was known stays.
 fn versions(view: &View<'_>, is_recorded: bool) -> Vec<String> {
     let known = view.previous.map(|status| status.versions.clone()).unwrap_or_default();
-    let is_told = view.states().any(|state| state.phase == MemberPhase::Running);
-    if is_recorded && (is_told || known.is_empty()) { allowed_versions(view.observed, view.facts) } else { known }
+    let is_reported = view.states().any(|state| state.phase == MemberPhase::Running);
+    if is_recorded && (is_reported || known.is_empty()) { allowed_versions(view.observed, view.facts) } else { known }
 }
 
 fn number(count: usize) -> i32 {

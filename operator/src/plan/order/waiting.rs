@@ -15,8 +15,8 @@ const LATER: &str = "Later";
 const NO_SUCH_CLUSTER: &str = "NoSuchCluster";
 /// What is said here alone. Any other reason is the answer to an order that was asked.
 const OWN: [&str; 4] = [PAUSED, HIBERNATED, LATER, NO_SUCH_CLUSTER];
-/// Orders that are told after one round; the others are told after the next ones.
-const TOLD_MAX: usize = 16;
+/// Orders whose status is written after one round; the others follow after the next ones.
+const WRITES_MAX: usize = 16;
 
 /// The status of an order that names a cluster that does not exist.
 pub fn without_cluster(name: &str) -> OrderStatus {
@@ -31,19 +31,19 @@ pub fn tell(desired: &Desired, observed: &Observed, decision: &Decision, now: Ti
     }
     let context = Context { desired, observed, facts: &decision.facts, now, entropy: 0 };
     let (reason, message) = waits_for(context, &decision.step);
-    let told = status(reason, message.clone());
-    let is_to_be_told = |seen: &&OrderSeen| match &seen.status {
+    let wanted = status(reason, message.clone());
+    let is_outdated = |seen: &&OrderSeen| match &seen.status {
         None => true,
-        Some(known) if known.phase != OperationPhase::Waiting || *known == told => false,
+        Some(known) if known.phase != OperationPhase::Waiting || *known == wanted => false,
         // Else it would be written with every answer that is missing.
         Some(known) if reason == LATER => OWN.contains(&known.reason.as_str()) && !misses_an_answer(context),
         Some(_) => true,
     };
     let write = |seen: &OrderSeen| {
-        let ((name, uid, resource_version), status) = (seen.key(), Box::new(told.clone()));
+        let ((name, uid, resource_version), status) = (seen.key(), Box::new(wanted.clone()));
         (Action::WriteOrderStatus { name, uid, resource_version, status }, message.clone())
     };
-    observed.orders.iter().filter(is_to_be_told).take(TOLD_MAX).map(write).collect()
+    observed.orders.iter().filter(is_outdated).take(WRITES_MAX).map(write).collect()
 }
 
 fn status(reason: &str, message: String) -> OrderStatus {
