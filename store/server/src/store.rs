@@ -232,7 +232,7 @@ impl Store {
             // This member would not learn the result of the proposal.
             return Err(ApiError::NoConnection);
         }
-        let caller = self.admit(&request).await?;
+        let caller = self.authorize(&request).await?;
         self.refuse_over_quota(&request).await?;
         self.propose_unchecked(caller, request).await
     }

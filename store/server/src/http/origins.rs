@@ -30,7 +30,7 @@ impl Origins {
 
     /// Whether a WebSocket may be opened. Browsers let every page do that and read what comes, so the member must judge the page's origin. A page
     /// that has this member's own address may always. A program that is no browser need not name an origin.
-    pub fn admit(&self, headers: &HeaderMap) -> bool {
+    pub fn allows(&self, headers: &HeaderMap) -> bool {
         let Some(origin) = headers.get(ORIGIN) else { return true };
         let is_own = headers.get(HOST).is_some_and(|host| {
             origin.as_bytes().strip_suffix(host.as_bytes()).is_some_and(|scheme| scheme.ends_with(b"://"))
@@ -93,7 +93,7 @@ mod tests {
             let mut headers = HeaderMap::from_iter([(HOST, HeaderValue::from_static("own:2379"))]);
             headers.extend(origin.map(|origin| (ORIGIN, HeaderValue::from_static(origin))));
             let origins = Origins::new(allowed.iter().map(|origin| (*origin).to_owned()).collect());
-            assert_eq!(origins.admit(&headers), expected, "{allowed:?} {origin:?}");
+            assert_eq!(origins.allows(&headers), expected, "{allowed:?} {origin:?}");
         }
     }
 }

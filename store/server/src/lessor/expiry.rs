@@ -71,31 +71,31 @@ impl InFlight {
 
 /// Returns the first of these leases that have room together, each with the number of changes that its end makes: itself and its keys. While
 /// nothing is in flight (`alone`), the first one has room however many keys it has, because it can only end as a whole.
-fn admit(view: &dyn View, due: &[Due], room: usize, alone: bool) -> Result<Vec<(Due, usize)>, mvcc::Error> {
-    let (mut admitted, mut left) = (Vec::new(), room);
+fn choose(view: &dyn View, due: &[Due], room: usize, alone: bool) -> Result<Vec<(Due, usize)>, mvcc::Error> {
+    let (mut chosen, mut left) = (Vec::new(), room);
     for due in due {
         let mut changes = 1;
         each_attached(view, due.id, &[], |_| {
             changes += 1;
             Ok(changes <= left)
         })?;
-        if changes > left && !(alone && admitted.is_empty()) {
+        if changes > left && !(alone && chosen.is_empty()) {
             break;
         }
         left = left.saturating_sub(changes);
-        admitted.push((*due, changes));
+        chosen.push((*due, changes));
         if left == 0 {
             break;
         }
     }
-    Ok(admitted)
+    Ok(chosen)
 }
 
-/// As `admit`, by the present rows, on a thread for blocking work. `None` if they cannot be read.
-async fn admit_now(store: &Store, due: Vec<Due>, room: usize, alone: bool) -> Option<Vec<(Due, usize)>> {
+/// As `choose`, by the present rows, on a thread for blocking work. `None` if they cannot be read.
+async fn choose_now(store: &Store, due: Vec<Due>, room: usize, alone: bool) -> Option<Vec<(Due, usize)>> {
     let view = store.0.backend.load().snapshot();
-    match tokio::task::spawn_blocking(move || admit(&view, &due, room, alone)).await {
-        Ok(Ok(admitted)) => Some(admitted),
+    match tokio::task::spawn_blocking(move || choose(&view, &due, room, alone)).await {
+        Ok(Ok(chosen)) => Some(chosen),
         Ok(Err(error)) => {
             if !store.report_damage_of(&error) {
                 tracing::warn!(%error, "the keys of expired leases cannot be read, trying again");
@@ -140,17 +140,17 @@ impl Lessor {
                 continue;
             }
             let count = due.len();
-            let Some(mut admitted) = admit_now(&store, due, room, in_flight.changes == 0).await else {
+            let Some(mut chosen) = choose_now(&store, due, room, in_flight.changes == 0).await else {
                 tokio::time::sleep(RETRY_AFTER).await;
                 continue;
             };
-            if admitted.is_empty() {
+            if chosen.is_empty() {
                 // The next one has many keys, and waits until it is alone.
                 in_flight.wait_for_one().await;
                 more_are_due = true;
                 continue;
             }
-            let is_full = count == room || admitted.len() < count;
+            let is_full = count == room || chosen.len() < count;
             // If renewals wait until something is applied, expiry waits, too. A lease whose time has passed only because of that is not
             // over (`Leases::stand_still`).
             let Ok(term) = store.confirm_leadership().await else {
@@ -159,10 +159,10 @@ impl Lessor {
             };
             {
                 let mut state = self.lock();
-                admitted.retain(|(due, _)| !state.leases.begin_expiry(now_ms(), term, vec![*due]).is_empty());
+                chosen.retain(|(due, _)| !state.leases.begin_expiry(now_ms(), term, vec![*due]).is_empty());
             }
-            more_are_due = is_full && !admitted.is_empty();
-            for (due, changes) in admitted {
+            more_are_due = is_full && !chosen.is_empty();
+            for (due, changes) in chosen {
                 in_flight.add(changes, self.clone().propose(store.clone(), term, due));
             }
         }
@@ -227,13 +227,13 @@ mod tests {
         let mut rows = Memory::default();
         rows.write(&batch);
         let due = [1, 2, 3, 4].map(|id| Due { id, grant_index: 7 });
-        let admitted = |from: usize, room, alone| {
-            let admitted = admit(&rows, &due[from..], room, alone).unwrap();
-            admitted.into_iter().map(|(due, changes)| (due.id, changes)).collect::<Vec<_>>()
+        let chosen = |from: usize, room, alone| {
+            let chosen = choose(&rows, &due[from..], room, alone).unwrap();
+            chosen.into_iter().map(|(due, changes)| (due.id, changes)).collect::<Vec<_>>()
         };
-        assert_eq!(admitted(0, IN_FLIGHT_MAX, true), [(1, 1), (2, 11)]);
-        assert!(admitted(2, IN_FLIGHT_MAX - 12, false).is_empty(), "it waits for those");
-        assert_eq!(admitted(2, IN_FLIGHT_MAX, true), [(3, IN_FLIGHT_MAX + 1)], "nothing else begins beside it");
-        assert_eq!(admitted(3, 1, false), [(4, 1)]);
+        assert_eq!(chosen(0, IN_FLIGHT_MAX, true), [(1, 1), (2, 11)]);
+        assert!(chosen(2, IN_FLIGHT_MAX - 12, false).is_empty(), "it waits for those");
+        assert_eq!(chosen(2, IN_FLIGHT_MAX, true), [(3, IN_FLIGHT_MAX + 1)], "nothing else begins beside it");
+        assert_eq!(chosen(3, 1, false), [(4, 1)]);
     }
 }

@@ -202,7 +202,7 @@ impl hyper::service::Service<Request<Incoming>> for Service {
                     error(StatusCode::BAD_REQUEST, NAME_IGNORED).map(Answer::Page)
                 }
                 (None, Some(gateway)) if websocket::is_wanted(request.headers()) => {
-                    let (page, conversation) = match origins.admit(request.headers()) {
+                    let (page, conversation) = match origins.allows(request.headers()) {
                         true => websocket::open(gateway, request),
                         false => (error(StatusCode::FORBIDDEN, ORIGIN_REFUSED), None),
                     };

@@ -67,7 +67,7 @@ impl election_server::Election for Election {
     ) -> Result<Response<election::LeaderResponse>, Status> {
         let name = request.into_inner().name;
         self.queues.store().linearizable().await.map_err(told)?;
-        let user = self.queues.admit(&name).await.map_err(told)?;
+        let user = self.queues.authorize(&name).await.map_err(told)?;
         match self.queues.oldest(&user, &name).await.map_err(told)? {
             (_, None) => Err(Error::ElectionNoLeader.into()),
             (revision, kv) => {
@@ -139,7 +139,7 @@ impl Observer {
     async fn elected(&mut self) -> Result<election::LeaderResponse, Status> {
         let user = match self.user.take() {
             Some(user) => user,
-            None => self.queues.admit(&self.name).await?,
+            None => self.queues.authorize(&self.name).await?,
         };
         let user = &*self.user.insert(user);
         loop {

@@ -135,7 +135,7 @@ impl Kv {
         if !apply::reads_ranges(&request) {
             return Ok((request, None));
         }
-        self.store.admit(&request).await?;
+        self.store.authorize(&request).await?;
         let request = Arc::new(request);
         let asked = Arc::clone(&request);
         let admit = move |view: &ReadView| {

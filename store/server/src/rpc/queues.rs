@@ -141,7 +141,7 @@ impl Queues {
     /// # Errors
     /// There is no such lease, not permitted, or as any put.
     pub async fn enter(&self, name: &[u8], lease: i64, proclaimed: Option<Bytes>) -> Result<Place, Error> {
-        let user = self.admit(name).await?;
+        let user = self.authorize(name).await?;
         let entering = take_place(self.store.clone(), user, Bytes::copy_from_slice(name), lease, proclaimed);
         // This goes on when the client gives up meanwhile. Then nobody takes the place, and its key is deleted as soon as it is there.
         let entering = tokio::spawn(Credentials::current().scope(entering));
@@ -153,7 +153,7 @@ impl Queues {
     ///
     /// # Errors
     /// Not permitted, or a time-out without a quorum.
-    pub async fn admit(&self, name: &[u8]) -> Result<String, Error> {
+    pub async fn authorize(&self, name: &[u8]) -> Result<String, Error> {
         let (key, range_end) = under(name);
         let check = |auth: &Auth, caller: &Caller| auth.permit_read(caller, &key, &range_end);
         if self.store.permit(check).await.is_err() {
@@ -234,7 +234,7 @@ impl Queues {
         Ok(is_there.then(|| self.store.header(revision)))
     }
 
-    /// The oldest key under a name in what this member has applied, and the revision that was read; for a user whom `admit` has named.
+    /// The oldest key under a name in what this member has applied, and the revision that was read; for a user whom `authorize` has named.
     ///
     /// # Errors
     /// As any read.
@@ -259,7 +259,7 @@ impl Queues {
         }
     }
 
-    /// What happens to the keys under a name from a revision on, for a user whom `admit` has named; `metadata` is that of the call.
+    /// What happens to the keys under a name from a revision on, for a user whom `authorize` has named; `metadata` is that of the call.
     pub fn watch_all(&self, user: &str, name: &[u8], revision: i64, metadata: &MetadataMap) -> Events {
         let (key, range_end) = under(name);
         let create = pb::WatchCreateRequest { key, range_end, start_revision: revision, ..Default::default() };

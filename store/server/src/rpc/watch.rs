@@ -210,7 +210,7 @@ impl Source for Client {
         self.store.told(error)
     }
 
-    async fn admit(&self, key: &[u8], range_end: &[u8]) -> Result<Option<String>, Error> {
+    async fn authorize(&self, key: &[u8], range_end: &[u8]) -> Result<Option<String>, Error> {
         let (caller, auth) = match &self.who {
             Who::Bearer(credentials) => (self.store.identify(credentials).await?, self.store.auth()),
             Who::User(user) => {
@@ -226,7 +226,7 @@ impl Source for Client {
         self.store.auth().knows(user)
     }
 
-    fn still_admits(&self, user: &str, range: &KeyRange) -> bool {
+    fn still_authorizes(&self, user: &str, range: &KeyRange) -> bool {
         let (key, range_end) = range.to_request();
         self.store.auth().may_read(user, &key, &range_end)
     }

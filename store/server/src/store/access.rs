@@ -65,7 +65,7 @@ impl Store {
     }
 
     /// Who asks, if they may. It is looked at again when the command is applied; here it keeps the log free of what would come to nothing.
-    pub(crate) async fn admit(&self, request: &Request) -> Result<Caller, ApiError> {
+    pub(crate) async fn authorize(&self, request: &Request) -> Result<Caller, ApiError> {
         if matches!(request, Request::Auth(_)) && self.status().feature_level < feature::USERS {
             return Err(ApiError::NotCapable);
         }

@@ -37,12 +37,12 @@ pub(super) fn reason(error: &Error) -> String {
 }
 
 /// Asks whether a request may be served, and as which user.
-pub(super) async fn admit(source: &impl Source, request: &pb::WatchRequest) -> Result<Option<String>, Error> {
+pub(super) async fn authorize(source: &impl Source, request: &pb::WatchRequest) -> Result<Option<String>, Error> {
     match &request.request_union {
         // With a negative revision it is refused anyway, and as in etcd for that.
         Some(RequestUnion::CreateRequest(create)) if create.start_revision >= 0 => {
             let key: &[u8] = if create.key.is_empty() { FIRST_KEY } else { &create.key };
-            source.admit(key, &create.range_end).await
+            source.authorize(key, &create.range_end).await
         }
         _ => Ok(None),
     }
@@ -87,7 +87,7 @@ impl Guard {
             return std::mem::take(&mut self.watchers).into_keys().collect();
         }
         for (id, reach) in &mut self.watchers {
-            let may_read_all = watchers.range(*id).is_some_and(|range| source.still_admits(&self.user, range));
+            let may_read_all = watchers.range(*id).is_some_and(|range| source.still_authorizes(&self.user, range));
             *reach = if may_read_all { Reach::Everything } else { Reach::Less };
         }
         Vec::new()

@@ -36,7 +36,7 @@ pub trait Source: Clone + Send + Sync + 'static {
     ///
     /// # Errors
     /// As etcd's of a read.
-    fn admit(&self, _key: &[u8], _range_end: &[u8]) -> impl Future<Output = Result<Option<String>, Error>> + Send {
+    fn authorize(&self, _key: &[u8], _range_end: &[u8]) -> impl Future<Output = Result<Option<String>, Error>> + Send {
         std::future::ready(Ok(None))
     }
 
@@ -46,7 +46,7 @@ pub trait Source: Clone + Send + Sync + 'static {
     }
 
     /// Whether the user may still watch all these keys.
-    fn still_admits(&self, _user: &str, _range: &KeyRange) -> bool {
+    fn still_authorizes(&self, _user: &str, _range: &KeyRange) -> bool {
         true
     }
 

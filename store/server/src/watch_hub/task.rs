@@ -369,20 +369,20 @@ impl<S: Source> Task<S> {
     }
 
     async fn handle(&mut self, request: pb::WatchRequest) {
-        let admitted = {
-            let mut admission = pin!(guard::admit(&self.member.source, &request));
-            let at_once = futures::poll!(admission.as_mut());
+        let authorized = {
+            let mut authorization = pin!(guard::authorize(&self.member.source, &request));
+            let at_once = futures::poll!(authorization.as_mut());
             match at_once {
-                Poll::Ready(admitted) => admitted,
+                Poll::Ready(authorized) => authorized,
                 Poll::Pending => {
                     // It may take seconds, in which others can read the log.
                     self.turn = None;
-                    admission.await
+                    authorization.await
                 }
             }
         };
         let timer = self.member.hub.send_loop.control.start_timer();
-        let handled = match admitted {
+        let handled = match authorized {
             Ok(user) => {
                 let handled = self.session.handle(&self.member, request);
                 self.guard.note(user, &handled);
