@@ -46,8 +46,11 @@ pub async fn confess(store: Store) {
         {
             tracing::warn!(%error, "cannot confirm that the CORRUPT alarm is raised, trying again");
         }
-        // Damage shows as a change; the timeout is for what did not come of the last try.
-        if let Ok(Err(_)) = tokio::time::timeout(CONFESS_LOOK, changes.changed()).await {
+        // The timeouts are for a try that came to nothing, and for the end of the server.
+        if !store.is_quarantined() {
+            // Damage quarantines the member. Waiting for any change would wake a thread for each write.
+            let _ = tokio::time::timeout(CONFESS_LOOK, store.quarantined()).await;
+        } else if let Ok(Err(_)) = tokio::time::timeout(CONFESS_LOOK, changes.changed()).await {
             return;
         }
     }

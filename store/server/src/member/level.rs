@@ -10,7 +10,7 @@ use quorate_core::feature;
 use crate::store::{Status, Store};
 use crate::version;
 
-/// Time between two checks of the members' versions, while a higher level is possible.
+/// Time between two checks whether the level can be raised.
 const LOOK_AGAIN: Duration = Duration::from_millis(500);
 
 /// Why the level stays as it is.
@@ -80,9 +80,12 @@ pub async fn cancel_downgrade(store: &Store) -> Result<(), ApiError> {
 pub async fn follow_versions(store: Store) {
     let may_rise = |status: &Status| status.feature_level < status.known_feature_level();
     while !store.0.inbox.is_closed() {
-        store.wait_status(|status| status.is_leader() && may_rise(status)).await;
+        // Each write wakes this wait, so it ends when there is no level to raise: that is so for most of a member's life.
+        store.wait_status(|status| status.is_leader() || !may_rise(status)).await;
+        let is_due = |status: &Status| status.is_leader() && may_rise(status);
         // A former leader may not know all members, so leadership is confirmed first.
-        if are_all_connected(&store)
+        if is_due(&store.status())
+            && are_all_connected(&store)
             && store.linearizable().await.is_ok()
             && may_rise(&store.status())
             && raise(&store, feature::KNOWN).await.is_ok()
