@@ -9,6 +9,9 @@ const RESERVED: u64 = 150;
 /// Files of the database that stay open; it opens others anew when it reads them.
 const TABLES_MAX: u64 = 4096;
 
+/// What to do when there is no descriptor left all the same.
+pub const REMEDY: &str = "raise the limit of open files (LimitNOFILE of a systemd unit, `ulimit -n`)";
+
 /// Raises the soft limit to the hard one, as Go's programs do: it is there for programs that cannot count far.
 ///
 /// # Errors

@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 
 use rocksdb::{DB, InfoLogger, LogLevel};
 
+use crate::descriptors;
 use crate::volume::MADE_READ_ONLY;
 
 /// How RocksDB 11 begins its report of a failed job; `backend/tests.rs` fails if another version says it otherwise.
@@ -24,7 +25,7 @@ const SILENCE: Duration = Duration::from_secs(3);
 /// Why jobs in the background fail. The texts are RocksDB's.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Trouble {
-    /// The disk is full; nothing is lost, and they go on by themselves when it has room.
+    /// The disk is full, or no further file can be opened; nothing is lost, and they go on by themselves when that is over.
     Full(String),
     /// What is on disk is not what was written.
     Corrupt(String),
@@ -95,6 +96,7 @@ fn read(message: &str) -> Option<Trouble> {
     let text = text.split(", Accumulated").next().unwrap_or(text).trim().to_owned();
     Some(match () {
         () if is_no_space(&text) => Trouble::Full(text),
+        () if text.contains("Too many open files") => Trouble::Full(format!("{text}; {}", descriptors::REMEDY)),
         () if is_corruption(&text) => Trouble::Corrupt(text),
         () => Trouble::Failed(text),
     })
@@ -237,6 +239,9 @@ mod tests {
                          /d/000012.sst: Read-only file system, Accumulated background error counts: 1";
         let Some(Trouble::Failed(text)) = read(read_only) else { panic!("{:?}", read(read_only)) };
         assert_eq!(remedy(&text), MADE_READ_ONLY);
+        let no_file = "Waiting after background flush error: IO error: While open a file for appending: /d/000012.sst: \
+                       Too many open files, Accumulated background error counts: 1";
+        assert!(matches!(read(no_file), Some(Trouble::Full(text)) if text.ends_with(descriptors::REMEDY)));
         assert_eq!(read("[db/db_impl.cc:1] Shutdown complete"), None);
     }
 }

@@ -2,7 +2,7 @@
 //! to the caller, who does not hold the log meanwhile.
 
 use std::fs::File;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use super::Error;
@@ -12,6 +12,8 @@ use super::Error;
 #[must_use = "the files stay on the disk until they are deleted"]
 pub struct Gone {
     files: Vec<PathBuf>,
+    /// Their folder, which is open already: the process may have no descriptor left when they go.
+    directory: Arc<File>,
     pending: Pending,
 }
 
@@ -26,13 +28,9 @@ impl Pending {
         Arc::strong_count(&self.0) == 1
     }
 
-    pub fn add(&self, files: Vec<PathBuf>) -> Gone {
-        Gone { files, pending: self.clone() }
+    pub fn add(&self, files: Vec<PathBuf>, directory: &Arc<File>) -> Gone {
+        Gone { files, directory: directory.clone(), pending: self.clone() }
     }
-}
-
-fn sync(directory: &Path) -> Result<(), Error> {
-    File::open(directory).and_then(|opened| opened.sync_all()).map_err(Error::io("sync", directory))
 }
 
 impl Gone {
@@ -49,6 +47,6 @@ impl Gone {
             }
         }
         let Some(directory) = self.files.first().and_then(|path| path.parent()) else { return Ok(()) };
-        sync(directory)
+        self.directory.sync_all().map_err(Error::io("sync", directory))
     }
 }

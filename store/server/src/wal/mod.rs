@@ -129,7 +129,7 @@ pub enum Error {
 
 fn room_remedy(source: &io::Error) -> &'static str {
     if crate::descriptors::is_out(source) {
-        return "raise the limit of open files (LimitNOFILE of a systemd unit, `ulimit -n`)";
+        return crate::descriptors::REMEDY;
     }
     "free space or grow the volume"
 }
@@ -165,7 +165,7 @@ impl Error {
 /// Writes the log. One thread owns it.
 pub struct Wal {
     directory: PathBuf,
-    directory_handle: File,
+    directory_handle: Arc<File>,
     options: Options,
     current: Arc<SegmentFile>,
     tail: Tail,
@@ -341,7 +341,7 @@ impl Wal {
         };
         let dropped = self.shared.drop_segments(&cut, self.tail.seq, self.tail.offset);
         if dropped.is_empty() {
-            return Ok(self.pending.add(Vec::new()));
+            return Ok(self.pending.add(Vec::new(), &self.directory_handle));
         }
         fail::fail_point!("wal::before_cut");
         let result = self.discard(dropped);
@@ -389,7 +389,7 @@ impl Wal {
             // The old name of a recycled file must be durably gone before the file is written again.
             self.sync_directory()?;
         }
-        Ok(self.pending.add(files))
+        Ok(self.pending.add(files, &self.directory_handle))
     }
 
     /// Whether no older file is still to be deleted, of earlier cuts or of those in `files`.

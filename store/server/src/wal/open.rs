@@ -113,7 +113,7 @@ fn assemble(
     };
     let wal = Wal {
         directory: directory.to_owned(),
-        directory_handle,
+        directory_handle: Arc::new(directory_handle),
         options,
         current,
         tail,
@@ -172,7 +172,7 @@ fn begin_log(directory: &Path, directory_handle: File, options: Options, mut spa
         Contents { index: LogIndex::new(1, 0), segments: VecDeque::from([Arc::clone(&current)]), discarded_below: 0 };
     Ok(Wal {
         directory: directory.to_owned(),
-        directory_handle,
+        directory_handle: Arc::new(directory_handle),
         options,
         current,
         tail,

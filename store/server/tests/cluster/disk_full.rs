@@ -6,8 +6,10 @@ use std::time::{Duration, Instant};
 
 use nix::mount::{MsFlags, mount};
 use quorate_api::admin::Phase;
+use quorate_api::etcdserverpb::kv_client::KvClient;
 use quorate_api::etcdserverpb::{self as pb, AlarmType};
 use tonic::Code;
+use tonic::transport::Channel;
 
 use crate::alarms::{raised, until_raised};
 use crate::doors::{ends_clients, watch};
@@ -22,7 +24,10 @@ const LOOK_AGAIN: Duration = Duration::from_millis(50);
 
 /// Puts numbered values until one is refused for lack of space; returns how many were acknowledged.
 async fn put_until_refused(member: &Member, prefix: &str) -> usize {
-    let mut kv = member.kv();
+    put_until_refused_over(member.kv(), member, prefix).await
+}
+
+async fn put_until_refused_over(mut kv: KvClient<Channel>, member: &Member, prefix: &str) -> usize {
     let deadline = Instant::now() + PATIENCE;
     for i in 0.. {
         let key = format!("{prefix}{i:06}");
@@ -104,6 +109,29 @@ async fn a_single_member_refuses_writes_while_its_disk_is_full_and_goes_on_by_it
     member.start();
     member.put("restarted", "v").await;
     assert_eq!(count(&member, "full-", false).await.unwrap(), acknowledged, "{}", member.log());
+}
+
+#[tokio::test]
+async fn a_member_that_can_open_no_file_refuses_writes_as_on_a_full_disk_and_goes_on_by_itself() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut member = Member::static_cluster(folder.path(), 1).remove(0);
+    member.start();
+    member.put("first", "v").await;
+    // It can take no new connection either.
+    let (mut kv, first) = (member.kv(), pb::RangeRequest { key: "first".into(), ..Default::default() });
+    kv.range(first.clone()).await.unwrap();
+    member.limit_open_files(3);
+    let acknowledged = put_until_refused_over(kv.clone(), &member, "full-").await;
+    until_log(&member, 0, "no space for another WAL segment").await;
+    // The database is flushed to make room for the log, and needs files for that.
+    until_log(&member, 0, "Waiting after background flush error").await;
+    assert!(member.log().contains("raise the limit of open files"), "{}", member.log());
+    assert_eq!(kv.range(first).await.unwrap().into_inner().count, 1, "reads go on");
+
+    member.limit_open_files(1024);
+    until_alarms(&member, &[]).await;
+    member.put("after", "v").await;
+    assert_eq!(count(&member, "full-", false).await.unwrap(), acknowledged);
 }
 
 #[tokio::test]
@@ -398,6 +426,34 @@ async fn with_two_of_three_disks_full_writes_are_refused_until_one_has_room() {
     let revision = members[0].put("last", "v").await.header.unwrap().revision;
     all_agree(&members, revision).await;
     assert_eq!(count(&members[0], "full-", false).await.unwrap(), acknowledged);
+}
+
+#[tokio::test]
+async fn three_members_that_large_writes_have_filled_stay_ready_and_serve_reads() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut members = Member::static_cluster(folder.path(), 3);
+    let _disks: Vec<SmallDisk> = members.iter().map(|member| SmallDisk::mount(&member.data_dir(), 200)).collect();
+    members.iter_mut().for_each(Member::start);
+    members[0].put("first", "v").await;
+    let value = bytes::Bytes::from(noise(0, 1_200_000));
+    let mut acknowledged = 0;
+    for number in 0.. {
+        assert!(number < PUTS_MAX, "nothing is refused for lack of space\n{}", members[0].log());
+        let put =
+            pb::PutRequest { key: format!("full-{number:06}").into(), value: value.clone(), ..Default::default() };
+        match members[number % 3].kv().put(put).await {
+            Ok(_) => acknowledged += 1,
+            Err(status) if status.message() == NO_SPACE => break,
+            // The first one that is full hands leadership over, and sends clients to the others.
+            Err(status) => assert_eq!(status.code(), Code::Unavailable, "{status}"),
+        }
+    }
+    for member in &members {
+        let served = count(member, "full-", false).await.unwrap_or_else(|status| panic!("{status}\n{}", member.log()));
+        assert!(served >= acknowledged && acknowledged > 50, "{served} of {acknowledged}");
+        // As Kubernetes asks.
+        assert_eq!(member.get("/readyz?exclude=linearizable_read").0, 200, "{}", member.log());
+    }
 }
 
 #[tokio::test]

@@ -200,6 +200,13 @@ impl Member {
         std::fs::read_dir(tasks).unwrap().filter_map(|task| stat(task.unwrap())).filter_map(nice).collect()
     }
 
+    /// Sets the soft limit of open files of the process. Those that it has stay open.
+    pub fn limit_open_files(&self, files: u64) {
+        let pid = self.process.as_ref().unwrap().id();
+        let status = Command::new("prlimit").args([format!("--pid={pid}"), format!("--nofile={files}:")]).status();
+        assert!(status.unwrap().success());
+    }
+
     fn signal(&self, signal: Signal) {
         let pid = nix::unistd::Pid::from_raw(self.process.as_ref().unwrap().id().cast_signed());
         quorate_harness::signal(pid, signal).unwrap();

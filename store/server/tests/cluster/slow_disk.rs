@@ -5,7 +5,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use futures::StreamExt;
 use futures::future::join_all;
+use futures::stream::FuturesUnordered;
 use quorate_api::etcdserverpb as pb;
 
 use crate::faults::all_at;
@@ -71,16 +73,57 @@ async fn write(member: &Member, writer: usize) -> i64 {
     revision
 }
 
-#[tokio::test]
-async fn heartbeats_wait_for_no_sync_and_nobody_is_elected_while_each_takes_300_ms() {
-    let folder = tempfile::tempdir().unwrap();
-    let (library, slow) = (slow_syncs(folder.path()), folder.path().join("slow"));
+/// Three members of which the first leads, and the file that makes their syncs slow when it is written.
+async fn cluster_with_slow_disks(folder: &Path) -> (Vec<Member>, PathBuf) {
+    let (library, slow) = (slow_syncs(folder), folder.join("slow"));
     let on_slow_disk =
         |member: Member| member.with_environment("LD_PRELOAD", &library).with_environment("SLOW_DISK", &slow);
-    let mut members: Vec<Member> = Member::static_cluster(folder.path(), 3).into_iter().map(on_slow_disk).collect();
+    let mut members: Vec<Member> = Member::static_cluster(folder, 3).into_iter().map(on_slow_disk).collect();
     members.iter_mut().for_each(Member::start);
     members[0].put("first", "v").await;
     lead(&members, 0).await;
+    (members, slow)
+}
+
+#[tokio::test]
+async fn more_writes_than_slow_disks_can_queue_are_refused_and_nobody_is_elected() {
+    /// Of 1 MiB each: twice what the queue of proposals holds.
+    const PUTS: usize = 256;
+    let folder = tempfile::tempdir().unwrap();
+    let (members, slow) = cluster_with_slow_disks(folder.path()).await;
+    let before = members[0].until(|state| state.leader_id != 0).await;
+
+    std::fs::write(&slow, "").unwrap();
+    let (kv, value) = (members[0].kv(), bytes::Bytes::from(vec![b'x'; 1 << 20]));
+    let put = |number: usize| {
+        let put = pb::PutRequest { key: number.to_string().into(), value: value.clone(), ..Default::default() };
+        let mut kv = kv.clone();
+        async move { (number, kv.put(put).await) }
+    };
+    let mut puts: FuturesUnordered<_> = (0..PUTS).map(put).collect();
+    let refused = loop {
+        let (number, answer) = puts.next().await.expect("the queue has taken all");
+        match answer {
+            Err(status) if status.message() == "etcdserver: too many requests" => break number,
+            // A slow machine needs longer for the first ones than their clients wait.
+            Err(status) => assert!(status.message().contains("timed out"), "{status}"),
+            Ok(_) => {}
+        }
+    };
+    drop(puts);
+    std::fs::remove_file(&slow).unwrap();
+
+    members[0].put("after", "v").await;
+    let get = pb::RangeRequest { key: refused.to_string().into(), count_only: true, ..Default::default() };
+    assert_eq!(members[0].kv().range(get).await.unwrap().into_inner().count, 0, "what is refused has no effect");
+    let after = members[0].until(|_| true).await;
+    assert_eq!((after.leader_id, after.term), (before.leader_id, before.term), "{}", members[0].log());
+}
+
+#[tokio::test]
+async fn heartbeats_wait_for_no_sync_and_nobody_is_elected_while_each_takes_300_ms() {
+    let folder = tempfile::tempdir().unwrap();
+    let (members, slow) = cluster_with_slow_disks(folder.path()).await;
     let before = members[0].until(|state| state.leader_id != 0).await;
     let late = || metric(&members[0], "etcd_server_heartbeat_send_failures_total");
     let synced = || metric(&members[0], "etcd_disk_wal_fsync_duration_seconds_count");
@@ -92,7 +135,8 @@ async fn heartbeats_wait_for_no_sync_and_nobody_is_elected_while_each_takes_300_
     assert_eq!((after.leader_id, after.term), (before.leader_id, before.term), "{}", members[0].log());
     // One that waits for a sync is late. On a busy machine a few others are late as well, because the whole process stands still.
     let (late, synced) = (late() - late_before, synced() - synced_before);
-    assert!(synced >= 5.0 && late < synced / 2.0, "{late} heartbeats were late beside {synced} syncs");
+    println!("{late} heartbeats were late beside {synced} syncs");
+    assert!(synced >= 5.0 && late < synced / 2.0);
     std::fs::remove_file(&slow).unwrap();
     all_at(&members, revisions.into_iter().max().unwrap()).await;
 }
