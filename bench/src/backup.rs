@@ -10,8 +10,8 @@ use quorate_harness::tie;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 use tokio::process::{Child, ChildStderr};
 
-use crate::comparison::Folder;
 use crate::error::{Error, Result};
+use crate::folder::Folder;
 use crate::grpc::Endpoint;
 
 /// What `backup follow` says when it knows from which revision on it follows.

@@ -14,7 +14,6 @@ use tokio::task::JoinSet;
 use crate::arguments::Burst;
 use crate::comparison::Comparison;
 use crate::error::{Error, Result};
-use crate::loader::{all_well, histogram};
 use crate::machine::Machine;
 use crate::server::Kind;
 use crate::soak::cluster::{Cluster, MEMBERS};
@@ -23,6 +22,8 @@ use crate::soak::reading::{Reading, read_all};
 use crate::soak::row::milliseconds;
 use crate::statistics::float;
 use crate::table::{Table, aligned, markdown};
+use crate::tasks::all_well;
+use crate::window::histogram;
 use crate::workload::{KEYS, Source};
 
 /// Of each value.

@@ -6,9 +6,11 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 
 use crate::job::Job;
-use crate::loader::CONNECTIONS;
 use crate::soak::cluster::{QUOTA_BYTES, Shape};
 use crate::workload::{KEYS, VALUE_BYTES, Workload};
+
+/// Connections that the clients share, unless the arguments say otherwise; fewer clients have one each.
+pub const CONNECTIONS: u16 = 16;
 
 /// Data of this size are written once for each server and used for all its measurements, because writing them takes longer than a measurement.
 const KEPT_BYTES: u64 = 250_000_000;

@@ -70,6 +70,9 @@ pub enum Error {
     /// Nor the status of a process.
     #[error(transparent)]
     Status(#[from] quorate_harness::status::Error),
+    /// Nor the times of the processors.
+    #[error(transparent)]
+    Processors(#[from] quorate_harness::processors::Error),
     /// The connection broke.
     #[error("the connection to the server broke: {0}")]
     Connection(#[from] std::io::Error),

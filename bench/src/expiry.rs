@@ -11,11 +11,13 @@ use quorate_api::etcdserverpb::{LeaseGrantRequest, LeaseGrantResponse, PutReques
 use tokio::task::JoinSet;
 use tokio::time::{sleep_until, timeout};
 
-use crate::cell::Cell;
+use crate::cell::{CONNECTIONS, Cell};
 use crate::error::{Error, Result};
 use crate::grpc::{Channel, frame};
-use crate::loader::{CONNECTIONS, Costs, Members, Window, all_well, histogram, nanoseconds};
+use crate::soak::cluster::Members;
 use crate::soak::connection::{read, wrong};
+use crate::tasks::all_well;
+use crate::window::{Costs, Window, histogram, nanoseconds};
 use crate::workload::{WATCH, Workload, watch};
 
 /// The keys of all leases.

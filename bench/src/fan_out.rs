@@ -12,8 +12,9 @@ use tokio::task::JoinSet;
 use crate::cell::Cell;
 use crate::error::Result;
 use crate::grpc::{Channel, Stream};
-use crate::loader::{Members, Shared};
+use crate::soak::cluster::Members;
 use crate::soak::connection::{read, wrong};
+use crate::window::Shared;
 use crate::workload::{ALL, Source, WATCH, Workload, watch};
 
 /// The put whose events are under way.

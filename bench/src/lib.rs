@@ -2,9 +2,9 @@
 //! same disk, and loaded by the same lean client.
 //!
 //! Reading order: [`arguments`] says what to run, [`suite`] which rows ([`cell`]) that are and in which order, [`comparison`] finds both programs and
-//! a place for their data, [`run`] alternates the servers, and [`server`] is one process of either. [`loader`] drives it over [`grpc`] and [`tls`] with the
+//! a [`folder`] for their data, [`run`] alternates the servers, and [`server`] is one process of either. [`loader`] drives it over [`grpc`] and [`tls`] with the
 //! requests of [`workload`], in a closed loop or by [`open_loop`], [`fan_out`] or [`expiry`], while it may do a [`job`] beside, such as
-//! a [`backup`]; [`process`] reads what it cost. Each round gives a [`measurement`] of each, and all of them a [`report`]: [`summary`] makes medians and
+//! a [`backup`]; [`process`] reads what it cost in the [`window`]. Each round gives a [`measurement`] of each, and all of them a [`report`]: [`summary`] makes medians and
 //! ratios with [`statistics`], [`change`] says what a change of Quorate is worth, and [`page`], [`picture`] and [`table`] show all that with the facts of
 //! [`machine`].
 //! [`soak`] loads three members of each for long instead, and judges whether they keep their pace; [`burst`] loads them all at once.
@@ -18,6 +18,7 @@ pub mod comparison;
 pub mod error;
 pub mod expiry;
 pub mod fan_out;
+pub mod folder;
 pub mod grpc;
 pub mod job;
 pub mod loader;
@@ -35,7 +36,9 @@ pub mod statistics;
 pub mod suite;
 pub mod summary;
 pub mod table;
+pub mod tasks;
 pub mod tls;
+pub mod window;
 pub mod workload;
 
 pub use error::{Error, Result};

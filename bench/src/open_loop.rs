@@ -12,8 +12,9 @@ use tokio::task::JoinSet;
 use crate::cell::Cell;
 use crate::error::{Error, Result};
 use crate::grpc::Channel;
-use crate::loader::{Members, Shared};
+use crate::soak::cluster::Members;
 use crate::soak::pressure::keep_rate;
+use crate::window::Shared;
 use crate::workload::{Source, Workload};
 
 /// Before a request is sent again that was refused.

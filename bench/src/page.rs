@@ -1,9 +1,8 @@
 //! The results as people read them: the table of the terminal, and docs/performance.md with its pictures.
 
-use crate::cell::Load;
+use crate::cell::{CONNECTIONS, Load};
 use crate::change;
 use crate::job::Job;
-use crate::loader::{CONNECTIONS, WARM_UP};
 use crate::measurement::Measurement;
 use crate::picture::{Bar, Picture, bars};
 use crate::report::Report;
@@ -12,7 +11,8 @@ use crate::soak::cluster::{MEMORY_BYTES, Shape, own_flags};
 use crate::statistics::{Spread, float};
 use crate::summary::{Figures, Ratios, Summary};
 use crate::table::{self, Table};
-use crate::workload::{KEYS, KEYS_PER_TXN, LIST_KEYS, PAGE_KEYS, VALUE_BYTES};
+use crate::window::WARM_UP;
+use crate::workload::{DELETIONS, KEYS, KEYS_PER_TXN, LIST_KEYS, PAGE_KEYS, VALUE_BYTES};
 
 const MIB: f64 = 1_048_576.0;
 
@@ -208,13 +208,14 @@ Servers, loader and other programs share the processors, so CPU per operation sa
 - Clients ask for random ones of these keys over at most {connections} connections, each when it has the answer to its last request. Every answer is checked.
 - `50 % load` is half of the rate that etcd answers to 256 clients. Then requests are sent when they are due, whether or not others were answered, and latency counts from that time. What is refused is sent again after 10 ms.
 - `put` overwrites a key, and `txn-put` does it in a transaction; `get` is linearizable, and `get-serializable` is served by the member alone; `get-beside-lists` is `get` while one more client reads lists; `keep-alive` renews a lease on an open stream.
-- `list` reads {list} keys, `page` {page} with the number of all behind them, `page-pinned` the same at an earlier revision, `keys-only` all without their values, and `count` counts them. `list-deleted` lists all keys after they were deleted.
+- `list` reads {list} keys, `page` {page} with the number of all behind them, `page-pinned` the same at an earlier revision, `keys-only` all without their values, and `count` counts them. `list-deleted` lists all keys after they were created and deleted {DELETIONS} times.
 - `churn` deletes 100 keys, creates 100 others and lists these in one transaction.
 - `watch` puts a key when the last event has come to all streams, `watch-one-stream` when it has come to all watches; an operation is an event, and its latency counts from the put.
 - `expiry` lets leases end within one second, each with a key; an operation is a lease, and its latency is the time from its end until a watcher hears that the key is deleted.
 - Beside heavy work the window lasts until that is done, and at least as long as the command says. `a late watcher` catches up with 500000 revisions, `a compaction` removes a million, and `a follower's return` lasts until one that missed all writes of the keys serves again.
 - `a continuous backup` is `quoratectl backup follow`, which writes every change into a folder on the same disk during the whole window, after a `backup create`. etcd has none, and is measured without.
 - CPU is the time of the servers' processes in `/proc/PID/stat`, bytes written are `write_bytes` in `/proc/PID/io`, peak RSS is `VmHWM` since the process started, and `start s` is the time until a linearizable read is answered.
+- Where the page cache has large folios (ext4 from Linux 6.16 on), `write_bytes` counts a whole folio of up to 2 MiB for a small write, although the disk gets only the blocks that changed.
 ",
         flags = flags.join(" "),
         keys = KEYS,

@@ -2,10 +2,9 @@
 
 use std::path::Path;
 
-use quorate_harness::Status;
+use quorate_harness::{Processors, Status};
 
 use crate::error::{Error, Result};
-use crate::statistics::float;
 
 /// One tick of /proc/PID/stat in µs: USER_HZ is 100 in the kernel's interface, whatever the kernel's own clock.
 const TICK_US: u64 = 10_000;
@@ -56,50 +55,9 @@ impl Usage {
     }
 }
 
-/// How the time of all processors was spent since the machine started, in ticks.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Processors {
-    /// For the programs of this machine and its kernel.
-    pub used: u64,
-    /// With nothing to do, also while programs waited for a disk.
-    pub idle: u64,
-    /// This is a virtual machine that had work, and its host ran something else.
-    pub stolen: u64,
-}
-
-impl Processors {
-    /// Of this machine.
-    pub fn now() -> Result<Self> {
-        let file = "/proc/stat";
-        Self::of(&read(file)?).ok_or_else(|| Error::Proc { file: file.into(), field: "cpu" })
-    }
-
-    /// By the first line of /proc/stat; guests (from field 9) are part of user already.
-    fn of(stat: &str) -> Option<Self> {
-        let line = stat.lines().find_map(|line| line.strip_prefix("cpu "))?;
-        let fields: Vec<u64> =
-            line.split_whitespace().take(8).map(|field| field.parse().ok()).collect::<Option<_>>()?;
-        let [user, nice, system, idle, iowait, irq, softirq, stolen] = fields.try_into().ok()?;
-        Some(Self { used: user + nice + system + irq + softirq, idle: idle + iowait, stolen })
-    }
-
-    /// All that was not idle.
-    fn taken(self) -> u64 {
-        self.used + self.stolen
-    }
-
-    /// The part of all time since then that was stolen, in percent; none if no tick has passed.
-    pub fn stolen_percent_since(self, before: Self) -> Option<f64> {
-        let all = |of: Self| of.taken() + of.idle;
-        // The kernel may lower iowait afterwards.
-        let passed = all(self).saturating_sub(all(before));
-        (passed > 0).then(|| 100.0 * float(self.stolen.saturating_sub(before.stolen)) / float(passed))
-    }
-}
-
 /// CPU that all programs of the machine have taken since it started, µs; stolen time counts as taken.
 pub fn machine_cpu_us() -> Result<u64> {
-    Processors::now().map(|ticks| ticks.taken() * TICK_US)
+    Ok(Processors::now()?.busy() * TICK_US)
 }
 
 /// Content of a file of /proc.
@@ -138,22 +96,6 @@ mod tests {
         assert_eq!(field(io, "write_bytes:"), Some(4096));
         assert_eq!(field("VmPeak:\t  9 kB\nVmHWM:\t  1234 kB\n", "VmHWM:"), Some(1234));
         assert_eq!(field(io, "VmHWM:"), None);
-    }
-
-    #[test]
-    fn idle_and_waiting_time_is_not_taken_by_anyone() {
-        let ticks = Processors::of("cpu  1 2 4 1000 1000 8 16 32 64 128\ncpu0 9 9 9\n");
-        assert_eq!(ticks, Some(Processors { used: 31, idle: 2000, stolen: 32 }));
-        assert_eq!(ticks.map(Processors::taken), Some(63));
-        assert_eq!(Processors::of("intr 5\n"), None);
-    }
-
-    #[test]
-    fn stolen_time_is_a_part_of_all_that_has_passed() {
-        let before = Processors { used: 500, idle: 500, stolen: 500 };
-        let after = Processors { used: 620, idle: 550, stolen: 530 };
-        assert_eq!(after.stolen_percent_since(before), Some(15.0));
-        assert_eq!(before.stolen_percent_since(before), None);
     }
 
     #[test]

@@ -9,22 +9,23 @@ use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use crate::arguments::{Plan, Run};
 use crate::backup::Backup;
 use crate::cell::{Cell, Load};
-use crate::comparison::{Comparison, Folder};
+use crate::comparison::Comparison;
 use crate::error::{Error, Result};
+use crate::folder::Folder;
 use crate::grpc::Channel;
 use crate::job::{Job, Work, newest_revision};
-use crate::loader::{self, Ended, Members, Window};
 use crate::machine::{file_system_of, free_bytes, load_average, write_back};
 use crate::measurement::Measurement;
 use crate::report::Report;
 use crate::server::{Kind, Server, client_beside};
-use crate::soak::cluster::Cluster;
+use crate::soak::cluster::{Cluster, Members};
 use crate::soak::reading::Disk;
 use crate::statistics::float;
 use crate::suite::{Step, steps};
 use crate::summary::summarize;
-use crate::workload::{Source, Workload};
-use crate::{change, page, table};
+use crate::window::{Ended, Window};
+use crate::workload::{DELETIONS, Source, Workload};
+use crate::{change, loader, page, table};
 
 /// Seed of all keys and values: every run asks for the same.
 const SEED: u64 = 1;
@@ -157,6 +158,10 @@ impl Bench {
         let endpoint = cluster.members[0].endpoint();
         if cell.workload == Workload::ListDeleted {
             loader::delete_all(endpoint).await?;
+            for _ in 1..DELETIONS {
+                loader::prepare(endpoint, &source).await?;
+                loader::delete_all(endpoint).await?;
+            }
         }
         let mut absent = None;
         if cell.beside == Job::Return {

@@ -26,6 +26,8 @@ pub const KEYS_PER_TXN: u64 = 128;
 pub const LIST_KEYS: u64 = 10_000;
 /// Keys in a page of a longer list.
 pub const PAGE_KEYS: u64 = 500;
+/// So many times all keys are created and deleted before `list-deleted` lists them.
+pub const DELETIONS: u32 = 3;
 /// Keys that a transaction of `churn` replaces. With its delete and its list they stay below etcd's limit of 128 operations.
 const CHURNED_KEYS: usize = 100;
 /// The range of all keys.
@@ -63,7 +65,7 @@ pub enum Workload {
     KeysOnly,
     /// Delete 100 keys, create 100 others and list these, in one transaction
     Churn,
-    /// List all keys after they were deleted
+    /// List all keys after they were created and deleted three times
     ListDeleted,
     /// Put a key when its last event has come to all clients, each with a watch on a stream of its own
     Watch,

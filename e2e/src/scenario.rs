@@ -7,6 +7,7 @@ use std::time::Instant;
 
 use futures::FutureExt;
 use futures::future::{LocalBoxFuture, join_all};
+use quorate_harness::Processors;
 
 pub type Outcome = Result<(), Box<dyn std::error::Error + Send + Sync>>;
 
@@ -93,15 +94,15 @@ async fn one_by_one(lane: Lane<'_>) -> Vec<(&'static str, bool)> {
 
 /// Runs one scenario and prints its result. Returns whether it passed.
 async fn carry_out(name: &'static str, scenario: LocalBoxFuture<'_, Outcome>) -> bool {
-    let (start, before) = (Instant::now(), Processors::now());
+    let (start, before) = (Instant::now(), Processors::now().unwrap_or_default());
     let failure = match AssertUnwindSafe(scenario).catch_unwind().await {
         Ok(Ok(())) => None,
         Ok(Err(error)) => Some(format!("{error}")),
         // The panic's message has been printed already.
         Err(_) => Some("panicked".to_owned()),
     };
-    let (seconds, busy) = (start.elapsed().as_secs_f32(), Processors::now().percent_since(before));
-    let took = format!("{seconds:.1} s, processors busy for {busy} %");
+    let busy = Processors::now().ok().and_then(|now| now.busy_percent_since(before)).unwrap_or_default();
+    let took = format!("{:.1} s, processors busy for {busy:.0} %", start.elapsed().as_secs_f32());
     match &failure {
         None => println!("test {name} ... ok ({took})"),
         Some(failure) => println!("test {name} ... FAILED ({took})\n{failure}"),
@@ -109,47 +110,11 @@ async fn carry_out(name: &'static str, scenario: LocalBoxFuture<'_, Outcome>) ->
     failure.is_none()
 }
 
-/// The time of all processors of the machine since its start, in ticks.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Processors {
-    busy: u64,
-    all: u64,
-}
-
-impl Processors {
-    fn now() -> Self {
-        Self::parse(&std::fs::read_to_string("/proc/stat").unwrap_or_default())
-    }
-
-    /// See proc_stat(5). The first line has the sums: user, nice, system, idle, iowait, irq, softirq and steal. What follows is part of these.
-    fn parse(stat: &str) -> Self {
-        let sums = stat.lines().next().unwrap_or_default().split_whitespace().skip(1).take(8);
-        let sums: Vec<u64> = sums.filter_map(|ticks| ticks.parse().ok()).collect();
-        let (all, idle) = (sums.iter().sum::<u64>(), sums.iter().skip(3).take(2).sum::<u64>());
-        Self { busy: all - idle, all }
-    }
-
-    /// The busy part of the time since `before`. The kernel may take back some of iowait, so the sums can go down a little.
-    fn percent_since(self, before: Self) -> u64 {
-        self.busy.saturating_sub(before.busy) * 100 / self.all.saturating_sub(before.all).max(1)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
 
     use super::*;
-
-    #[test]
-    fn processors_are_busy_when_they_neither_idle_nor_wait_for_a_disk() {
-        let before = Processors::parse("cpu  100 0 50 1000 20 0 5 25 100 0\ncpu0 1 2 3\n");
-        assert_eq!(before, Processors { busy: 180, all: 1_200 });
-        let after = Processors::parse("cpu  120 0 60 1060 30 0 5 25 110 0\n");
-        assert_eq!(after.percent_since(before), 30);
-        assert_eq!(before.percent_since(before), 0);
-        assert_eq!(Processors::parse(""), Processors { busy: 0, all: 0 });
-    }
 
     #[tokio::test]
     async fn lanes_go_on_side_by_side_and_their_scenarios_one_by_one() {

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 
 use crate::error::Result;
-use crate::grpc::Endpoint;
+use crate::grpc::{Channel, Endpoint};
 use crate::server::{Kind, Server, data_of, free_addresses, member_flags};
 
 /// As most clusters have.
@@ -28,6 +28,26 @@ pub struct Shape {
 impl Default for Shape {
     fn default() -> Self {
         Self { members: MEMBERS, is_secure: false, quota_bytes: QUOTA_BYTES }
+    }
+}
+
+/// The members of one cluster that are loaded and whose costs are counted.
+#[derive(Debug, Clone)]
+pub struct Members {
+    /// Where they listen for clients, who use all equally.
+    pub endpoints: Vec<Endpoint>,
+    /// Their process ids.
+    pub pids: Vec<u32>,
+}
+
+impl Members {
+    /// So many connections, to all members in turn.
+    pub async fn connect(&self, count: u16) -> Result<Vec<Channel>> {
+        let mut channels = Vec::new();
+        for endpoint in self.endpoints.iter().cycle().take(count.into()) {
+            channels.push(Channel::open(*endpoint).await?);
+        }
+        Ok(channels)
     }
 }
 

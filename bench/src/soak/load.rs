@@ -24,7 +24,8 @@ use super::keys;
 use super::ledger::{Complaints, Ledger, Object, Shared};
 use super::mix::{Mix, OBJECTS, Operation};
 use crate::error::{Error, Result};
-use crate::loader::{all_well, histogram};
+use crate::tasks::all_well;
+use crate::window::histogram;
 use crate::workload::KEYS_PER_TXN;
 
 /// Connections for requests, to each member alike.

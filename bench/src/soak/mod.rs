@@ -46,9 +46,10 @@ use self::watchers::Watchers;
 use crate::arguments::Soak;
 use crate::comparison::Comparison;
 use crate::error::{Error, Result};
-use crate::loader::{all_well, histogram};
 use crate::server::Kind;
 use crate::table;
+use crate::tasks::all_well;
+use crate::window::histogram;
 
 /// Loads one server after the other, prints a row for each minute and writes what the arguments ask for.
 ///

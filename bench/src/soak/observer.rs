@@ -4,6 +4,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use hdrhistogram::Histogram;
+use quorate_harness::Processors;
 use tokio::time::{Instant, sleep_until};
 
 use super::cluster::Cluster;
@@ -11,7 +12,6 @@ use super::load::Load;
 use super::reading::{Reading, read_all};
 use super::row::{Row, Stretch};
 use crate::error::Result;
-use crate::process::Processors;
 use crate::server::Server;
 
 /// A member that has ended is noticed so soon, and not only when a row is due.

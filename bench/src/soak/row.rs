@@ -150,7 +150,7 @@ fn largest(figures: impl Iterator<Item = Option<f64>>) -> Option<f64> {
 pub(super) mod tests {
     use super::super::reading::Disk;
     use super::*;
-    use crate::loader::histogram;
+    use crate::window::histogram;
 
     pub fn row() -> Row {
         let mut meter = Meter { latencies: histogram(), writes: 100 };

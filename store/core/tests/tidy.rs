@@ -2,6 +2,7 @@
 //! They read the sources as text: a rule that needs more than that belongs to clippy (clippy.toml).
 #![allow(clippy::unwrap_used)] // clippy's allow-unwrap-in-tests does not reach files in tests/
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -203,6 +204,49 @@ fn tests_are_named_as_behaviour() {
 }
 
 /// A name may leave out where the path begins, and `src`: `core/node/read.rs` is `store/core/src/node/read.rs`.
+#[test]
+fn no_files_of_the_tools_use_each_other_in_a_circle() {
+    let sources = sources();
+    let mut offences = Vec::new();
+    for root in ["bench/src/", "e2e/src/", "e2e/differential/src/"] {
+        let uses = uses_between_modules(&sources, root);
+        assert!(uses.values().any(|used| !used.is_empty()), "nothing was found below {root}");
+        for module in uses.keys() {
+            let (mut reached, mut next) = (BTreeSet::new(), vec![module]);
+            while let Some(one) = next.pop() {
+                next.extend(uses[one].iter().filter(|used| reached.insert(*used)));
+            }
+            if reached.contains(module) {
+                offences.push(format!("{root}: {module}"));
+            }
+        }
+    }
+    check("move what they share into a file below them", offences);
+}
+
+/// Which modules each one names in its code. Those that contain it do not count: they hand on what their other children have.
+fn uses_between_modules(sources: &[Source], root: &str) -> BTreeMap<String, BTreeSet<String>> {
+    let code_of = |source: &Source| {
+        let path = source.path.strip_prefix(root)?.strip_suffix(".rs").filter(|path| !path.starts_with("bin/"))?;
+        Some((path.trim_end_matches("/mod").replace('/', "::"), source.code()))
+    };
+    let modules: BTreeMap<String, String> = sources.iter().filter_map(code_of).collect();
+    let is_within = |path: &str, module: &str| format!("{path}::").starts_with(&format!("{module}::"));
+    let used_by = |(module, code): (&String, &String)| {
+        let parent = module.rsplit_once("::").map_or("", |(parent, _)| parent);
+        let mut paths = Vec::new();
+        for (word, before) in [("crate::", ""), ("super::", parent), ("self::", module.as_str())] {
+            for start in words(code, word) {
+                expand(before, &code[start + word.len()..], &mut paths);
+            }
+        }
+        // The last one is the innermost.
+        let used = paths.iter().filter_map(|path| modules.keys().rfind(|other| is_within(path, other)));
+        (module.clone(), used.filter(|other| !is_within(module, other)).cloned().collect())
+    };
+    modules.iter().map(used_by).collect()
+}
+
 #[test]
 fn every_file_that_a_page_or_a_comment_names_is_there() {
     let sources = sources();

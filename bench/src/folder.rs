@@ -1,0 +1,43 @@
+//! A place for the data of servers, which is removed afterwards.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use crate::error::{Error, Result};
+
+/// A folder that exists as long as this value. It must be new, since all in it is removed.
+pub struct Folder(pub PathBuf);
+
+impl Folder {
+    /// Makes it.
+    ///
+    /// # Errors
+    /// It is there already, or cannot be made.
+    pub fn new(path: PathBuf) -> Result<Self> {
+        if let Some(parent) = path.parent() {
+            fs::create_dir_all(parent).map_err(Error::file(parent))?;
+        }
+        fs::create_dir(&path).map_err(Error::file(&path))?;
+        Ok(Self(path))
+    }
+
+    /// A program under a name in here, which stays the same when it is built anew or updated meanwhile.
+    ///
+    /// # Errors
+    /// It is not there, or has no room here.
+    pub fn hold(&self, name: &str, program: &Path) -> Result<PathBuf> {
+        let program = program.canonicalize().map_err(Error::file(program))?;
+        let held = self.0.join(format!("{name}.program"));
+        // Other file systems have no names for it.
+        let linked = fs::hard_link(&program, &held).or_else(|_| fs::copy(&program, &held).map(drop));
+        linked.map_err(Error::file(&held))?;
+        Ok(held)
+    }
+}
+
+impl Drop for Folder {
+    fn drop(&mut self) {
+        // Nothing is left to do about what cannot be removed; the next run names it.
+        drop(fs::remove_dir_all(&self.0));
+    }
+}
