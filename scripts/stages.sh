@@ -30,7 +30,7 @@ budget() {
     generated) echo 60 400 900 ;;
     unit) echo 270 650 2400 ;;
     integration) echo 300 480 2400 ;;
-    differential) echo 120 240 900 ;;
+    differential) echo 200 280 900 ;;
     e2e) echo 750 970 3000 ;;
     chaos) echo 300 350 900 ;;
     long) echo 7800 8700 16200 ;;
@@ -77,12 +77,22 @@ run_lint() {
 run_deny() { scripts/deny.sh; }
 run_generated() { scripts/generate.sh --check; }
 run_unit() { cargo test --workspace --no-fail-fast --lib $(tested_programs); }
+SOAK=two_minutes_of_soak
 run_integration() {
-  RUST_TEST_THREADS=$SERVER_TESTS cargo test --workspace --no-fail-fast --exclude quorate-e2e --exclude quorate-differential --test '*'
+  RUST_TEST_THREADS=$SERVER_TESTS cargo test --workspace --no-fail-fast --exclude quorate-e2e --exclude quorate-differential --test '*' -- --skip $SOAK
 }
 # From here on always the whole workspace is selected: for one package alone what it depends on is built once more, with other features.
+# The soak runs beside the comparison with etcd: each takes its time whatever the machine's speed, and neither judges speed.
 run_differential() {
-  cargo build --workspace --bins && cargo test --no-fail-fast --workspace --test differential --test differential_interrupted -- --nocapture
+  local soak status=0 beside="$logs/differential-beside.log" tests="--test differential --test differential_interrupted"
+  cargo build --workspace --bins && cargo test --no-run --workspace $tests --test soak || return
+  cargo test --workspace --test soak -- $SOAK >"$beside" 2>&1 &
+  soak=$!
+  cargo test --no-fail-fast --workspace $tests -- --nocapture || status=1
+  wait $soak || status=1
+  cat "$beside"
+  grep -q "^test $SOAK" "$beside" || { echo "error: no test's name begins with $SOAK"; status=1; }
+  return $status
 }
 # The processors are idle for half of the time that operator_lifecycle takes. So others run beside it, with a lower priority, once the last of its scenarios
 # with a tight limit on time has ended.

@@ -14,6 +14,9 @@ use serde_json::Value;
 
 /// Who is answered so late has met a machine that stood still. Servers refuse requests then, and should.
 const STOOD_STILL_MS: f64 = 1000.0;
+/// For how many seconds the load on Quorate counts, and in how many rows. With the warm-up that is two minutes: fifteen compactions and lives of an
+/// event, and three defragmentations.
+const LENGTH: (&str, usize) = ("105", 10);
 /// Two clusters at once would starve each other on two cores.
 static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
 
@@ -29,10 +32,9 @@ fn quorate() -> PathBuf {
     path
 }
 
-/// For how many seconds the load on each server counts, and in how many rows. With the warm-up that is a few compactions, defragmentations and lives of
-/// an event, or with QUORATE_TEST_LONG=1 (`make test-long`) more than a minute.
-fn length() -> (&'static str, usize) {
-    if std::env::var_os("QUORATE_TEST_LONG").is_some() { ("60", 10) } else { ("5", 5) }
+/// For how many seconds the load on etcd counts, and in how many rows: with QUORATE_TEST_LONG=1 (`make test-long`) as for Quorate.
+fn length_for_etcd() -> (&'static str, usize) {
+    if std::env::var_os("QUORATE_TEST_LONG").is_some() { LENGTH } else { ("5", 5) }
 }
 
 /// A soak or a burst whose data are in the folder.
@@ -42,14 +44,15 @@ fn load(what: &str, folder: &Path, seconds: &str) -> Command {
     command
 }
 
+/// `scripts/stages.sh` knows this name: it runs the test beside the comparison with etcd.
 #[test]
-fn a_soak_finds_every_acknowledged_write_again_and_its_exit_status_tells_the_verdict() {
+fn two_minutes_of_soak_lose_no_write_and_the_exit_status_tells_the_verdict() {
     let _one = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
     let folder = tempfile::tempdir().unwrap();
     let (json, page) = (folder.path().join("report.json"), folder.path().join("page.md"));
-    let (seconds, row_count) = length();
+    let ((seconds, row_count), (etcd_seconds, etcd_row_count)) = (LENGTH, length_for_etcd());
     let mut command = load("soak", folder.path(), seconds);
-    command.args(["--etcd-seconds", seconds, "--rate", "200"]);
+    command.args(["--etcd-seconds", etcd_seconds, "--rate", "100"]);
     let output = command.arg("--json").arg(&json).arg("--write-page").arg(&page).output().unwrap();
     let said = format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     println!("{said}");
@@ -57,7 +60,7 @@ fn a_soak_finds_every_acknowledged_write_again_and_its_exit_status_tells_the_ver
     let report: Value = serde_json::from_str(&fs::read_to_string(json).unwrap()).unwrap();
     let soaked = report["soaked"].as_array().unwrap();
     assert_eq!(soaked.iter().map(|of| of["server"].as_str().unwrap()).collect::<Vec<_>>(), ["quorate", "etcd"]);
-    for of in soaked {
+    for (of, row_count) in soaked.iter().zip([row_count, etcd_row_count]) {
         assert_eq!(of["wrong"]["count"], 0, "{said}");
         let rows = of["rows"].as_array().unwrap();
         assert_eq!(rows.len(), row_count);
