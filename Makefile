@@ -67,13 +67,11 @@ differential: ## Compare Quorate with etcd for DURATION seconds (default 1200; S
 	@. scripts/env.sh && "$$CARGO_TARGET_DIR/release/quorate-differential" --duration $(or $(DURATION),1200) $(if $(SEED),--first-seed $(SEED)) --table
 
 run: ## Start one member on 127.0.0.1:2379, and say how to talk to it (its data stay in the cache; ARGS="--name=… --data-dir=…" for other flags)
-	@scripts/setup.sh --for run
-	@scripts/in-copy scripts/run.sh --build
+	@scripts/setup.sh --for run && scripts/in-copy scripts/run.sh --build && echo "run: built after $$SECONDS s"
 	@scripts/run.sh $(ARGS)
 
 up: ## Start Kubernetes on this machine, with the operator and a cluster of three members (NODES=1 or 3; PROFILE=release is what ships; needs root)
-	@scripts/setup.sh --for up
-	@scripts/in-copy scripts/up.sh --nodes $(NODES) --profile $(PROFILE) $(if $(IMAGES),--images "$(IMAGES)")
+	@scripts/setup.sh --for up && scripts/in-copy scripts/up.sh --nodes $(NODES) --profile $(PROFILE) $(if $(IMAGES),--images "$(IMAGES)") && echo "up: all this took $$SECONDS s" >&2
 
 down: ## Stop and remove all that `make up` started
 	@. scripts/env.sh && local="$$QUORATE_CACHE/bin/quorate-local" && if [ -x "$$local" ]; then "$$local" down; else echo "There is nothing of 'make up' in $$QUORATE_CACHE (after 'sudo make up' it is 'sudo make down')"; fi

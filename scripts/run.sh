@@ -23,6 +23,8 @@ A member listens on 127.0.0.1:2379, with its data in $QUORATE_CACHE/run/default.
   $programs/quoratectl get greeting
   $programs/quoratectl watch --prefix gre
 
+etcd's own etcdctl takes the same commands, and finds the member there without a flag.
+
 TEXT
 cd "$QUORATE_CACHE/run"
 exec "$programs/quorate" --log-level=warn "$@"
