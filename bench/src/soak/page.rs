@@ -86,7 +86,7 @@ pub fn render(report: &Report) -> String {
         "\
 # Under load for long
 
-`quorate-bench` writes this page; nobody edits it. `make soak PAGE=NAME.md` writes it again.
+`quorate-bench` writes this page; nobody edits it. `make soak PAGE=docs/soak.md` writes it again.
 
 {versions}, {date}, on {processor} with {cores} cores, {file_system}: {MEMBERS} members of Quorate, and after them {MEMBERS} of etcd, {times} with {rate} requests a
 second ({found}). Loader and members share the processors.
