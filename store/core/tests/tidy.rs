@@ -203,7 +203,6 @@ fn tests_are_named_as_behaviour() {
     check("a test's name says what holds, without the prefix", offences);
 }
 
-/// A name may leave out where the path begins, and `src`: `core/node/read.rs` is `store/core/src/node/read.rs`.
 #[test]
 fn no_files_of_the_tools_use_each_other_in_a_circle() {
     let sources = sources();
@@ -247,6 +246,7 @@ fn uses_between_modules(sources: &[Source], root: &str) -> BTreeMap<String, BTre
     modules.iter().map(used_by).collect()
 }
 
+/// A name may leave out where the path begins, and `src`: `core/node/read.rs` is `store/core/src/node/read.rs`.
 #[test]
 fn every_file_that_a_page_or_a_comment_names_is_there() {
     let sources = sources();
