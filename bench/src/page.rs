@@ -215,7 +215,7 @@ Servers, loader and other programs share the processors, so CPU per operation sa
 - Beside heavy work the window lasts until that is done, and at least as long as the command says. `a late watcher` catches up with 500000 revisions, `a compaction` removes a million, and `a follower's return` lasts until one that missed all writes of the keys serves again.
 - `a continuous backup` is `quoratectl backup follow`, which writes every change into a folder on the same disk during the whole window, after a `backup create`. etcd has none, and is measured without.
 - CPU is the time of the servers' processes in `/proc/PID/stat`, bytes written are `write_bytes` in `/proc/PID/io`, peak RSS is `VmHWM` since the process started, and `start s` is the time until a linearizable read is answered.
-- Where the page cache has large folios (ext4 from Linux 6.16 on), `write_bytes` counts a whole folio of up to 2 MiB for a small write, although the disk gets only the blocks that changed.
+- Where the page cache has large folios (seen with ext4 on Linux 6.18), `write_bytes` counts a whole folio of up to 2 MiB for a small write, although the disk gets only the blocks that changed.
 ",
         flags = flags.join(" "),
         keys = KEYS,
