@@ -16,6 +16,10 @@ use crate::fatal::Fatal;
 use crate::inbox::Input;
 use crate::store::Store;
 
+/// Deleted keys that are still in memory slow down each list of their range. RocksDB flushes when a cursor has passed so many (`backend/options`), but
+/// only at the second write after that, which may never come.
+const FLUSHED_FROM_DELETED_KEYS: i64 = 32_768;
+
 /// The result of applied entries while it is not in the database yet.
 pub(super) struct Held {
     applied: Applied,
@@ -148,6 +152,7 @@ impl Storage {
         let Held { mut applied, change, began, entries } = held;
         let index = applied.at.index;
         self.inner.metrics.server.applied(&applied.outcomes, began.elapsed());
+        let deleted_keys = -applied.keys_change;
         match change {
             None => {
                 self.finish(applied, began.elapsed());
@@ -162,6 +167,9 @@ impl Storage {
                 tracing::info!(index, change, refused, "applied a membership change");
                 self.reports.push(Input::ChangeApplied { index, outcome });
             }
+        }
+        if deleted_keys >= FLUSHED_FROM_DELETED_KEYS {
+            self.reports.push(Input::Event(Event::Flush));
         }
         let took = began.elapsed();
         if took > self.warning_apply {

@@ -23,9 +23,9 @@ fn keys() -> usize {
     if std::env::var_os("QUORATE_TEST_LONG").is_some() { KEYS_LONG } else { KEYS }
 }
 
-/// Puts all keys, attached to this lease.
-async fn fill(member: &Member, lease: i64) {
-    for first in (0..keys()).step_by(PUTS_TOGETHER) {
+/// Puts so many keys, attached to this lease.
+async fn fill(member: &Member, keys: usize, lease: i64) {
+    for first in (0..keys).step_by(PUTS_TOGETHER) {
         let puts = (first..first + PUTS_TOGETHER).map(|number| {
             let key = format!("registry/events/default/{number:08}").into_bytes();
             let put = pb::PutRequest { key: key.into(), value: "v".into(), lease, ..Default::default() };
@@ -72,7 +72,7 @@ async fn a_lease_and_a_range_of_any_number_of_keys_end_in_one_revision_and_in_bo
     member.kv().delete_range(pb::DeleteRangeRequest { key: "first".into(), ..Default::default() }).await.unwrap();
     member.lease().lease_grant(pb::LeaseGrantRequest { ttl: 36_000, id: LEASE }).await.unwrap();
     for lease in [LEASE, 0] {
-        fill(&member, lease).await;
+        fill(&member, keys(), lease).await;
         let before = count(&member).await.unwrap().1;
         // With many keys it takes longer than a request may.
         if lease == 0 {
@@ -89,7 +89,28 @@ async fn a_lease_and_a_range_of_any_number_of_keys_end_in_one_revision_and_in_bo
     member.kill();
     member.start();
     assert_eq!((until_empty(&member).await, member.hash_kv(revision).await.hash), (revision, hash));
-    assert!(member.peak_memory_bytes() < MEMORY_BYTES, "{} MiB for the replay", member.peak_memory_bytes() >> 20);
+    assert!(member.peak_memory_bytes() < MEMORY_BYTES, "{} MiB for the restart", member.peak_memory_bytes() >> 20);
+}
+
+#[tokio::test]
+async fn many_deleted_keys_leave_the_memory_without_a_further_write() {
+    /// Far less than the age at which everything is flushed.
+    const SOON: Duration = Duration::from_secs(60);
+    /// The member may write a few rows by itself. The deleted keys take megabytes.
+    const LEFT_BYTES_MAX: f64 = 10_000.0;
+    let folder = tempfile::tempdir().unwrap();
+    let mut member = Member::static_cluster(folder.path(), 1).remove(0).with_flag("--max-txn-ops=4096");
+    member.start();
+    member.put("first", "v").await;
+    fill(&member, 34_000, 0).await;
+    let unflushed = || member.metric("quorate_rocksdb_unflushed_bytes");
+    assert!(unflushed() > LEFT_BYTES_MAX, "the puts alone caused a flush");
+    member.kv().delete_range(all()).await.unwrap();
+    let deadline = Instant::now() + SOON;
+    while unflushed() > LEFT_BYTES_MAX {
+        assert!(Instant::now() < deadline, "each list still passes over them\n{}", member.log());
+        tokio::time::sleep(LOOK_AGAIN).await;
+    }
 }
 
 #[tokio::test]

@@ -55,12 +55,6 @@ fn slow_syncs(folder: &Path) -> PathBuf {
 }
 
 /// The value of a metric without labels.
-fn metric(member: &Member, name: &str) -> f64 {
-    let (_, page) = member.get("/metrics");
-    let value = page.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
-    value.unwrap_or_else(|| panic!("no {name} in\n{page}")).parse().unwrap()
-}
-
 async fn write(member: &Member, writer: usize) -> i64 {
     let mut kv = member.kv();
     let mut revision = 0;
@@ -125,8 +119,8 @@ async fn heartbeats_wait_for_no_sync_and_nobody_is_elected_while_each_takes_300_
     let folder = tempfile::tempdir().unwrap();
     let (members, slow) = cluster_with_slow_disks(folder.path()).await;
     let before = members[0].until(|state| state.leader_id != 0).await;
-    let late = || metric(&members[0], "etcd_server_heartbeat_send_failures_total");
-    let synced = || metric(&members[0], "etcd_disk_wal_fsync_duration_seconds_count");
+    let late = || members[0].metric("etcd_server_heartbeat_send_failures_total");
+    let synced = || members[0].metric("etcd_disk_wal_fsync_duration_seconds_count");
     let (late_before, synced_before) = (late(), synced());
 
     std::fs::write(&slow, "").unwrap();
