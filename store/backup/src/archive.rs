@@ -132,7 +132,7 @@ impl Archive {
     /// All archives that can be read with this key, or without one.
     ///
     /// # Errors
-    /// No archive can be read so.
+    /// The place has no archive with this encryption.
     pub async fn all(place: &Arc<Place>, key: Option<&Key>) -> Result<Vec<Archive>, Error> {
         let (mut found, mut keys) = (Vec::new(), Vec::new());
         for folder in place.folders().await?.iter().filter_map(|name| Folder::parse(name)) {

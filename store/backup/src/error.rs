@@ -61,7 +61,7 @@ fn hint(keys: &[String]) -> String {
     match keys {
         [] => ": make one with `quoratectl backup create`".to_owned(),
         keys => format!(
-            " that can be read so, but some for these keys, which --encryption-key-file takes, or encryptionKeySecret of the destination: {}",
+            " with this encryption, only with these keys (give one with --encryption-key-file, or as encryptionKeySecret of the destination): {}",
             keys.join(", ")
         ),
     }

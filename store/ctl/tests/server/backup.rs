@@ -316,7 +316,7 @@ fn an_encrypted_backup_shows_nothing_and_opens_with_its_key_alone() {
     let forgotten = place.refused(&server, &["create"]);
     assert!(forgotten.contains("holds encrypted backups: give the key"), "{forgotten}");
     let locked = place.refused(&server, &["list"]);
-    assert!(locked.contains("but some for these keys"), "{locked}");
+    assert!(locked.contains("holds no backups with this encryption, only with these keys"), "{locked}");
     let plain = Place::folder();
     plain.make(&server, &[]);
     let mixed = plain.refused(&server, &["create", &key]);
