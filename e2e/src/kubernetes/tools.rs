@@ -74,9 +74,9 @@ pub fn on_path(program: &str) -> Option<PathBuf> {
 
 /// Finds a program of this workspace, in the folder where cargo put the running program.
 pub fn workspace_program(name: &str) -> Result<PathBuf> {
-    let running = std::env::current_exe().unwrap_or_default();
+    let own = std::env::current_exe().unwrap_or_default();
     // Tests are in target/PROFILE/deps/, programs in target/PROFILE/.
-    let folders: Vec<PathBuf> = running.ancestors().skip(1).take(2).map(Path::to_path_buf).collect();
+    let folders: Vec<PathBuf> = own.ancestors().skip(1).take(2).map(Path::to_path_buf).collect();
     let found = folders.iter().map(|folder| folder.join(name)).find(|file| file.is_file());
     found.ok_or(Error::NotBuilt { program: name.into(), folders })
 }

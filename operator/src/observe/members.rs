@@ -51,9 +51,9 @@ pub async fn ask(
     .await;
     let members = answers.iter().filter_map(|(ordinal, answer)| Some((*ordinal, answer.as_ref().ok()?.0.clone())));
     connections.all().extend(members);
-    let running = answers.iter().filter_map(|(_, answer)| answer.as_ref().ok().map(|(_, state)| state));
+    let states = answers.iter().filter_map(|(_, answer)| answer.as_ref().ok().map(|(_, state)| state));
     let cluster =
-        cluster.or_else(|| running.filter(|one| one.phase == MemberPhase::Running).find_map(|one| one.cluster_id));
+        cluster.or_else(|| states.filter(|one| one.phase == MemberPhase::Running).find_map(|one| one.cluster_id));
     let mut seen = BTreeMap::new();
     let mut able = Vec::new();
     for (ordinal, answer) in answers {

@@ -25,7 +25,7 @@ pub enum MaintenanceState {
     /// No member can free much space.
     Done,
     /// This member is being defragmented.
-    Running(u32),
+    Defragmenting(u32),
     /// This member is next, and can free so many bytes.
     Due(u32, i64),
     /// The defragmentation of this member failed, for this reason. It is tried again after the pause.
@@ -66,7 +66,7 @@ pub fn maintenance_state(desired: &Desired, observed: &Observed, facts: &Facts, 
     let members: Vec<(u32, &MemberState)> =
         facts.voters.keys().rev().filter_map(|ordinal| Some((*ordinal, state(observed, *ordinal)?))).collect();
     if let Some(ordinal) = defragmenting(observed, facts) {
-        return MaintenanceState::Running(ordinal);
+        return MaintenanceState::Defragmenting(ordinal);
     }
     let wasteful = || members.iter().filter(move |(_, member)| member.reclaimable_bytes() >= reclaimable_min);
     if let Some((ordinal, _)) = wasteful().find(|(_, member)| member.lacks_maintenance()) {

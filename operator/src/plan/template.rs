@@ -220,9 +220,9 @@ fn go_on(context: Context<'_>, record: &Record, turn: &Turn) -> Result<Step, End
     let is_wanted = record.edition(&desired.template) == Some(turn.edition);
     let is_taken_back = is_proven && trouble(observed, turn.ordinal).is_some();
     if !is_wanted && !is_taken_back {
-        let running = observed.pods.get(&turn.ordinal).filter(|pod| is_proven && pod.ready && !pod.deleting);
+        let ready = observed.pods.get(&turn.ordinal).filter(|pod| is_proven && pod.ready && !pod.deleting);
         let other = || over("the spec asks for something else");
-        return Err(running.map_or_else(other, |pod| Ended::Recovered(pod.edition)));
+        return Err(ready.map_or_else(other, |pod| Ended::Recovered(pod.edition)));
     }
     let name = desired.pod(turn.ordinal);
     let Some(pod) = observed.pods.get(&turn.ordinal).filter(|pod| !pod.deleting) else {
@@ -358,10 +358,9 @@ fn to_be_taken_back(context: Context<'_>, record: &Record) -> Option<TakenBack> 
     let others = record.editions.others.iter().filter(|one| one.failure.is_none()).map(|one| one.number);
     // One that is killed again and again answers in between.
     let is_sound = |(ordinal, pod): (&u32, &PodSeen)| pod.trouble.is_empty() && answers(observed, *ordinal);
-    let running: Vec<u32> = observed.pods.iter().filter(|one| is_sound(*one)).map(|(_, pod)| pod.edition).collect();
+    let sound: Vec<u32> = observed.pods.iter().filter(|one| is_sound(*one)).map(|(_, pod)| pod.edition).collect();
     let remembered = || observed.pods.values().all(|pod| pod.edition != proven).then_some(proven);
-    let edition =
-        std::iter::once(proven).chain(others).find(|edition| running.contains(edition)).or_else(remembered)?;
+    let edition = std::iter::once(proven).chain(others).find(|edition| sound.contains(edition)).or_else(remembered)?;
     let template = readable(context, record, edition)?;
     observed.pods.iter().filter(|(_, pod)| pod.edition != edition).find_map(|(ordinal, pod)| {
         let is_due = pod.readiness_since.is_some_and(|since| is_lasting(context, since));

@@ -22,7 +22,7 @@ pub(super) fn refused(context: Context<'_>, record: &Record) -> Option<Step> {
     }
     let too_far = || {
         let wanted = Minor::of(version)?;
-        let (far, _) = running(observed, record).into_iter().find(|(_, runs)| !runs.is_near(wanted))?;
+        let (far, _) = in_use(observed, record).into_iter().find(|(_, runs)| !runs.is_near(wanted))?;
         let near = allowed(observed, facts).join(", ");
         Some(format!(
             "spec.version is {version}, and members run {far}: they change by one minor version at a time. Possible now: {near}"
@@ -79,14 +79,14 @@ pub fn allowed(observed: &Observed, facts: &Facts) -> Vec<String> {
     let Some(record) = observed.record.record().filter(|record| record.phase == Phase::Founded) else {
         return Vec::new();
     };
-    let (oldest, running) = (oldest(observed, facts, record), running(observed, record));
-    let is_allowed = |one: &Minor| Some(*one) >= oldest && running.iter().all(|(_, runs)| runs.is_near(*one));
+    let (oldest, in_use) = (oldest(observed, facts, record), in_use(observed, record));
+    let is_allowed = |one: &Minor| Some(*one) >= oldest && in_use.iter().all(|(_, runs)| runs.is_near(*one));
     let near = Minor::of(&record.template.version).into_iter().flat_map(Minor::near);
     near.filter(is_allowed).map(|one| one.to_string()).collect()
 }
 
 /// The versions of the pods, and of those that are made now.
-fn running<'a>(observed: &Observed, record: &'a Record) -> Vec<(&'a str, Minor)> {
+fn in_use<'a>(observed: &Observed, record: &'a Record) -> Vec<(&'a str, Minor)> {
     let editions = observed.pods.values().map(|pod| pod.edition).chain([record.editions.proven]);
     let editions: BTreeSet<u32> = editions.collect();
     let versions = editions.into_iter().filter_map(|edition| Some(record.template_of(edition)?.version.as_str()));

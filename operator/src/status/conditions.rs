@@ -512,7 +512,9 @@ fn maintained(view: &View<'_>) -> Said {
         }
         MaintenanceState::Invalid(why) => open("InvalidMaintenance", format!("nobody is defragmented: {why}")),
         MaintenanceState::Done => said(type_::MAINTAINED, true, "Done", "no member holds much of what was compacted"),
-        MaintenanceState::Running(ordinal) => open("Defragmenting", format!("{} is being defragmented", pod(ordinal))),
+        MaintenanceState::Defragmenting(ordinal) => {
+            open("Defragmenting", format!("{} is being defragmented", pod(ordinal)))
+        }
         MaintenanceState::Due(..) if view.desired.paused => {
             open("Paused", "members are defragmented when the cluster is not paused any more".to_owned())
         }

@@ -16,7 +16,7 @@ use crate::http::{Pages, Surface};
 use crate::memory::{Budget, Part};
 use crate::rpc::{Health, Router, Sent};
 
-struct Running {
+struct Listening {
     server: Server,
     metrics: Arc<Metrics>,
     /// Of no meaning for a socket file.
@@ -28,11 +28,11 @@ fn settings() -> Settings {
     Settings { keepalive, streams_max: 100, header_timeout: HEADER_TIMEOUT, rest_timeout: REST_TIMEOUT }
 }
 
-async fn start(url: &str, make: impl FnOnce(Arc<Router>, Arc<Pages>) -> Service) -> Running {
+async fn start(url: &str, make: impl FnOnce(Arc<Router>, Arc<Pages>) -> Service) -> Listening {
     serve(&url.parse().unwrap(), settings(), make).await
 }
 
-async fn serve(url: &Url, settings: Settings, make: impl FnOnce(Arc<Router>, Arc<Pages>) -> Service) -> Running {
+async fn serve(url: &Url, settings: Settings, make: impl FnOnce(Arc<Router>, Arc<Pages>) -> Service) -> Listening {
     serve_by(|server| server, url, settings, make).await
 }
 
@@ -41,7 +41,7 @@ async fn serve_by(
     url: &Url,
     settings: Settings,
     make: impl FnOnce(Arc<Router>, Arc<Pages>) -> Service,
-) -> Running {
+) -> Listening {
     let metrics = Arc::new(Metrics::new(false));
     let router = Router::new(metrics.clone(), Box::new(|_, _| Ok(())), Duration::ZERO)
         .with(HealthServer::new(Health::new(CancellationToken::new())).max_decoding_message_size(1024));
@@ -50,7 +50,7 @@ async fn serve_by(
     let listener = Listener::bind(url, None, false).await.unwrap();
     let address = listener.address().unwrap_or_else(|| ([0, 0, 0, 0], 0).into());
     server.serve(listener, make(Arc::new(router), Arc::new(pages)));
-    Running { server, metrics, address }
+    Listening { server, metrics, address }
 }
 
 async fn get(address: SocketAddr, path: &str) -> String {
@@ -72,11 +72,11 @@ fn ask(service: &str) -> HealthCheckRequest {
 
 #[tokio::test]
 async fn grpc_and_pages_share_a_port() {
-    let running = start("http://localhost:0", Service::both).await;
-    assert!(running.address.is_ipv4());
-    let text = get(running.address, "/health").await;
+    let listening = start("http://localhost:0", Service::both).await;
+    assert!(listening.address.is_ipv4());
+    let text = get(listening.address, "/health").await;
     assert!(text.starts_with("HTTP/1.1 200 OK\r\n") && text.ends_with(r#"{"health":"true","reason":""}"#), "{text}");
-    let mut client = client(running.address).await;
+    let mut client = client(listening.address).await;
     let answer = client.check(ask("")).await.unwrap();
     assert_eq!(answer.into_inner().status(), ServingStatus::Serving);
     let unknown = client.check(ask("x")).await.unwrap_err();
@@ -86,7 +86,7 @@ async fn grpc_and_pages_share_a_port() {
         (large.code(), large.message()),
         (tonic::Code::ResourceExhausted, "grpc: received message larger than max (2003 vs. 1024)")
     );
-    let text = get(running.address, "/metrics").await;
+    let text = get(listening.address, "/metrics").await;
     for line in [
         r#"grpc_server_started_total{grpc_method="Check",grpc_service="grpc.health.v1.Health",grpc_type="unary"} 3"#,
         r#"grpc_server_handled_total{grpc_code="OK",grpc_method="Check",grpc_service="grpc.health.v1.Health",grpc_type="unary"} 1"#,
@@ -95,65 +95,65 @@ async fn grpc_and_pages_share_a_port() {
     ] {
         assert!(text.lines().any(|found| found == line), "{line} is not in\n{text}");
     }
-    assert!(running.metrics.network.client_received_bytes.get() > 2000);
+    assert!(listening.metrics.network.client_received_bytes.get() > 2000);
 }
 
 #[tokio::test]
 async fn connections_on_threads_of_their_own_are_served_until_the_server_stops() {
     let threads = ClientThreads::start().unwrap();
     let url = "http://127.0.0.1:0".parse().unwrap();
-    let running = serve_by(|server| server.on(threads), &url, settings(), Service::both).await;
+    let listening = serve_by(|server| server.on(threads), &url, settings(), Service::both).await;
     // More connections than threads.
     let mut clients = Vec::new();
     for _ in 0..2 * std::thread::available_parallelism().map_or(1, usize::from) {
-        let mut client = client(running.address).await;
+        let mut client = client(listening.address).await;
         client.check(ask("")).await.unwrap();
         clients.push(client);
     }
     let mut stream = clients[0].watch(ask("")).await.unwrap().into_inner();
     assert_eq!(stream.message().await.unwrap().unwrap().status(), ServingStatus::Serving);
-    assert!(get(running.address, "/health").await.starts_with("HTTP/1.1 200 OK"));
-    running.server.stop(Duration::from_millis(20)).await;
+    assert!(get(listening.address, "/health").await.starts_with("HTTP/1.1 200 OK"));
+    listening.server.stop(Duration::from_millis(20)).await;
     assert!(stream.message().await.is_err());
-    assert_eq!(running.metrics.network.client_connections.get(), 0);
+    assert_eq!(listening.metrics.network.client_connections.get(), 0);
 }
 
 #[tokio::test]
 async fn a_service_that_is_not_there_is_named() {
-    let running = start("http://127.0.0.1:0", |rpc, _| Service::rpc(rpc)).await;
-    let channel = tonic::transport::Endpoint::try_from(format!("http://{}", running.address)).unwrap();
+    let listening = start("http://127.0.0.1:0", |rpc, _| Service::rpc(rpc)).await;
+    let channel = tonic::transport::Endpoint::try_from(format!("http://{}", listening.address)).unwrap();
     let channel = channel.connect().await.unwrap();
     let error = quorate_api::etcdserverpb::kv_client::KvClient::new(channel)
         .range(quorate_api::etcdserverpb::RangeRequest::default())
         .await
         .unwrap_err();
     assert_eq!((error.code(), error.message()), (tonic::Code::Unimplemented, "unknown service etcdserverpb.KV"));
-    assert!(get(running.address, "/health").await.starts_with("HTTP/1.1 404 "));
+    assert!(get(listening.address, "/health").await.starts_with("HTTP/1.1 404 "));
 }
 
 #[tokio::test]
 async fn a_metrics_listener_has_no_grpc() {
-    let running = start("http://127.0.0.1:0", |_, pages| Service::pages(pages, Surface::Metrics)).await;
-    assert!(get(running.address, "/metrics").await.contains("etcd_server_has_leader 1"));
-    assert!(client(running.address).await.check(ask("")).await.is_err());
+    let listening = start("http://127.0.0.1:0", |_, pages| Service::pages(pages, Surface::Metrics)).await;
+    assert!(get(listening.address, "/metrics").await.contains("etcd_server_has_leader 1"));
+    assert!(client(listening.address).await.check(ask("")).await.is_err());
 }
 
 #[tokio::test]
 async fn draining_ends_idle_connections_at_once_and_new_ones_after_their_first_requests() {
-    let running = start("http://127.0.0.1:0", Service::both).await;
-    let drain = running.server.drain.clone();
+    let listening = start("http://127.0.0.1:0", Service::both).await;
+    let drain = listening.server.drain.clone();
     let mut buffer = vec![0; 4096];
-    let mut idle = asked(running.address).await;
+    let mut idle = asked(listening.address).await;
     assert_eq!(drain.connections(), 1);
     drain.set(true);
     assert_eq!(idle.read(&mut buffer).await.unwrap(), 0, "it ends");
     // Everything is still served.
-    let mut late = asked(running.address).await;
+    let mut late = asked(listening.address).await;
     assert_eq!(late.read(&mut buffer).await.unwrap(), 0, "it ends as well");
-    let mut client = client(running.address).await;
+    let mut client = client(listening.address).await;
     client.check(ask("")).await.unwrap();
     drain.set(false);
-    let mut kept = asked(running.address).await;
+    let mut kept = asked(listening.address).await;
     kept.write_all(b"GET /livez HTTP/1.1\r\nHost: a\r\n\r\n").await.unwrap();
     assert!(kept.read(&mut buffer).await.unwrap() > 0);
 }
@@ -161,21 +161,21 @@ async fn draining_ends_idle_connections_at_once_and_new_ones_after_their_first_r
 #[tokio::test]
 async fn a_client_that_says_nothing_is_hung_up_on_and_one_that_spoke_is_kept() {
     let url = "http://127.0.0.1:0".parse().unwrap();
-    let running = serve(&url, Settings { header_timeout: Duration::from_secs(5), ..settings() }, Service::both).await;
-    let mut client = client(running.address).await;
+    let listening = serve(&url, Settings { header_timeout: Duration::from_secs(5), ..settings() }, Service::both).await;
+    let mut client = client(listening.address).await;
     client.check(ask("")).await.unwrap();
     // As a proxy keeps it for whoever comes next.
-    let mut kept = asked(running.address).await;
-    let mut silent = TcpStream::connect(running.address).await.unwrap();
-    let mut halting = TcpStream::connect(running.address).await.unwrap();
+    let mut kept = asked(listening.address).await;
+    let mut silent = TcpStream::connect(listening.address).await.unwrap();
+    let mut halting = TcpStream::connect(listening.address).await.unwrap();
     halting.write_all(b"PRI * HTTP/2.0").await.unwrap();
-    let mut unfinished = TcpStream::connect(running.address).await.unwrap();
+    let mut unfinished = TcpStream::connect(listening.address).await.unwrap();
     unfinished.write_all(b"GET /livez HTTP/1.1\r\nHost: a\r\n").await.unwrap();
     let mut byte = [0];
     assert_eq!(silent.read(&mut byte).await.unwrap(), 0, "it ends");
     assert_eq!(halting.read(&mut byte).await.unwrap(), 0, "it ends as well");
     assert_eq!(unfinished.read(&mut byte).await.unwrap(), 0, "so does this one");
-    assert_eq!(running.metrics.network.client_connections.get(), 2, "the others are as old and stay");
+    assert_eq!(listening.metrics.network.client_connections.get(), 2, "the others are as old and stay");
     client.check(ask("")).await.unwrap();
     kept.write_all(b"GET /livez HTTP/1.1\r\nHost: a\r\n\r\n").await.unwrap();
     assert!(kept.read(&mut byte).await.unwrap() > 0);
@@ -184,8 +184,8 @@ async fn a_client_that_says_nothing_is_hung_up_on_and_one_that_spoke_is_kept() {
 #[tokio::test]
 async fn a_client_of_http_1_does_not_keep_its_place_for_ever() {
     let url = "http://127.0.0.1:0".parse().unwrap();
-    let running = serve(&url, Settings { rest_timeout: Duration::from_secs(5), ..settings() }, Service::both).await;
-    let (mut resting, mut halting) = (asked(running.address).await, asked(running.address).await);
+    let listening = serve(&url, Settings { rest_timeout: Duration::from_secs(5), ..settings() }, Service::both).await;
+    let (mut resting, mut halting) = (asked(listening.address).await, asked(listening.address).await);
     halting.write_all(b"GET /livez HTTP/1.1\r\n").await.unwrap();
     let mut byte = [0];
     assert_eq!(resting.read(&mut byte).await.unwrap(), 0, "it ends");
@@ -241,22 +241,22 @@ async fn an_answer_that_a_client_of_http_1_does_not_read_is_counted_until_it_goe
 #[tokio::test]
 async fn stopping_closes_idle_connections_at_once_and_refuses_new_ones() {
     // At the usual address another test might get the port that becomes free.
-    let running = start("http://127.0.0.2:0", Service::both).await;
-    let mut client = client(running.address).await;
+    let listening = start("http://127.0.0.2:0", Service::both).await;
+    let mut client = client(listening.address).await;
     client.check(ask("")).await.unwrap();
-    let mut idle = asked(running.address).await;
-    running.server.stop(Duration::from_secs(60)).await;
+    let mut idle = asked(listening.address).await;
+    listening.server.stop(Duration::from_secs(60)).await;
     assert_eq!(idle.read(&mut [0]).await.unwrap(), 0);
-    assert!(TcpStream::connect(running.address).await.is_err());
+    assert!(TcpStream::connect(listening.address).await.is_err());
 }
 
 #[tokio::test]
 async fn a_stream_that_does_not_end_is_cut_after_the_grace_period() {
-    let running = start("http://127.0.0.1:0", Service::both).await;
-    let mut client = client(running.address).await;
+    let listening = start("http://127.0.0.1:0", Service::both).await;
+    let mut client = client(listening.address).await;
     let mut stream = client.watch(ask("")).await.unwrap().into_inner();
     assert_eq!(stream.message().await.unwrap().unwrap().status(), ServingStatus::Serving);
-    running.server.stop(Duration::from_millis(20)).await;
+    listening.server.stop(Duration::from_millis(20)).await;
     assert!(stream.message().await.is_err());
 }
 
@@ -267,21 +267,21 @@ async fn a_socket_file_is_served_taken_over_from_the_dead_and_removed_at_the_end
     let url: Url = format!("unix://{}", path.display()).parse().unwrap();
     drop(std::os::unix::net::UnixListener::bind(&path).unwrap());
     assert!(path.exists(), "a dead process leaves its file");
-    let running = serve(&url, settings(), Service::both).await;
+    let listening = serve(&url, settings(), Service::both).await;
     assert!(Listener::bind(&url, None, false).await.is_err());
     let mut stream = tokio::net::UnixStream::connect(&path).await.unwrap();
     stream.write_all(b"GET /livez HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n").await.unwrap();
     let mut text = String::new();
     stream.read_to_string(&mut text).await.unwrap();
     assert!(text.ends_with("ok\n"), "{text}");
-    running.server.stop(Duration::from_secs(60)).await;
+    listening.server.stop(Duration::from_secs(60)).await;
     assert!(!path.exists());
 }
 
 #[tokio::test]
 async fn a_taken_port_and_a_missing_certificate_are_explained() {
-    let running = start("http://127.0.0.1:0", Service::both).await;
-    let url: Url = format!("http://{}", running.address).parse().unwrap();
+    let listening = start("http://127.0.0.1:0", Service::both).await;
+    let url: Url = format!("http://{}", listening.address).parse().unwrap();
     let Err(error) = Listener::bind(&url, None, false).await else { panic!("bound twice") };
     assert!(error.to_string().contains("another process has it"), "{error}");
     let Err(error) = Listener::bind(&"https://127.0.0.1:0".parse().unwrap(), None, false).await else {
@@ -292,8 +292,8 @@ async fn a_taken_port_and_a_missing_certificate_are_explained() {
 
 #[tokio::test]
 async fn an_address_for_all_is_reached_by_ipv6_too() {
-    let running = start("http://0.0.0.0:0", Service::both).await;
-    let port = running.address.port();
+    let listening = start("http://0.0.0.0:0", Service::both).await;
+    let port = listening.address.port();
     assert!(get((Ipv4Addr::LOCALHOST, port).into(), "/health").await.starts_with("HTTP/1.1 200 OK"));
     if std::net::TcpListener::bind((Ipv6Addr::LOCALHOST, 0)).is_err() {
         // This machine has no IPv6.

@@ -197,19 +197,19 @@ pub async fn run(mut config: Config, log: logging::Handle) -> Result<(), Error> 
             return Ok(());
         }
     };
-    let running = match started {
-        Ok(running) => running,
+    let serving = match started {
+        Ok(serving) => serving,
         Err(error) => return refusal::hold(error, &config, &lifecycle, early, stop).await,
     };
     let is_told_to_stop = tokio::select! {
-        () = running.ended() => false,
+        () = serving.ended() => false,
         () = lifecycle.recovers() => {
             tracing::warn!("this process ends, to be started anew: then this member is made the only one of a new cluster, as was asked for");
             true
         }
         () = &mut stop => true,
     };
-    let ended = running.stop().await?;
+    let ended = serving.stop().await?;
     let error = match ended {
         Ended::Failed(fatal) => Error::from(fatal),
         Ended::Stopped | Ended::Removed | Ended::SentAway => {
@@ -230,7 +230,7 @@ async fn start(
     directory: &Directory,
     lifecycle: &Arc<Lifecycle>,
     early: &serve::Early,
-) -> Result<serve::Running, Error> {
+) -> Result<serve::Serving, Error> {
     let full = &early.metrics().disk.full;
     // This runs on another thread, because it may take long (undoing a large request, or applying the whole log) and signals must still be
     // handled.
@@ -246,7 +246,7 @@ async fn start(
     // A process of a version before this one lets go of the directory before it has closed the database.
     let open_unlocked = async || wait::for_lock(&open_beside).await;
     let opened = wait::for_room(open_unlocked, note).await?;
-    serve::Running::start(config, opened, lifecycle, early.metrics().clone()).await
+    serve::Serving::start(config, opened, lifecycle, early.metrics().clone()).await
 }
 
 /// Binds an empty directory to the cluster that the flags describe, a new or an existing one. A directory with data ignores these flags.

@@ -1,4 +1,4 @@
-//! Listeners and services of a member. `Early` serves metrics, health and the operator in every phase; `Running` serves clients and peers
+//! Listeners and services of a member. `Early` serves metrics, health and the operator in every phase; `Serving` serves clients and peers
 //! while raft runs.
 
 use std::sync::atomic::{AtomicBool, AtomicU64};
@@ -156,8 +156,8 @@ impl Early {
     }
 }
 
-/// A member whose raft runs.
-pub struct Running {
+/// What serves a member's clients and peers, from the start of its raft on.
+pub struct Serving {
     store: Store,
     server: Arc<Server>,
     /// Tells gRPC's health service and the streams that the member is stopping.
@@ -167,7 +167,7 @@ pub struct Running {
     peers: Vec<tokio::task::JoinHandle<()>>,
 }
 
-impl Running {
+impl Serving {
     /// Starts raft, then serves clients once this member has joined the others.
     ///
     /// # Errors
@@ -177,7 +177,7 @@ impl Running {
         opened: Opened,
         lifecycle: &Arc<Lifecycle>,
         metrics: Arc<Metrics>,
-    ) -> Result<Running, Error> {
+    ) -> Result<Serving, Error> {
         let client = lifecycle.planes().client.as_ref();
         let bind = |urls| Listener::bind_all(urls, client, config.socket_reuse_port);
         let (listeners, http) = (bind(&config.listen_client_urls).await?, bind(&config.listen_client_http_urls).await?);
@@ -204,9 +204,9 @@ impl Running {
         let stopping = CancellationToken::new();
         let server = Server::new(settings(config), metrics.clone()).drained_by(lifecycle.drain().clone()).on(threads);
         let server = Arc::new(server);
-        let running = Running { store: store.clone(), server, stopping, ended, driver, peers };
-        running.serve_clients(config, listeners, http, serve_from, metrics);
-        Ok(running)
+        let serving = Serving { store: store.clone(), server, stopping, ended, driver, peers };
+        serving.serve_clients(config, listeners, http, serve_from, metrics);
+        Ok(serving)
     }
 
     /// Serves clients as soon as this member has joined the others (`ready`); until then their connections wait.

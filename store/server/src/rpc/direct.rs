@@ -369,7 +369,7 @@ mod tests {
         let response = encode(answer).unwrap();
         assert_eq!(charged(), PREFIX_BYTES + bytes, "what it was made of is gone");
         let answered = Box::pin(async move { Ok::<_, Infallible>(response) });
-        let mut body = Call::running(answered, None, Some(Held::new(&budget))).await.into_body();
+        let mut body = Call::accepted(answered, None, Some(Held::new(&budget))).await.into_body();
         assert_eq!(charged(), PREFIX_BYTES + bytes, "the connection has not taken it yet");
         let sent = body.frame().await.unwrap().unwrap().into_data().ok().unwrap();
         assert_eq!(charged(), PREFIX_BYTES + bytes);

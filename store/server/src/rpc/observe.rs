@@ -88,7 +88,7 @@ pub struct Call {
 type Deadline = Pin<Box<Sleep>>;
 
 enum State {
-    Running(BoxFuture<'static, Result<Response<tonic::body::Body>, Infallible>>),
+    Accepted(BoxFuture<'static, Result<Response<tonic::body::Body>, Infallible>>),
     Refused {
         /// `None` once it was given out.
         response: Option<Response<tonic::body::Body>>,
@@ -98,12 +98,12 @@ enum State {
 }
 
 impl Call {
-    pub fn running(
+    pub fn accepted(
         answer: BoxFuture<'static, Result<Response<tonic::body::Body>, Infallible>>,
         observation: Option<Observation>,
         held: Option<Held>,
     ) -> Call {
-        Call { state: State::Running(answer), observation, held, deadline: None }
+        Call { state: State::Accepted(answer), observation, held, deadline: None }
     }
 
     /// Ends a stream when the time limit of its client has passed.
@@ -135,7 +135,7 @@ impl Future for Call {
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Response<Outbound>> {
         let this = self.get_mut();
         let mut response = match &mut this.state {
-            State::Running(answer) => match ready!(answer.as_mut().poll(cx)) {
+            State::Accepted(answer) => match ready!(answer.as_mut().poll(cx)) {
                 Ok(response) => response,
                 Err(never) => match never {},
             },

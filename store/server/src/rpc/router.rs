@@ -181,7 +181,7 @@ impl Router {
             Some(patience) => Box::pin(in_time(patience, answer)),
             None => answer,
         };
-        Call::running(answer, observation, held).within(patience)
+        Call::accepted(answer, observation, held).within(patience)
     }
 }
 
