@@ -122,11 +122,12 @@ done
 "$here/licences.sh" quorate quoratectl >"$work/licences"
 
 name=quorate-$version-linux-$arch
-mkdir -p "$work/$name/config"
-cp "$work"/quorate/usr/bin/quorate "$work"/quoratectl/usr/bin/quoratectl "$root"/{README.md,LICENSE,CHANGELOG.md} "$work/$name/"
+mkdir "$work/$name"
+cp "$work"/quorate/usr/bin/quorate "$work"/quoratectl/usr/bin/quoratectl "$work/$name/"
 cp "$work/licences" "$work/$name/third-party-licences.txt"
-cp -r "$root/docs" "$work/$name/docs"
-cp -r "$root/config/monitoring" "$work/$name/config/monitoring"
+# The manual, and all that it links to.
+(cd "$root" && cp -r --parents LICENSE {README,CHANGELOG,CONTRIBUTING,SECURITY}.md docs {store,operator,e2e}/README.md config/monitoring \
+  docker-compose.yml charts/quorate-operator/{README.md,values.yaml} "$work/$name/")
 settle "$work/$name"
 tar --create --directory="$work" --sort=name --owner=0 --group=0 --numeric-owner "$name" | gzip "-${tar_level}n" >"$output/$name.tar.gz"
 made+=("$name.tar.gz")

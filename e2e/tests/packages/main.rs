@@ -97,10 +97,23 @@ fn the_tarball_holds_programs_that_run_with_their_licence_and_manual() {
     for page in ["README.md", "LICENSE", "CHANGELOG.md", "docs/install.md", "config/monitoring/alerts.yaml"] {
         assert_eq!(fs::read(unpacked.join(page)).unwrap(), fs::read(source(page)).unwrap(), "{page}");
     }
+    assert_eq!(dead_links(&unpacked), [""; 0]);
     let licences = fs::read_to_string(unpacked.join("third-party-licences.txt")).unwrap();
     for holder in ["The LevelDB Authors", "Yann Collet", "The Rust Project Developers"] {
         assert!(licences.contains(holder), "{holder}");
     }
+}
+
+/// The links in the pages below this folder that lead to no file.
+fn dead_links(folder: &Path) -> Vec<String> {
+    let mut dead = Vec::new();
+    for page in run(Command::new("find").arg(folder).args(["-name", "*.md"])).lines().map(Path::new) {
+        let text = fs::read_to_string(page).unwrap();
+        let links = text.split("](").skip(1).filter_map(|rest| rest.split([')', '#']).next());
+        let is_dead = |link: &&str| !link.contains("://") && !page.parent().unwrap().join(link).exists();
+        dead.extend(links.filter(is_dead).map(|link| format!("{link} in {}", page.display())));
+    }
+    dead
 }
 
 /// The services of docker-compose.yml, each with what it shares with the others.
