@@ -1,12 +1,11 @@
 #!/usr/bin/env bash
-# Installs Quorate as `cargo install --git` does where there is no clone, from a repository that it makes of these sources, and tries what
-# was installed. RocksDB is the one of `make setup`, and the programs are not optimised: so most of what they are made of is there from the
-# tests, and only the crates of the repository are compiled.
+# Installs Quorate by the command of docs/install.md, as where there is no clone and no cache, from a repository that it makes of these sources, and
+# tries what was installed. So RocksDB is compiled by its crate.
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 . "$here/env.sh"
 "$here/setup.sh" --for run
-# Also outside the clone, or what another version has built would be of no use.
+# Outside the clone no file names it.
 export RUSTUP_TOOLCHAIN=${RUSTUP_TOOLCHAIN:-$QUORATE_RUST_VERSION}
 
 # Cargo keeps a copy of each repository that it installed from: this is always the same one.
@@ -14,14 +13,8 @@ work=$QUORATE_CACHE/build/install
 exec 9>"$work.lock"
 await_lock 9 cargo-install
 rm -rf "$work"
-mkdir -p "$work/quorate" "$CARGO_TARGET_DIR/debug"
-touch "$work/began"
-clean() {
-  # The next commit is another repository to cargo, which compiles its crates anew.
-  find "$CARGO_TARGET_DIR/debug" -newer "$work/began" -name '*quorate*' -prune -exec rm -rf {} +
-  rm -rf "$work"
-}
-trap clean EXIT
+mkdir -p "$work/quorate"
+trap 'rm -rf "$work"' EXIT
 # Without the owner: git refuses a folder that is another user's.
 rsync -rlp --exclude=/.git --exclude=/target --exclude=/.cache "$here/../" "$work/quorate/"
 cd "$work/quorate"
@@ -30,8 +23,10 @@ git add --all
 git -c user.name=test -c user.email=test@localhost -c commit.gpgsign=false commit --quiet --message sources
 # From here nothing of the sources but what cargo fetches has an effect.
 cd /
-echo "cargo-install: compiling quorate and quoratectl (some 5 minutes on two cores after 'make test', 15 without it)"
-cargo install --debug --locked --git "file://$work/quorate" --root "$work/installed" quorate quoratectl
+echo "cargo-install: compiling RocksDB, quorate and quoratectl (some 25 minutes on two cores)"
+env -u ROCKSDB_LIB_DIR -u ROCKSDB_STATIC -u CC -u CXX CARGO_TARGET_DIR="$work/target" \
+  cargo install --locked --git "file://$work/quorate" --root "$work/installed" quorate quoratectl 2>&1 | tee "$work/said"
+grep -q 'RocksDB is compiled from its sources' "$work/said" || { echo "cargo-install: nothing said how long RocksDB takes" >&2; exit 1; }
 "$work/installed/bin/quorate" --version | grep '^etcd Version: '
 "$work/installed/bin/quoratectl" version | grep '^quoratectl version: '
 "$here/try-programs.sh" "$work/installed/bin"
