@@ -27,4 +27,6 @@ etcd's own etcdctl takes the same commands, and finds the member there without a
 
 TEXT
 cd "$QUORATE_CACHE/run"
+# The member takes such variables for settings, and would warn of those of these scripts.
+unset QUORATE_{CACHE,SRC,TOOLS,ARCH,ROCKSDB_VERSION}
 exec "$programs/quorate" --log-level=warn "$@"
