@@ -63,7 +63,7 @@ go_clients() {
     echo "clients: building the Go clients"
     rm -rf "$folder.new"
     mkdir "$folder.new"
-    (cd "$source/go" && CGO_ENABLED=0 go build -trimpath -o "$folder.new/" ./...)
+    (cd "$source/go" && tune_go && go build -o "$folder.new/" ./...)
     mv "$folder.new" "$folder"
   fi
   place go "$folder"

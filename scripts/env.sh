@@ -45,6 +45,19 @@ await_lock() { # DESCRIPTOR WHO-ASKS
   flock "$1"
 }
 
+# Sets how Go builds, for the scripts that do. With the same flags they share all compiled packages. Debug data would be stripped anyway. Where there is
+# memory for it, the compiler collects its garbage less often.
+tune_go() {
+  local parallel=${QUORATE_GO_PARALLEL:-$(nproc)}
+  export CGO_ENABLED=0 GOFLAGS="-p=$parallel -buildvcs=false -trimpath -gcflags=all=-dwarf=false"
+  [ "$(available_kilobytes)" -lt $((parallel * 5000000)) ] || export GOGC=400
+}
+
+available_kilobytes() { awk '$1 == "MemAvailable:" {print $2}' /proc/meminfo; }
+
+# Whether the compilers of Go and of Rust have memory enough to run side by side.
+can_build_beside() { [ "$(available_kilobytes)" -ge 8000000 ]; }
+
 # A test hears of its package in these. A cargo that it starts must not: ring's build script watches them, and would be run anew,
 # with all that stands on it built anew, in that cargo and in the next one outside.
 unset "${!CARGO_PKG_@}" "${!CARGO_MANIFEST_@}" "${!CARGO_BIN_@}" CARGO_CRATE_NAME CARGO_PRIMARY_PACKAGE

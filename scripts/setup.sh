@@ -2,11 +2,11 @@
 # Makes a machine ready: Debian packages, the Rust of rust-toolchain.toml by rustup, and in the cache what is built once. rustup and Go must be there.
 # Changes nothing when all is there.
 #
-#   scripts/setup.sh [--for run|up|test|long|pictures]
+#   scripts/setup.sh [--for run|up|test|long|pictures] [--no-tools]
 #
 # run: what a member needs (RocksDB). up: also the packages for a Kubernetes, whose parts scripts/up.sh builds. test, the default: these parts, and what
 # only tests need (Helm, cargo-deny, clients). long: also what only `make test-long` needs (Flux, PostgreSQL with Patroni, Java, protoc, QEMU, etcd's own
-# tests). pictures: test, and what `make pictures` needs (Chromium, Grafana's components).
+# tests). pictures: test, and what `make pictures` needs (Chromium, Grafana's components). --no-tools leaves scripts/tools.sh to the caller.
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 root=$(dirname "$here")
@@ -209,7 +209,7 @@ check_rust
 "$here/rocksdb.sh"
 case "$purpose" in
   test | long | pictures)
-    "$here/tools.sh"
+    [ "${3:-}" = --no-tools ] || "$here/tools.sh"
     "$here/deny.sh" --install
     "$here/clients.sh"
     if [ "$purpose" = long ]; then

@@ -3,7 +3,7 @@
 # ends with the line "N passed, N failed" over all test runners. A failed stage does not stop the later ones.
 #
 #   scripts/stages.sh                the stages of `make test`
-#   scripts/stages.sh STAGE ...      only these: format lint deny generated unit integration differential e2e chaos long
+#   scripts/stages.sh STAGE ...      only these: format lint deny generated unit integration differential chaos e2e long
 set -uo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 . "$here/env.sh"
@@ -18,8 +18,8 @@ started=${QUORATE_TEST_STARTED:-$(date +%s)}
 cache=${QUORATE_CACHE_WAS:-warm}
 total_passed=0
 total_failed=0
-TOTAL_BUDGET_WARM=1800  # 30 minutes
-TOTAL_BUDGET_EMPTY=4200 # 70 minutes
+TOTAL_BUDGET_WARM=1500  # 25 minutes
+TOTAL_BUDGET_EMPTY=3600 # 60 minutes
 
 # Seconds per stage on two cores: with a warm cache, with an empty one, and the limit after which a stage is stopped.
 budget() {
@@ -33,7 +33,7 @@ budget() {
     differential) echo 200 280 900 ;;
     e2e) echo 750 970 3000 ;;
     chaos) echo 300 350 900 ;;
-    long) echo 7800 8700 16200 ;;
+    long) echo 9000 9900 18000 ;;
   esac
 }
 
@@ -66,6 +66,14 @@ tested_programs() {
     esac
     printf -- '--bin %s ' "$name"
   done
+}
+
+# Builds the programs in Go that a stage runs, or waits while scripts/test.sh does.
+await_tools() { # STAGE
+  case "$1" in
+    integration | differential | chaos) scripts/tools.sh etcd etcdctl versitygw fake-gcs-server ;;
+    e2e | long) scripts/tools.sh ;;
+  esac
 }
 
 run_format() { cargo fmt --all --check; }
@@ -124,7 +132,6 @@ run_long() {
   QUORATE_TEST_LONG=1 cargo test --workspace --test cluster -- --nocapture any_number_of_keys || status=1
   QUORATE_TEST_LONG=1 cargo test --workspace --test chaos -- --nocapture members_restarted || status=1
   scripts/cross-packages.sh || status=1
-  # Last, because it takes its programs out of the target folder.
   scripts/cargo-install.sh || status=1
   return $status
 }
@@ -148,7 +155,7 @@ longest() {
 # What a person wants to see while a stage runs; everything is in its log.
 condensed() {
   case "$1" in
-    e2e) grep --line-buffered -E '^ +Running|^test |^error' ;;
+    e2e) grep --line-buffered -E '^ +Running|^test |^error|^tools: .*(waiting|building|built in)' ;;
     long) grep --line-buffered -E '^ +Running|^test |^error|^seed |^[0-9]+ seeds|^(setup|rust-std|rocksdb|packages|cross-packages|cargo-install|try-programs): ' ;;
     *) grep --line-buffered -E '^ +Running|^test result|^test .* FAILED|^error' ;;
   esac || true
@@ -210,12 +217,12 @@ run_stage() {
 }
 
 if [ "${1:-}" = --only ]; then
-  "run_$2"
+  await_tools "$2" && "run_$2"
   exit
 fi
-[ $# -gt 0 ] || set -- format lint deny generated unit integration differential e2e chaos
+[ $# -gt 0 ] || set -- format lint deny generated unit integration differential chaos e2e
 for stage in "$@"; do
-  [ -n "$(budget "$stage")" ] || { echo "stages: unknown stage $stage (there are: format lint deny generated unit integration differential e2e chaos long)" >&2; exit 2; }
+  [ -n "$(budget "$stage")" ] || { echo "stages: unknown stage $stage (there are: format lint deny generated unit integration differential chaos e2e long)" >&2; exit 2; }
 done
 for stage in "$@"; do run_stage "$stage"; done
 

@@ -13,15 +13,15 @@ export QUORATE_TEST_STARTED=$(date +%s)
 [ "$(id -u)" = 0 ] || echo "test: without root all tests fail that need namespaces, mounts or Kubernetes: 'sudo make test' runs them, too"
 
 log="$QUORATE_CACHE/logs/setup.log"
-# $QUORATE_CACHE_WAS decides: 1800 s for RocksDB (12 minutes), the Kubernetes parts and Helm (12 minutes), cargo-deny (3 minutes) and the
-# packages.
+# On an empty cache it is mostly RocksDB, and then the packages and the clients.
 budget=15
-[ "$QUORATE_CACHE_WAS" = warm ] || budget=1800
+[ "$QUORATE_CACHE_WAS" = warm ] || budget=480
 printf '== setup (budget %d s, %s cache)\n' "$budget" "$QUORATE_CACHE_WAS"
 status=0
 purpose=test
 case " $* " in *" long "*) purpose=long ;; esac
-"$here/setup.sh" --for "$purpose" 2>&1 | tee "$log" || status=$?
+# Each stage waits for the programs in Go that it needs (scripts/stages.sh).
+"$here/setup.sh" --for "$purpose" --no-tools 2>&1 | tee "$log" || status=$?
 took=$(($(date +%s) - QUORATE_TEST_STARTED))
 if [ "$status" != 0 ]; then
   printf '== setup FAILED after %d s (budget %d s); log: %s\n0 passed, 1 failed\n' "$took" "$budget" "$log"
@@ -30,4 +30,13 @@ fi
 printf '== setup ok: %d s (budget %d s)\n' "$took" "$budget"
 # The copy has no history; the simulator's log of hours names the commit.
 export QUORATE_COMMIT=${QUORATE_COMMIT:-$(git -C "$here" describe --always --dirty=+ 2>/dev/null || echo unknown)}
-exec "$here/in-copy" scripts/stages.sh "$@"
+if [ $# = 0 ] && can_build_beside; then
+  # Compilers and tests leave the processors idle for minutes altogether, and these builds take only that time. They have a process group of their own
+  # (-m), so that they end with this script.
+  set -m
+  nice -n 19 "$here/tools.sh" </dev/null >"$QUORATE_CACHE/logs/tools.log" 2>&1 &
+  tools=$!
+  set +m
+  trap 'kill -- "-$tools" 2>/dev/null || true' EXIT
+fi
+"$here/in-copy" scripts/stages.sh "$@"

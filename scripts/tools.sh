@@ -14,12 +14,11 @@ here=$(cd "$(dirname "$0")" && pwd)
 
 sources=$here/../e2e/tools
 tools=$QUORATE_CACHE/tools
+# In the order in which the stages of `make test` need them.
 modules="pause etcd etcdctl versitygw fake-gcs-server coredns helm prometheus kubernetes"
 long="source-controller kustomize-controller"
 
-export CGO_ENABLED=0 GOFLAGS="-p=${QUORATE_GO_PARALLEL:-$(nproc)} -buildvcs=false -trimpath"
-# Kubernetes needs gigabytes there, and /tmp may be in memory.
-export GOTMPDIR="$tools/.tmp"
+tune_go
 
 # The folder of a module: its content and the recipe that builds it name it.
 folder() { # NAME
@@ -119,12 +118,10 @@ done
 [ $# = 0 ] || modules="$*"
 
 mkdir -p "$tools/bin"
-# One builder at a time; a second one waits and then finds everything built.
-exec 9> "$tools/.lock"
-await_lock 9 tools
-rm -rf "$GOTMPDIR" && mkdir "$GOTMPDIR"
-
 for name in $modules; do
+  # One builder of a module at a time; a second one waits and then finds it built.
+  exec 9> "$tools/.$name.lock"
+  await_lock 9 "tools: $name"
   target=$(folder "$name")
   if built "$name" "$target"; then
     echo "tools: $name is built ($target)"
@@ -138,7 +135,9 @@ for name in $modules; do
     echo "tools: building $name into $target ($(duration "$name"))"
     start=$SECONDS
     # Into a folder beside it first, so that an interrupted build is never taken for a whole one.
-    rm -rf "$target.part" && mkdir -p "$target.part"
+    # Kubernetes needs gigabytes of temporary files, and /tmp may be in memory.
+    export GOTMPDIR="$tools/.$name.tmp"
+    rm -rf "$target.part" "$GOTMPDIR" && mkdir -p "$target.part" "$GOTMPDIR"
     # Without the lock, which its last sleep would keep.
     progress "$name" 9>&- &
     ticker=$!
@@ -147,8 +146,11 @@ for name in $modules; do
     (cd "$sources/$name" && nice -n 10 bash -c "$(declare -f version "build_$name"); set -euo pipefail; build_$name '$target.part'")
     kill $ticker 2>/dev/null || true
     trap - EXIT
-    rm -rf "$target" && mv "$target.part" "$target"
+    rm -rf "$target" "$GOTMPDIR" && mv "$target.part" "$target"
     echo "tools: $name built in $((SECONDS - start)) s"
   fi
-  for program in $(programs "$name"); do ln -sfn "$target/$program" "$tools/bin/$program"; done
+  for program in $(programs "$name"); do
+    # A link that is right stays, because tests may be using it.
+    [ "$tools/bin/$program" -ef "$target/$program" ] || ln -sfn "$target/$program" "$tools/bin/$program"
+  done
 done

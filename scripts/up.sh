@@ -29,8 +29,7 @@ scripts/tools.sh --ready pause coredns kubernetes </dev/null &
 tools=$!
 set +m
 trap 'kill -- "-$tools" 2>/dev/null || true' EXIT
-# The compilers of both together may need so many kB of memory. With less, one goes after the other.
-[ "$(awk '$1 == "MemAvailable:" {print $2}' /proc/meminfo)" -ge 8000000 ] || wait "$tools"
+can_build_beside || wait "$tools"
 # With the program that starts Kubernetes.
 scripts/image.sh --profile "$profile" --output "$images" --with quorate-local
 wait "$tools" || { echo "up: Kubernetes was not built; 'tools' or 'go' said why above" >&2; exit 1; }
