@@ -170,7 +170,9 @@ impl Loop {
         }
         // Committed entries that are not applied are replayed before the first tick.
         self.turn()?;
-        let mut next_tick = Instant::now() + self.driver.heartbeat;
+        // A sole voter begins to lead at its first tick, and has nobody to wait for.
+        let first_wait = if self.driver.node.status().sole_voter { Duration::ZERO } else { self.driver.heartbeat };
+        let mut next_tick = Instant::now() + first_wait;
         loop {
             // Do not sleep while results wait to be handled.
             let deadline = if self.events.is_empty() { next_tick } else { Instant::now() };
