@@ -170,10 +170,13 @@ impl Loop {
         }
         // Committed entries that are not applied are replayed before the first tick.
         self.turn()?;
-        // A sole voter begins to lead at its first tick, and has nobody to wait for.
-        let first_wait = if self.driver.node.status().sole_voter { Duration::ZERO } else { self.driver.heartbeat };
-        let mut next_tick = Instant::now() + first_wait;
+        let mut next_tick = Instant::now() + self.driver.heartbeat;
+        let mut has_ticked_early = false;
         loop {
+            // Only once, so that the node's clock stays right if something else keeps this member from leading.
+            if !has_ticked_early && self.leads_at_next_tick() {
+                (next_tick, has_ticked_early) = (Instant::now(), true);
+            }
             // Do not sleep while results wait to be handled.
             let deadline = if self.events.is_empty() { next_tick } else { Instant::now() };
             let drained = self.driver.inner.inbox.drain(deadline, self.read_token);
@@ -210,6 +213,12 @@ impl Loop {
                 return Ok(ended);
             }
         }
+    }
+
+    /// Whether this is a sole voter that has replayed its log and does not lead yet. It has nobody to wait for.
+    fn leads_at_next_tick(&self) -> bool {
+        let NodeStatus { sole_voter, role, applied, commit, .. } = self.driver.node.status();
+        sole_voter && role != Role::Leader && applied >= commit
     }
 
     /// Counts heartbeats that a leader sends a whole interval too late, as etcd does: the member is overloaded.
