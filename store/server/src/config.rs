@@ -310,6 +310,10 @@ pub enum Warning {
     UnknownKey {
         key: String,
     },
+    /// Flags and variables that are set beside `--config-file`. As in etcd, they do not count.
+    BesideFile {
+        names: Vec<String>,
+    },
     Inert {
         name: String,
         reason: &'static str,
@@ -358,6 +362,9 @@ impl fmt::Display for Warning {
         match self {
             Warning::UnknownVariable { variable } => write!(f, "unrecognized environment variable {variable}"),
             Warning::UnknownKey { key } => write!(f, "--config-file: {key} is not known and has no effect"),
+            Warning::BesideFile { names } => {
+                write!(f, "only --config-file counts, so these are ignored: {}; write them into it", names.join(", "))
+            }
             Warning::Inert { name, reason } => write!(f, "--{name} does nothing: {reason}"),
             Warning::Replaced { name, by } => write!(f, "--{name} is accepted for etcd's sake and has no effect: {by}"),
             Warning::TlsUnused { plane, url } => {

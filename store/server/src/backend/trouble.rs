@@ -62,6 +62,10 @@ impl Troubles {
 
     /// Whether a message is logged, or only counted.
     fn is_logged(&self, message: &str) -> bool {
+        // RocksDB says so for each family, of options that only writes need.
+        if message.contains("for read only DB") {
+            return false;
+        }
         !is_no_space(message) || self.full_lines.fetch_add(1, Ordering::Relaxed) == 0
     }
 

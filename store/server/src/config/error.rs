@@ -19,6 +19,8 @@ pub enum Error {
     InvalidBool { name: &'static str, text: String },
     #[error("{0:?} is not a valid flag")]
     Positional(String),
+    #[error("Quorate has no command {0}: give clients the endpoints of the members themselves")]
+    NoProxy(String),
     #[error("invalid value {text:?} for {variable}: {source}")]
     InvalidVariable { variable: String, text: String, source: value::Error },
     #[error(

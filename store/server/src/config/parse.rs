@@ -69,7 +69,11 @@ pub fn parse(
     }
     let environment: Vec<(String, String)> = environment.into_iter().collect();
     match values.config_file(&environment) {
-        Some(path) => values = Values::of_file(&path)?,
+        Some(path) => {
+            let names = values.beside_file(&environment);
+            values = Values::of_file(&path)?;
+            values.warnings.extend((!names.is_empty()).then_some(Warning::BesideFile { names }));
+        }
         None => values.read_environment(environment)?,
     }
     values.check_standing()?;
@@ -78,7 +82,12 @@ pub fn parse(
 
 impl Values {
     fn read_arguments(&mut self, arguments: impl IntoIterator<Item = String>) -> Result<Option<Asked>, Error> {
-        let mut arguments = arguments.into_iter();
+        let mut arguments = arguments.into_iter().peekable();
+        // etcd's image has no entry point, so commands for it begin with the program's name. Ours has one.
+        arguments.next_if(|first| !first.starts_with('-') && first.rsplit('/').next() == Some("etcd"));
+        if let Some(command) = arguments.next_if(|first| ["gateway", "grpc-proxy"].contains(&first.as_str())) {
+            return Err(Error::NoProxy(command));
+        }
         let mut version = false;
         while let Some(argument) = arguments.next() {
             let Some(name) = argument.strip_prefix('-') else { return Err(Error::Positional(argument)) };
@@ -117,6 +126,14 @@ impl Values {
         let mut named = vec![self.text(CONFIG_FILE)];
         named.extend(flag(CONFIG_FILE).variables().iter().filter_map(|name| variable(name)));
         named.into_iter().find(|path| !path.is_empty())
+    }
+
+    /// The flags and variables that are set, although a file replaces them all.
+    fn beside_file(&self, environment: &[(String, String)]) -> Vec<String> {
+        let is_set = |name: &String| environment.iter().any(|(known, value)| known == name && !value.is_empty());
+        let others = || table::all().filter(|flag| flag.name != CONFIG_FILE);
+        let flags = others().filter(|flag| self.set.contains_key(flag.name)).map(|flag| format!("--{}", flag.name));
+        flags.chain(others().flat_map(|flag| flag.variables()).filter(is_set)).collect()
     }
 
     fn of_file(path: &str) -> Result<Values, Error> {

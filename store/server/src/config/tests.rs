@@ -156,6 +156,11 @@ fn wrong_command_lines_are_refused_with_etcds_texts_and_codes() {
         (&["--"], 2, "bad flag syntax: --"),
         (&["--name"], 2, "flag needs an argument: -name"),
         (&["stray"], 1, r#""stray" is not a valid flag"#),
+        (
+            &["grpc-proxy", "start"],
+            1,
+            "Quorate has no command grpc-proxy: give clients the endpoints of the members themselves",
+        ),
         (&["--heartbeat-interval=x"], 2, r#"invalid value "x" for flag -heartbeat-interval: parse error"#),
         (&["--grpc-keepalive-interval=5"], 2, r#"invalid value "5" for flag -grpc-keepalive-interval: parse error"#),
         (&["--strict-reconfig-check=foo"], 2, r#"invalid boolean value "foo" for -strict-reconfig-check: parse error"#),
@@ -343,7 +348,9 @@ fn a_file_of_settings_replaces_flags_and_variables() {
     let path = folder.path().join("etcd.conf.yml").display().to_string();
     let text = "name: m1\nlisten-client-urls: http://127.0.0.1:1\ngrpc-keepalive-interval: 1000000000\nproxy: 'off'\n";
     std::fs::write(&path, text).unwrap();
-    let by_flag = serve(&["--config-file", &path, "--name=ignored"], &[("ETCD_DATA_DIR", "ignored")]).unwrap();
+    let mut by_flag = serve(&["--config-file", &path, "--name=ignored"], &[("ETCD_DATA_DIR", "ignored")]).unwrap();
+    let names = vec!["--name".to_owned(), "ETCD_DATA_DIR".to_owned()];
+    assert_eq!(by_flag.warnings.pop(), Some(Warning::BesideFile { names }));
     let by_variable = serve(&[], &[("ETCD_CONFIG_FILE", &path)]).unwrap();
     for config in [by_flag, by_variable] {
         assert_eq!((config.name.as_str(), config.data_dir), ("m1", PathBuf::from("m1.etcd")));
@@ -372,6 +379,14 @@ self-signed-cert-validity: 1, log-level: debug, logger: zap, log-outputs: [stder
 auto-compaction-mode: periodic, auto-compaction-retention: '1',
 cipher-suites: [TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256, TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384],
 tls-min-version: TLS1.2, tls-max-version: TLS1.3}";
+
+#[test]
+fn a_command_for_etcds_image_is_taken_with_the_name_of_the_program() {
+    for program in ["etcd", "/usr/local/bin/etcd"] {
+        assert_eq!(serve(&[program, "--name=m1"], &[]).unwrap().name, "m1");
+    }
+    assert_eq!(serve(&["--data-dir=/var/lib/etcd"], &[]).unwrap().data_dir, PathBuf::from("/var/lib/etcd"));
+}
 
 #[test]
 fn the_sample_file_of_etcd_is_taken() {

@@ -25,12 +25,14 @@ pub enum Error {
     )]
     MemberMissing { path: PathBuf },
     #[error(
-        "{path} holds an etcd data directory, which this server does not run on. To go on with its data, stop that etcd, then make a \
-         directory of them with this member's --name, --initial-cluster and --initial-advertise-peer-urls, `quoratectl snapshot restore {path}/member/snap/db --skip-hash-check --data-dir NEW`, \
+        "{path} holds an etcd data directory, which this server does not run on. To go on with its data, stop that etcd, convert them by \
+         `quoratectl snapshot restore {path}/member/snap/db --skip-hash-check --data-dir NEW` with this member's --name, --initial-cluster and --initial-advertise-peer-urls, \
          and start this server with --data-dir NEW",
         path = .path.display()
     )]
     Etcd { path: PathBuf },
+    #[error("an etcd has data on this machine that are not moved yet: {} says how to go on with them, or without", .note.display())]
+    EtcdNotMoved { note: PathBuf },
     #[error("data-dir {path:?} not empty or could not be read")]
     NotEmpty { path: PathBuf },
     #[error("wal-dir {path:?} exists")]
@@ -53,7 +55,7 @@ pub enum Error {
         .path.display()
     )]
     Removed { path: PathBuf, cluster_id: u64, member_id: u64 },
-    #[error("{} holds no write-ahead log although one was begun: check --wal-dir, or rebuild this member", .path.display())]
+    #[error("{} holds no write-ahead log although one was begun: check --wal-dir, move the files of the log here if they are elsewhere, or rebuild this member", .path.display())]
     LogLost { path: PathBuf },
     #[error(
         "{} holds the write-ahead log of another data directory ({segment}), and {} ({own}) has begun none: check --wal-dir \
@@ -89,7 +91,7 @@ pub enum Error {
         .path.display()
     )]
     Permission { operation: &'static str, path: PathBuf, uid: u32, gid: u32, source: io::Error },
-    #[error("{} is on a read-only file system ({operation}): remount it, or move the member to another disk", .path.display())]
+    #[error("{} is on a read-only file system ({operation}): remount it, or move the member to another disk; a service of systemd needs it in ReadWritePaths", .path.display())]
     ReadOnly { operation: &'static str, path: PathBuf },
     #[error("no space for the {operation} of {}: {source}; free space or grow the volume", .path.display())]
     NoSpace { operation: &'static str, path: PathBuf, source: io::Error },
@@ -112,6 +114,7 @@ impl Error {
             | Error::Malformed { .. }
             | Error::MemberMissing { .. }
             | Error::Etcd { .. }
+            | Error::EtcdNotMoved { .. }
             | Error::Foreign { .. }
             | Error::RestoreUnfinished { .. }
             | Error::OtherCluster { .. }

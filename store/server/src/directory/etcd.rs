@@ -8,6 +8,9 @@ use super::atomic;
 /// The folder in which etcd keeps all its data.
 pub(super) const PLACE: &str = "member";
 
+/// The Debian package puts this file into the data directory if it finds data of an etcd, so that no empty member takes its place.
+pub(super) const NOT_MOVED: &str = "etcd_data_not_moved";
+
 const TEXT: &[u8] = b"This directory holds the data of Quorate. etcd cannot read them, and this file keeps it from starting with an empty \
 database beside them.\nThe way back to etcd: start Quorate here, `quoratectl snapshot save backup.db`, and \
 `etcdutl snapshot restore backup.db --data-dir=NEW`.\n";

@@ -423,6 +423,10 @@ fn refuse_foreign_content(path: &Path) -> Result<(), Error> {
     if path.join(etcd::PLACE).is_dir() {
         return Err(Error::Etcd { path: path.to_owned() });
     }
+    let note = path.join(etcd::NOT_MOVED);
+    if note.exists() {
+        return Err(Error::EtcdNotMoved { note });
+    }
     for entry in std::fs::read_dir(path).map_err(Error::writing("listing", path))? {
         let entry = entry.map_err(Error::writing("listing", path))?;
         let name = entry.file_name();

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use quorate_api::admin;
 use quorate_core::log::MemberId;
-use quorate_core::membership;
+use quorate_core::membership::{self, Membership};
 
 use super::{Error, ask, discovery, lifecycle};
 use crate::config::{Config, Founding, InitialMember, Url, url::Scheme};
@@ -86,6 +86,19 @@ pub async fn found(
     }
     lifecycle::bind_founded(directory, &named, token, &config.name, None)?;
     Ok(())
+}
+
+/// Warns a member that is a cluster of its own although its flags list others. A directory with data ignores these flags, as in etcd. So each of several
+/// such members looks healthy, and has other data.
+pub fn warn_if_alone(founding: &Founding, membership: &Membership) {
+    let (Founding::New { members, .. } | Founding::Existing { members, .. }) = founding else { return };
+    if members.len() > 1 && membership.members().count() == 1 {
+        tracing::warn!(
+            "--initial-cluster lists {} members, but this one is a cluster of its own, because its data directory says so. If it is to be one of \
+             them, stop it, and delete its data or restore them with that list. If not, remove the others from the list",
+            members.len()
+        );
+    }
 }
 
 /// A cluster that runs and has a member with these URLs, which is not the one to be founded: that cluster is another one, or added the member

@@ -67,8 +67,8 @@ pub enum Error {
     #[error("discovery failed: {0}")]
     Discovery(#[from] discovery::Error),
     #[error(
-        "cannot learn the cluster from the members of --initial-cluster: {failures}; start this member while they run. It joins members of \
-         Quorate alone; docs/migration.md says how to move from etcd"
+        "cannot learn the cluster from the members of --initial-cluster: {failures}; start this member while they run. It joins only members \
+         of Quorate; docs/migration.md says how to move from etcd"
     )]
     NoPeer { failures: String },
     #[error(

@@ -19,7 +19,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::open::Opened;
-use super::{Error, Lifecycle, publish, ready};
+use super::{Error, Lifecycle, found, publish, ready};
 use crate::access::Access;
 use crate::config::{Config, Url};
 use crate::driver::{Driver, Ended, Flusher, LogReads, LogThread};
@@ -227,7 +227,7 @@ impl Serving {
         let both = http.is_empty();
         let server = self.server.clone();
         let advertised: Vec<String> = config.advertise_client_urls.iter().map(Url::to_string).collect();
-        let patience = config.wait_cluster_ready;
+        let (patience, founding) = (config.wait_cluster_ready, config.founding.clone());
         let levels = publish::Levels { raises: config.raise_feature_level, downgrade_check: config.downgrade_check };
         let serving = async move {
             let opened = async {
@@ -268,6 +268,7 @@ impl Serving {
             // Returns at once if the member has joined already.
             ready::joined(&store, serve_from, &advertised).await;
             tracing::info!(cluster = format!("{:x}", store.identity().cluster_id), "ready to serve client requests");
+            found::warn_if_alone(&founding, &store.membership());
             publish::follow_up(&store, &advertised, levels).await;
         };
         // A member that stops before it has joined the others must not go on trying.

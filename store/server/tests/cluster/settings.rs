@@ -1,5 +1,7 @@
 //! Founding and joining by flags, as etcd does them: what does not fit is refused with its words, and what a restart may change is changed.
 
+use std::time::{Duration, Instant};
+
 use quorate_api::admin::Role;
 use quorate_api::etcdserverpb as pb;
 
@@ -125,4 +127,35 @@ async fn a_member_that_is_started_with_another_name_has_that_name() {
     // It serves when it has told its name.
     member.put("k", "w").await;
     assert_eq!(names(&member).await, ["renamed"]);
+}
+
+#[tokio::test]
+async fn a_member_that_has_data_of_its_own_warns_that_it_is_not_in_the_listed_cluster() {
+    const WARNING: &str = "--initial-cluster lists 2 members, but this one is a cluster of its own";
+    let folder = tempfile::tempdir().unwrap();
+    let mut member = Member::static_cluster(folder.path(), 1).remove(0);
+    member.start();
+    member.put("k", "v").await;
+    member.kill();
+    assert!(!member.log().contains("a cluster of its own"), "{}", member.log());
+    let list = format!("--initial-cluster=m1={},m2=http://127.0.0.1:1", member.peer_url());
+    let mut member = member.with_flag(&list);
+    member.start();
+    member.until(|_| member.log().contains(WARNING)).await;
+}
+
+#[tokio::test]
+async fn a_single_member_serves_before_its_first_heartbeat_interval_has_passed() {
+    /// The longest that the flags allow, and far longer than a start takes.
+    const HEARTBEAT: Duration = Duration::from_secs(10);
+    let folder = tempfile::tempdir().unwrap();
+    let member = Member::static_cluster(folder.path(), 1).remove(0).with_flag("--election-timeout=50000");
+    let mut member = member.with_flag(&format!("--heartbeat-interval={}", HEARTBEAT.as_millis()));
+    for start in ["the first start", "a start that replays the log"] {
+        let began = Instant::now();
+        member.start();
+        member.put("k", "v").await;
+        assert!(began.elapsed() < HEARTBEAT, "{start}\n{}", member.log());
+        member.kill();
+    }
 }
