@@ -59,6 +59,7 @@ case $machine in
 esac
 
 mkdir -p "$output"
+output=$(cd "$output" && pwd)
 work=$(mktemp -d "$output/.work.XXXXXX")
 trap 'rm -rf "$work"' EXIT
 made=()
@@ -113,6 +114,13 @@ completion() { # PACKAGE NAME
   sed "s/quoratectl/$2/g" "$source.fish" >"$shares/fish/vendor_completions.d/$2.fish"
 }
 
+# Copies the manual, and all that it links to.
+manual() { # FOLDER
+  mkdir -p "$1"
+  (cd "$root" && cp -r --parents LICENSE {README,CHANGELOG,CONTRIBUTING,SECURITY}.md docs {store,operator,e2e}/README.md config/monitoring \
+    docker-compose.yml charts/quorate-operator/{README.md,values.yaml} "$1/")
+}
+
 for program in quorate quoratectl; do
   mkdir -p "$work/$program/usr/bin"
   # Names of functions stay for backtraces.
@@ -125,15 +133,14 @@ name=quorate-$version-linux-$arch
 mkdir "$work/$name"
 cp "$work"/quorate/usr/bin/quorate "$work"/quoratectl/usr/bin/quoratectl "$work/$name/"
 cp "$work/licences" "$work/$name/third-party-licences.txt"
-# The manual, and all that it links to.
-(cd "$root" && cp -r --parents LICENSE {README,CHANGELOG,CONTRIBUTING,SECURITY}.md docs {store,operator,e2e}/README.md config/monitoring \
-  docker-compose.yml charts/quorate-operator/{README.md,values.yaml} "$work/$name/")
+manual "$work/$name"
 settle "$work/$name"
 tar --create --directory="$work" --sort=name --owner=0 --group=0 --numeric-owner "$name" | gzip "-${tar_level}n" >"$output/$name.tar.gz"
 made+=("$name.tar.gz")
 
 install -D -m 644 "$root/packaging/quorate.yaml" "$work/quorate/etc/quorate/quorate.yaml"
 install -D -m 644 "$root/packaging/quorate.service" "$work/quorate/usr/lib/systemd/system/quorate.service"
+manual "$work/quorate/usr/share/doc/quorate"
 deb quorate "$arch" "$programs/quorate"
 completion quoratectl quoratectl
 deb quoratectl "$arch" "$programs/quoratectl"

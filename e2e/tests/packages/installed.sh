@@ -32,6 +32,13 @@ dpkg --install /mnt/new/*.deb
 grep '^log-level: warn$' /etc/quorate/quorate.yaml
 [ "$(value quoratectl)" = hello ]
 
+# An upgrade after which the member does not serve says so.
+cp /etc/quorate/quorate.yaml /root/
+echo 'quota-backend-bytes: much' >>/etc/quorate/quorate.yaml
+shown=$(dpkg --install /mnt/new/*.deb 2>&1)
+grep 'quorate.service does not serve' <<<"$shown"
+cp /root/quorate.yaml /etc/quorate/
+
 dpkg --remove quorate-etcd quoratectl quorate
 [ "$(systemctl is-active quorate)" != active ]
 [ ! -e /usr/bin/quorate ]
@@ -48,12 +55,30 @@ dpkg --purge quorate-etcd quoratectl quorate
 [ ! -e /etc/quorate ]
 [ -z "$(find /etc/systemd/system /var/lib/systemd/deb-systemd-helper-enabled -name '*quorate*')" ]
 
+# The data of an etcd are found wherever its settings put them.
+mkdir -p /srv/etcd/member/snap /etc/etcd
+touch /srv/etcd/member/snap/db
+while read -r file setting; do
+  printf '# ETCD_DATA_DIR=/nowhere\n%s\n' "$setting" >"$file"
+  shown=$(dpkg --install /mnt/new/quorate_*.deb)
+  grep 'restore /srv/etcd/member/snap/db' <<<"$shown"
+  [ "$(systemctl is-active quorate)" = inactive ]
+  dpkg --purge quorate
+  rm "$file"
+done <<'SETTINGS'
+/etc/default/etcd ETCD_DATA_DIR="/srv/etcd"
+/etc/default/etcd DAEMON_ARGS="--name a --data-dir /srv/etcd"
+/etc/etcd/etcd.conf.yml data-dir: '/srv/etcd'
+SETTINGS
+
 # In the place of an etcd that has data no empty member starts. It goes on with them after the commands that the installation shows.
 mkdir -p /var/lib/etcd/default/member/snap
 mv /root/backup.db /var/lib/etcd/default/member/snap/db
 shown=$(dpkg --install /mnt/new/*.deb)
 [ "$(systemctl is-active quorate)" = inactive ]
 if systemctl start etcd; then exit 1; fi
+refusal=$(quorate --config-file=/etc/quorate/quorate.yaml 2>&1) && exit 1
+grep 'etcd_data_not_moved says how to go on' <<<"$refusal"
 bash -euxc "$(sed -n 's/^    //p' <<<"$shown")"
 [ "$(systemctl is-enabled quorate)" = enabled ]
 [ "$(value etcdctl)" = hello ]
