@@ -1,7 +1,7 @@
 # The images of Quorate: `docker build --target quorate .` and `docker build --target quorate-operator .`
 #
-# Every step is a script of scripts/, and scripts/image.sh runs the same scripts on a machine without docker, reading user
-# and entry point of an image from here.
+# Every step is a script of scripts/, and scripts/image.sh runs the same scripts on a machine without docker, reading user,
+# folder and entry point of an image from here.
 
 FROM rust:1.95-bookworm AS sources
 RUN apt-get update && apt-get install -y --no-install-recommends clang libclang-dev && rm -rf /var/lib/apt/lists/*
@@ -21,6 +21,7 @@ RUN scripts/image/assemble.sh quorate-operator release /image
 FROM scratch AS quorate
 COPY --from=quorate-root /image/ /
 USER 65532:65532
+WORKDIR /var/lib/quorate
 ENTRYPOINT ["/usr/bin/quorate"]
 
 FROM scratch AS quorate-operator

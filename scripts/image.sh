@@ -72,6 +72,6 @@ for name in "${names[@]}"; do
   mapfile -t entrypoint < <(stage_line "$name" ENTRYPOINT | grep -o '"[^"]*"' | tr -d '"')
   [ ${#entrypoint[@]} -gt 0 ] || { echo "image: the Dockerfile has no stage '$name' with an ENTRYPOINT" >&2; exit 1; }
   "$packer" --root "$work/$name" "${tags[@]/#/--reference=docker.io/library/$name:}" ${QUORATE_ARCH:+"--architecture=$QUORATE_ARCH"} \
-    --user "$(stage_line "$name" USER)" --output "$output/$name.tar" --entrypoint "${entrypoint[@]}"
+    --user "$(stage_line "$name" USER)" --working-folder "$(stage_line "$name" WORKDIR)" --output "$output/$name.tar" --entrypoint "${entrypoint[@]}"
   [ "$profile" = release ] || printf '%s\n' "$made_of" >"$noted"
 done

@@ -23,6 +23,9 @@ if [ "$name" = quorate ]; then
   # The names that health checks and scripts for etcd call.
   ln -s quorate "$root/usr/bin/etcd"
   ln -s quoratectl "$root/usr/bin/etcdctl"
+  # Where etcd's image has them.
+  mkdir -p "$root/usr/local/bin"
+  ln -s ../../bin/{etcd,etcdctl} "$root/usr/local/bin/"
 fi
 install -D -m 0644 "$here/../../LICENSE" "$root/usr/share/doc/$name/LICENSE"
 # shellcheck disable=SC2086  # words on purpose

@@ -20,6 +20,9 @@ pub struct Pack {
     /// User and group that it runs as.
     #[arg(long, default_value = "65532:65532")]
     pub user: String,
+    /// Folder that it starts in; / if this is empty.
+    #[arg(long, default_value = "")]
+    pub working_folder: String,
     /// What the programs run on, if not on what this one does.
     #[arg(long, value_parser = ["amd64", "arm64"])]
     pub architecture: Option<String>,
@@ -31,9 +34,9 @@ pub struct Pack {
 impl Pack {
     /// Writes the archive. Returns a line for the user: the image's names, the file and its size.
     pub fn write(self) -> Result<String, Error> {
-        let Self { root, references, entrypoint, user, architecture, output } = self;
+        let Self { root, references, entrypoint, user, working_folder, architecture, output } = self;
         let architecture = architecture.unwrap_or_default();
-        let config = Config { references, entrypoint, user, architecture, ..Config::default() };
+        let config = Config { references, entrypoint, user, working_folder, architecture, ..Config::default() };
         write(&output, &config, &Content::Root(root))?;
         let megabytes = fs::metadata(&output).map_err(at(&output))?.len() as f64 / 1e6;
         Ok(format!("{} in {} ({megabytes:.1} MB)", config.references.join(" and "), output.display()))
