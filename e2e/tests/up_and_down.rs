@@ -170,7 +170,10 @@ async fn down(local: &Local, hints: &[String], before: Vec<String>) -> Outcome {
     let footprint = Footprint::of(&layout);
     footprint.assert_seen((20, 10));
     let supervisor = State::read(&layout).ok_or("no state in the folder")?.harness;
+    let mut forwarding = Shell::start()?;
+    forwarding.paste(hints.get(2).ok_or("no line forwards a port")?, &["leads to main.default:2379"]).await?;
     let shown = run(&mut local.make("down"))?;
+    forwarding.paste("wait", &["The cluster has ended"]).await?;
     assert!(shown.starts_with("Stopped the cluster and removed"), "{shown}");
     assert!(!supervisor.is_alive(), "the supervisor runs on");
     footprint.await_gone().await?;

@@ -34,6 +34,11 @@ impl Attached {
         Ok(Self { layout, state })
     }
 
+    /// Whether the harness that ran the cluster when it was opened is still there.
+    pub fn is_running(&self) -> bool {
+        self.state.harness.is_alive()
+    }
+
     pub fn layout(&self) -> &Layout {
         &self.layout
     }

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Command, ExitCode};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use k8s_openapi::api::core::v1::Service;
 use kube::{Api, Client};
@@ -111,6 +111,9 @@ pub fn load(archives: &[std::path::PathBuf], folder: &Path) -> Fallible<()> {
     Ok(())
 }
 
+/// How often `forward` looks whether its cluster still runs.
+const FORWARD_CHECK: Duration = Duration::from_millis(500);
+
 pub fn forward(target: &str, port: u16, folder: &Path) -> Outcome {
     let attached = Attached::open(folder)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -120,8 +123,16 @@ pub fn forward(target: &str, port: u16, folder: &Path) -> Outcome {
             Ok(address) => Relay::start(dialer, address, port).await?,
             Err(_) => to_service(&attached, dialer, target, port).await?,
         };
-        println!("{} leads to {target}; Ctrl-C ends it", relay.local());
-        tokio::signal::ctrl_c().await?;
+        println!("{} leads to {target}; Ctrl-C or the end of the cluster ends it", relay.local());
+        let cluster_ends = async {
+            while attached.is_running() {
+                tokio::time::sleep(FORWARD_CHECK).await;
+            }
+        };
+        tokio::select! {
+            interrupted = tokio::signal::ctrl_c() => interrupted?,
+            () = cluster_ends => println!("The cluster has ended, so {} leads nowhere any more", relay.local()),
+        }
         Ok(ExitCode::SUCCESS)
     })
 }
@@ -151,7 +162,9 @@ pub fn write_image(pack: Pack) -> Outcome {
 
 /// Address of a Service inside the cluster.
 pub async fn service_address(client: &Client, namespace: &str, name: &str, port: u16) -> Fallible<SocketAddr> {
-    let service = Api::<Service>::namespaced(client.clone(), namespace).get(name).await?;
+    let service = Api::<Service>::namespaced(client.clone(), namespace).get_opt(name).await?;
+    let service = service
+        .ok_or_else(|| format!("there is no Service {namespace}/{name}: `kubectl get services -A` lists them"))?;
     let address = service.spec.and_then(|spec| spec.cluster_ip).unwrap_or_default();
     let address = address.parse().map_err(|_| format!("Service {namespace}/{name} has no address of its own"))?;
     Ok(SocketAddr::new(address, port))
