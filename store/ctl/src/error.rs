@@ -284,6 +284,9 @@ fn explain(status: &Status) -> String {
         Some(reason) if reason.contains("frame with invalid size") => {
             format!("{message}: {reason}; if the endpoint speaks TLS, write it with https://")
         }
+        Some(reason) if reason.contains("CertificateRequired") => {
+            format!("{message}: {reason}; the endpoint wants a client certificate: give --cert and --key")
+        }
         Some(reason) => format!("{message}: {reason}"),
         None => message.to_owned(),
     }
@@ -321,5 +324,13 @@ mod tests {
         ] {
             assert_eq!(Error::from(status).to_string(), said);
         }
+    }
+
+    #[test]
+    fn a_missing_client_certificate_is_told_with_the_flags_for_one() {
+        let mut status = Status::unknown("transport error");
+        status.set_source(std::sync::Arc::new(io::Error::other("received fatal alert: CertificateRequired")));
+        let said = Error::from(status).to_string();
+        assert!(said.ends_with("give --cert and --key"), "{said}");
     }
 }
