@@ -71,6 +71,8 @@ def main(endpoints: str) -> None:
 
     lock = reader.lock("lasting", ttl=60)
     check("a lock that lasts", lock.acquire(timeout=WAIT_SECONDS), lock.key)
+    second = writer.lock("lasting", ttl=60)
+    check("another one waits for it in vain", not second.acquire(timeout=1), second.key)
     lose_the_first_member()
     while True:
         try:

@@ -27,7 +27,7 @@ fn python(script: &str) -> Command {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_python_client_puts_reads_watches_and_leases() {
-    holds(three_members().await, &mut python("scenario.py"), 11);
+    holds(three_members().await, &mut python("scenario.py"), 12);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
