@@ -16,7 +16,8 @@ fi
 mkdir -p "$QUORATE_CACHE/run"
 cat <<TEXT
 
-A member listens on 127.0.0.1:2379, with its data in $QUORATE_CACHE/run/default.etcd. Ctrl-C ends it. In another shell:
+A member starts in $QUORATE_CACHE/run. Unless your flags say otherwise, it keeps its data in default.etcd there, and listens on 127.0.0.1:2379.
+Ctrl-C ends it. In another shell:
 
   curl http://127.0.0.1:2379/health
   $programs/quoratectl put greeting hello
@@ -29,4 +30,7 @@ TEXT
 cd "$QUORATE_CACHE/run"
 # The member takes such variables for settings, and would warn of those of these scripts.
 unset QUORATE_{CACHE,SRC,TOOLS,ARCH,ROCKSDB_VERSION}
-exec "$programs/quorate" --log-level=warn "$@"
+# With the name that it would have anyway, so that it does not warn of having none.
+[ -n "${ETCD_NAME:-}${QUORATE_NAME:-}" ] || set -- --name=default "$@"
+[ -n "${ETCD_LOG_LEVEL:-}${QUORATE_LOG_LEVEL:-}" ] || set -- --log-level=warn "$@"
+exec "$programs/quorate" "$@"

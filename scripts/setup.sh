@@ -219,4 +219,4 @@ case "$purpose" in
     [ "$purpose" != pictures ] || "$here/clients.sh" --pictures
     ;;
 esac
-echo "setup: done; everything built stands in $QUORATE_CACHE"
+echo "setup: this machine is ready; the cache is $QUORATE_CACHE"
