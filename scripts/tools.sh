@@ -31,18 +31,22 @@ version() { # MODULE-PATH: the version that the go.mod of the current folder req
   awk -v path="$1" '$1 == path {print $2; exit} $1 == "require" && $2 == path {print $3; exit}' go.mod
 }
 
+# For programs that have next to nothing to do in the tests. Together they have more code than Kubernetes.
+build_unoptimised() { go build -gcflags="all=-dwarf=false -N -l" -ldflags "-s -w" "$@"; }
+
 build_pause() { go build -ldflags "-s -w" -o "$1/" . ; }
 build_etcd() { go build -ldflags "-s -w" -o "$1/" . ; }
-build_coredns() { go build -ldflags "-s -w" -o "$1/" . ; }
+build_coredns() { build_unoptimised -o "$1/" . ; }
 build_etcdctl() { go build -ldflags "-s -w" -o "$1/" go.etcd.io/etcd/etcdctl/v3 go.etcd.io/etcd/etcdutl/v3; }
-build_fake-gcs-server() { go build -ldflags "-s -w" -o "$1/" . ; }
-build_versitygw() { go build -ldflags "-s -w" -o "$1/" github.com/versity/versitygw/cmd/versitygw; }
+build_fake-gcs-server() { build_unoptimised -o "$1/" . ; }
+build_versitygw() { build_unoptimised -o "$1/" github.com/versity/versitygw/cmd/versitygw; }
 build_helm() {
   # `helm version` names the release, as the one that Helm publishes does.
   go build -ldflags "-s -w -X helm.sh/helm/v4/internal/version.version=$(version helm.sh/helm/v4)" -o "$1/" helm.sh/helm/v4/cmd/helm
 }
-# Without the clients of clouds that it could find targets in.
-build_prometheus() { go build -tags remove_all_sd -ldflags "-s -w" -o "$1/" github.com/prometheus/prometheus/cmd/{prometheus,promtool}; }
+# Without the clients of clouds that it could find targets in. Its go.mod and that of CoreDNS have the same versions of what both use, which
+# is so compiled once.
+build_prometheus() { build_unoptimised -tags remove_all_sd -o "$1/" github.com/prometheus/prometheus/cmd/{prometheus,promtool}; }
 # Flux's controllers, each with its definitions and its rights, which its module has.
 build_source-controller() {
   go build -ldflags "-s -w" -o "$1/" github.com/fluxcd/source-controller
@@ -143,7 +147,7 @@ for name in $modules; do
     ticker=$!
     # shellcheck disable=SC2064  # the process id is wanted now
     trap "kill $ticker 2>/dev/null || true" EXIT
-    (cd "$sources/$name" && nice -n 10 bash -c "$(declare -f version "build_$name"); set -euo pipefail; build_$name '$target.part'")
+    (cd "$sources/$name" && nice -n 10 bash -c "$(declare -f version build_unoptimised "build_$name"); set -euo pipefail; build_$name '$target.part'")
     kill $ticker 2>/dev/null || true
     trap - EXIT
     rm -rf "$target" "$GOTMPDIR" && mv "$target.part" "$target"
