@@ -67,7 +67,7 @@ impl Rule {
         match self {
             Rule::ChosenIds => (
                 "The value of an id that the server chose (a lease granted without one, an added member)",
-                "it is drawn; the same name stands for it on both sides",
+                "it is random; the same name stands for it on both sides",
             ),
             Rule::ClientUrls => ("Client URLs of members", "the servers listen on ports of their own"),
             Rule::StatusNumbers => (
@@ -96,7 +96,7 @@ impl Rule {
             ),
             Rule::OrderOfChosenLeases => (
                 "No transaction asks whether a lease is greater or less than one whose id the server chose",
-                "each side drew its own ids",
+                "these ids are random, so they differ",
             ),
             Rule::HashAfterRestart => (
                 "HashKV is not asked, after a restart, at a revision that was compacted at before",
@@ -119,7 +119,7 @@ impl Rule {
                 "to etcd that watcher keeps its id and stays behind for ever, Quorate forgets it",
             ),
             Rule::PutBehindDeleteFromKey => (
-                "Nothing is compacted or hashed at the revision of a transaction that deletes from a key on and puts",
+                "Nothing is compacted or hashed at the revision of a transaction that deletes with `--from-key` and puts",
                 "etcd loses the put, Quorate keeps it",
             ),
             Rule::IgnoreBehindDelete => (
@@ -147,7 +147,7 @@ impl Rule {
             ),
             Rule::OwnCorruption => (
                 "No CORRUPT alarm names the member that is asked, or nobody (0)",
-                "etcd goes on serving its reads; Quorate serves nothing of it until it is rebuilt, and lowers nobody's when members agree",
+                "etcd goes on serving its reads; Quorate serves nothing of it until it is rebuilt, and disarms the alarm of member 0 when the members agree",
             ),
             Rule::WhoAnswers => (
                 "With three members of Quorate: `cluster_id`, `member_id` and `raft_term` of headers",
