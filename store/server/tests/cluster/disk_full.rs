@@ -82,6 +82,7 @@ async fn a_single_member_refuses_writes_while_its_disk_is_full_and_goes_on_by_it
     member.start();
     member.put("first", "v").await;
     let id = member.until(|_| true).await.member_id;
+    until_spares(&member).await;
     disk.fill(1 << 20);
     let acknowledged = put_until_refused(&member, "full-").await;
     assert!(acknowledged > 10, "only {acknowledged} puts were taken by the segments that are preallocated");
@@ -158,11 +159,7 @@ async fn a_member_starts_on_a_full_disk_with_what_its_log_kept_ready_and_takes_w
     let disk = SmallDisk::mount(&member.data_dir(), DISK_MEBIBYTES);
     member.start();
     member.put("first", "v").await;
-    let deadline = Instant::now() + PATIENCE;
-    while spares(&member).iter().filter(|path| path.extension().is_some_and(|end| end == "tmp")).count() < 2 {
-        assert!(Instant::now() < deadline, "{:?}", spares(&member));
-        tokio::time::sleep(LOOK_AGAIN).await;
-    }
+    until_spares(&member).await;
     member.kill();
     disk.fill(0);
     member.start();
@@ -178,6 +175,15 @@ async fn a_member_starts_on_a_full_disk_with_what_its_log_kept_ready_and_takes_w
     disk.free();
     until_alarms(&member, &[]).await;
     member.put("after", "v").await;
+}
+
+/// Waits until the log has its two spare files. A member makes them while it already serves, and takes space for them.
+async fn until_spares(member: &Member) {
+    let deadline = Instant::now() + PATIENCE;
+    while spares(member).iter().filter(|path| path.extension().is_some_and(|end| end == "tmp")).count() < 2 {
+        assert!(Instant::now() < deadline, "{:?}", spares(member));
+        tokio::time::sleep(LOOK_AGAIN).await;
+    }
 }
 
 /// The spare files of the log.
@@ -222,6 +228,7 @@ async fn a_member_is_stopped_although_its_database_finds_no_room() {
     let disk = SmallDisk::mount(&member.data_dir(), DISK_MEBIBYTES);
     member.start();
     member.put("first", "v").await;
+    until_spares(&member).await;
     disk.fill(0);
     // The segments that are there take it.
     member.put("last", &"v".repeat(1 << 20)).await;
@@ -239,6 +246,7 @@ async fn an_alarm_for_a_full_disk_goes_although_the_member_was_killed_before_the
     let disk = SmallDisk::mount(&member.data_dir(), DISK_MEBIBYTES);
     member.start();
     let id = member.until(|state| state.leader_id != 0).await.member_id;
+    until_spares(&member).await;
     disk.fill(1 << 20);
     put_until_refused(&member, "full-").await;
     until_alarms(&member, &[id]).await;
@@ -256,6 +264,7 @@ async fn an_alarm_for_a_full_disk_goes_when_there_is_room_although_the_member_wa
     let disk = SmallDisk::mount(&member.data_dir(), DISK_MEBIBYTES);
     member.start();
     let id = member.until(|state| state.leader_id != 0).await.member_id;
+    until_spares(&member).await;
     disk.fill(1 << 20);
     put_until_refused(&member, "full-").await;
     until_alarms(&member, &[id]).await;
@@ -354,6 +363,7 @@ async fn the_others_go_on_without_a_member(leads: bool) {
     let (full, other) = (&members[0], &members[1]);
     let mut watched = watch(full, "unchanged", 0).await.unwrap();
     assert!(watched.message().await.unwrap().unwrap().created);
+    until_spares(full).await;
     disk.fill(1 << 20);
     let count_then = put_until(other, full, 0, || full.get("/readyz/disk_space").0 == 503).await;
     let request = pb::PutRequest { key: "through it".into(), value: "v".into(), ..Default::default() };
@@ -413,6 +423,9 @@ async fn with_two_of_three_disks_full_writes_are_refused_until_one_has_room() {
     let mut full = lead(&members, 2).await;
     full.truncate(2);
     full.sort_unstable();
+    for member in &members {
+        until_spares(member).await;
+    }
     disks.iter().for_each(|disk| disk.fill(1 << 20));
     let acknowledged = put_until_refused(&members[2], "full-").await;
     until_alarms(&members[2], &full).await;
