@@ -25,13 +25,13 @@ TOTAL_BUDGET_EMPTY=3600 # 60 minutes
 budget() {
   case "$1" in
     format) echo 10 15 120 ;;
-    lint) echo 150 500 1800 ;;
+    lint) echo 150 600 1800 ;;
     deny) echo 10 20 900 ;;
-    generated) echo 60 400 900 ;;
-    unit) echo 270 650 2400 ;;
+    generated) echo 60 700 1800 ;;
+    unit) echo 270 500 2400 ;;
     integration) echo 300 480 2400 ;;
     differential) echo 200 280 900 ;;
-    e2e) echo 750 970 3000 ;;
+    e2e) echo 750 1200 3000 ;;
     chaos) echo 300 350 900 ;;
     long) echo 9000 9900 18000 ;;
   esac
