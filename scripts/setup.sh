@@ -209,7 +209,7 @@ check_rust
 "$here/rocksdb.sh"
 case "$purpose" in
   test | long | pictures)
-    [ "${3:-}" = --no-tools ] || "$here/tools.sh"
+    [ "${3:-}" = --no-tools ] || "$here/tools.sh" --ready
     "$here/deny.sh" --install
     "$here/clients.sh"
     if [ "$purpose" = long ]; then

@@ -37,17 +37,18 @@ budget() {
   esac
 }
 
-# Every test of quorate-e2e but chaos, which is a stage of its own, alerts, programs, gitops and quiet, which are of the stage long, and pictures
-# (`make pictures`). In the group `beside` are those that run beside operator_lifecycle: they need no Kubernetes, look at nothing that the whole machine
-# shares, and bear to be slowed down. The group `rest` has all others.
+# Every test of quorate-e2e but chaos, which is a stage of its own, those of the stage long, and pictures (`make pictures`). In the group `beside` are
+# those that run beside operator_lifecycle: they need no Kubernetes, look at nothing that the whole machine shares, and bear to be slowed down. The group
+# `rest` has all others.
+LONG_E2E="alerts gitops interrupted programs quiet three_nodes"
 e2e_tests() { # all|beside|rest
   local file name group
   for file in e2e/tests/*.rs e2e/tests/*/main.rs; do
     name=${file#e2e/tests/}
     name=${name%/main.rs}
     name=${name%.rs}
+    case " chaos $LONG_E2E pictures " in *" $name "*) continue ;; esac
     case "$name" in
-      chaos | alerts | programs | gitops | quiet | pictures) continue ;;
       operator_lifecycle) group=lifecycle ;;
       backups | command | crash | discovery | failpoints | ipv6 | migration) group=beside ;;
       *) group=rest ;;
@@ -72,8 +73,14 @@ tested_programs() {
 await_tools() { # STAGE
   case "$1" in
     integration | differential | chaos) scripts/tools.sh etcd etcdctl versitygw fake-gcs-server ;;
-    e2e | long) scripts/tools.sh ;;
+    e2e) scripts/tools.sh --ready ;;
+    long) scripts/tools.sh ;;
   esac
+}
+
+# Waits until a process has written such a line into its log, or has ended.
+await_line() { # PROCESS LOG PATTERN
+  until grep -q "$3" "$2" || ! kill -0 "$1" 2>/dev/null; do sleep 1; done
 }
 
 run_format() { cargo fmt --all --check; }
@@ -86,17 +93,26 @@ run_deny() { scripts/deny.sh; }
 run_generated() { scripts/generate.sh --check; }
 run_unit() { cargo test --workspace --no-fail-fast --lib $(tested_programs); }
 SOAK=two_minutes_of_soak
+# Tests that are left to the stage long, although others of their programs are not.
+LEFT_TO_LONG="--skip a_soak_that_found_its_rate --skip a_short_burst --skip five_members_keep_every_promise"
 run_integration() {
-  RUST_TEST_THREADS=$SERVER_TESTS cargo test --workspace --no-fail-fast --exclude quorate-e2e --exclude quorate-differential --test '*' -- --skip $SOAK
+  RUST_TEST_THREADS=$SERVER_TESTS cargo test --workspace --no-fail-fast --exclude quorate-e2e --exclude quorate-differential --test '*' -- --skip $SOAK $LEFT_TO_LONG
 }
 # From here on always the whole workspace is selected: for one package alone what it depends on is built once more, with other features.
-# The soak runs beside the comparison with etcd: each takes its time whatever the machine's speed, and neither judges speed.
+# The soak runs beside the comparison with etcd: each takes its time whatever the machine's speed, and neither judges speed. They leave the processors
+# idle for half of it, so the tests of the stage e2e are compiled meanwhile, when both have been started and no longer need cargo's lock.
 run_differential() {
-  local soak status=0 beside="$logs/differential-beside.log" tests="--test differential --test differential_interrupted"
+  local soak comparison status=0 beside="$logs/differential-beside.log" tests="--test differential --test differential_interrupted"
   cargo build --workspace --bins && cargo test --no-run --workspace $tests --test soak || return
   cargo test --workspace --test soak -- $SOAK >"$beside" 2>&1 &
   soak=$!
-  cargo test --no-fail-fast --workspace $tests -- --nocapture || status=1
+  cargo test --no-fail-fast --workspace $tests -- --nocapture &
+  comparison=$!
+  await_line $soak "$beside" '^running '
+  await_line $comparison "$logs/differential.log" '^running '
+  # What does not compile fails in its own stage.
+  nice -n 19 cargo test --quiet --no-run --workspace --test chaos $(e2e_tests all) >/dev/null 2>&1
+  wait $comparison || status=1
   wait $soak || status=1
   cat "$beside"
   grep -q "^test $SOAK" "$beside" || { echo "error: no test's name begins with $SOAK"; status=1; }
@@ -111,7 +127,7 @@ run_e2e() {
   scripts/failpoints.sh && cargo build --workspace --bins && cargo test --no-run --workspace $(e2e_tests all) || return
   cargo test --workspace --test operator_lifecycle &
   lifecycle=$!
-  until grep -q "^test $LAST_TIGHT " "$logs/e2e.log" || ! kill -0 $lifecycle 2>/dev/null; do sleep 1; done
+  await_line $lifecycle "$logs/e2e.log" "^test $LAST_TIGHT "
   nice cargo test --no-fail-fast --workspace $(e2e_tests beside) >"$beside" 2>&1 || status=1
   wait $lifecycle || status=1
   # Only now, because the results of a program are looked for below its name.
@@ -120,17 +136,17 @@ run_e2e() {
   return $status
 }
 # With all output: the seed of a failure is in it.
-run_chaos() { cargo build --workspace --bins && cargo test --workspace --test chaos -- --nocapture; }
+run_chaos() { cargo build --workspace --bins && cargo test --workspace --test chaos -- --nocapture $LEFT_TO_LONG; }
 run_long() {
   local status=0
   # Each suite ends with its summary; a failing seed names the command that replays it.
   scripts/sim.sh --seeds 3000 || status=1
   scripts/sim.sh --seeds 500 --members 5 || status=1
   scripts/failpoints.sh && cargo build --workspace --bins &&
-    QUORATE_TEST_LONG=1 cargo test --workspace --test crash --test alerts --test programs --test soak --test one_node --test operator_lifecycle --test gitops --test chart --test quiet --no-fail-fast -- --nocapture || status=1
+    QUORATE_TEST_LONG=1 cargo test --workspace $(printf -- '--test %s ' $LONG_E2E crash soak one_node operator_lifecycle chart up_and_down) --no-fail-fast -- --nocapture || status=1
   scripts/etcd-tests.sh || status=1
   QUORATE_TEST_LONG=1 cargo test --workspace --test cluster -- --nocapture any_number_of_keys || status=1
-  QUORATE_TEST_LONG=1 cargo test --workspace --test chaos -- --nocapture members_restarted || status=1
+  QUORATE_TEST_LONG=1 cargo test --workspace --test chaos -- --nocapture members_restarted five_members_keep_every_promise || status=1
   scripts/cross-packages.sh || status=1
   scripts/cargo-install.sh || status=1
   return $status

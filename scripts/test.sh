@@ -34,7 +34,7 @@ if [ $# = 0 ] && can_build_beside; then
   # Compilers and tests leave the processors idle for minutes altogether, and these builds take only that time. They have a process group of their own
   # (-m), so that they end with this script.
   set -m
-  nice -n 19 "$here/tools.sh" </dev/null >"$QUORATE_CACHE/logs/tools.log" 2>&1 &
+  nice -n 19 "$here/tools.sh" --ready </dev/null >"$QUORATE_CACHE/logs/tools.log" 2>&1 &
   tools=$!
   set +m
   trap 'kill -- "-$tools" 2>/dev/null || true' EXIT

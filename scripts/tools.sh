@@ -5,7 +5,7 @@
 #
 #   scripts/tools.sh [NAME ...]   build what is missing of these modules, or of all that `make test` runs
 #   scripts/tools.sh --long       build what is missing of those that only `make test-long` runs
-#   scripts/tools.sh --ready NAME ...   as without it, but where micromamba is installed take a Kubernetes that conda-forge has built
+#   scripts/tools.sh --ready [NAME ...]   as without it, but where micromamba is installed take a Kubernetes that conda-forge has built
 #   scripts/tools.sh --list       print the folders that this tree's modules build into, and whether they are there
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
@@ -23,7 +23,7 @@ tune_go
 # The folder of a module: its content and the recipe that builds it name it.
 folder() { # NAME
   local hash
-  hash=$( (cd "$sources/$1" && cat go.mod go.sum ./*.go 2>/dev/null || true; declare -f "build_$1") | sha256sum | cut -c1-12)
+  hash=$( (cd "$sources/$1" && cat go.mod go.sum ./*.go 2>/dev/null || true; declare -f tune_go build_unoptimised "build_$1") | sha256sum | cut -c1-12)
   printf '%s/%s-%s' "$tools" "$1" "$hash"
 }
 
@@ -67,7 +67,7 @@ build_kubernetes() {
     -o "$1/" k8s.io/kubernetes/cmd/{kube-apiserver,kube-controller-manager,kube-scheduler,kubelet,kube-proxy,kubectl}
 }
 
-# The newest Kubernetes that conda-forge has. It is somewhat older than ours, but enough to try clusters in.
+# The newest Kubernetes that conda-forge has. It is somewhat older than ours, which `make test-long` runs on.
 READY_KUBERNETES=1.34.3
 take_kubernetes() { # FOLDER
   built kubernetes "$1" || take_ready "$1" kubernetes-{server,node,client}="$READY_KUBERNETES"

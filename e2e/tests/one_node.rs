@@ -1,5 +1,5 @@
 //! Tests a cluster with one node: pods, DNS, volumes, and a store that is killed. Nothing may be left when the cluster was stopped. With
-//! QUORATE_TEST_LONG=1 (`make test-long`) nothing may be left of a killed harness either, as `three_nodes.rs` always tests with more nodes.
+//! QUORATE_TEST_LONG=1 (`make test-long`) nothing may be left of a killed harness either, as `three_nodes.rs` tests with more nodes.
 
 mod common;
 
