@@ -36,6 +36,7 @@ use crate::volume::Volume;
 
 pub use counts::Counts;
 pub use metrics::Metrics;
+pub(crate) use options::FLUSHED_FROM_DELETED_KEYS;
 pub use options::Options;
 pub use trouble::{Trouble, Troubles, is_corruption, is_no_space, remedy};
 pub use view::{Live, Newest, Snapshot};

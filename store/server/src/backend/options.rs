@@ -31,6 +31,9 @@ pub(super) const LEVEL0_FILES_MAX: i32 = 64;
 /// of space is not under way any more: nothing would ever be flushed again.
 const ROCKSDB_MEMTABLES_MAX: i32 = 4 * MEMTABLES_MAX;
 
+/// Deleted keys that are still in memory slow down each list of their range, so this many cause a flush. Fewer cost less than a flush of every family.
+pub(crate) const FLUSHED_FROM_DELETED_KEYS: i64 = 32_768;
+
 /// What one merge rewrites, as far as RocksDB can choose: the old files stay until it is done. By default it would be 1.6 GB, so a
 /// defragmentation would need as much free space again as the whole database of most clusters takes.
 const MERGE_BYTES_MAX: u64 = 256 << 20;
@@ -144,8 +147,12 @@ impl Tuning {
     /// Options of one family.
     pub fn family(&self, family: Family) -> rocksdb::Options {
         // Files full of deletions are compacted at once (below), but what is in memory is no file yet: a cursor that passed so many deleted
-        // rows there has it flushed. Fewer cost less than a flush of every family does.
-        let text = rocksdb::Options::default().get_options_from_string("memtable_op_scan_flush_trigger=32768");
+        // rows there has it flushed.
+        let flush = format!("memtable_op_scan_flush_trigger={FLUSHED_FROM_DELETED_KEYS}");
+        // The search for a row's place in a memtable begins at the last row with the same first byte. Every batch writes the same rows of `meta`, the
+        // applied row of each family, and the end of `log`; and its other rows are in order.
+        let hints = "memtable_insert_with_hint_prefix_extractor=capped:1";
+        let text = rocksdb::Options::default().get_options_from_string(format!("{flush};{hints}"));
         let mut options = text.expect("an option of this version of RocksDB");
         options.set_write_buffer_size(self.write_buffer_bytes(family));
         options.set_max_write_buffer_number(ROCKSDB_MEMTABLES_MAX);

@@ -11,14 +11,11 @@ use quorate_core::node::Event;
 
 use super::parts::{GivenUp, HOLDS, Writer};
 use super::{Storage, Work, describe};
+use crate::backend::FLUSHED_FROM_DELETED_KEYS;
 use crate::count_index;
 use crate::fatal::Fatal;
 use crate::inbox::Input;
 use crate::store::Store;
-
-/// Deleted keys that are still in memory slow down each list of their range. RocksDB flushes when a cursor has passed so many (`backend/options`), but
-/// only at the second write after that, which may never come.
-const FLUSHED_FROM_DELETED_KEYS: i64 = 32_768;
 
 /// The result of applied entries while it is not in the database yet.
 pub(super) struct Held {
@@ -168,6 +165,7 @@ impl Storage {
                 self.reports.push(Input::ChangeApplied { index, outcome });
             }
         }
+        // RocksDB flushes by itself when a cursor has passed so many, but only at the second write after that, which may never come.
         if deleted_keys >= FLUSHED_FROM_DELETED_KEYS {
             self.reports.push(Input::Event(Event::Flush));
         }
@@ -220,8 +218,9 @@ impl Storage {
         inner.lessor.apply(&leases, took);
         inner.access.apply(tokens);
         inner.watch_hub.publish(revision, compact_revision, events, &left_out);
+        let level_changed = inner.status.load().feature_level != self.machine.feature_level();
         self.publish(at.index);
-        if alarms_changed || members_changed {
+        if alarms_changed || members_changed || level_changed {
             inner.tell_changes();
         }
         inner.proposals.answer(inner.identity.member_id, inner.identity.boot, outcomes);
