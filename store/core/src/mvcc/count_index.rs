@@ -11,9 +11,8 @@ mod blocks;
 
 use std::sync::Arc;
 
-use super::keys::{log_key, read_log_key};
-use super::rows::{LogKind, LogRow};
-use super::{APPLIED_KEY, Error, Interval, KeyCount, Position, Revision, State, read};
+use super::walk::walk_changes;
+use super::{APPLIED_KEY, Error, Interval, KeyCount, Position, State, read};
 use crate::backend::{Family, View};
 use blocks::{Blocks, Cutter};
 
@@ -120,7 +119,7 @@ impl CountIndex {
         let mut blocks = Blocks::clone(&newest.blocks);
         // The first and the last revision that created or deleted a key.
         let mut changed: Option<(i64, i64)> = None;
-        let fits = each_change(view, newest.to, state.revision, |revision, key, change| {
+        let fits = walk_changes(view, newest.to, state.revision, |revision, key, change| {
             if change == 0 {
                 return true;
             }
@@ -229,7 +228,7 @@ impl CountIndex {
             return Ok(None);
         }
         let (mut change_of_keys, mut changes) = (0, 0);
-        let came_to_end = each_change(view, after, until, |_, key, change| {
+        let came_to_end = walk_changes(view, after, until, |_, key, change| {
             if inside.contains(key) {
                 change_of_keys += i64::from(change) * sign;
             }
@@ -264,32 +263,4 @@ fn cut(view: &dyn View, start: &[u8], end: Option<&[u8]>, mut cutter: Cutter) ->
         }
     }
     Ok(cutter)
-}
-
-/// Visits the rows of `log` above one revision and up to another: the revision, the key, and the change of the number of keys. Returns false as
-/// soon as `visit` does.
-fn each_change(
-    view: &dyn View,
-    after: i64,
-    until: i64,
-    mut visit: impl FnMut(i64, &[u8], i32) -> bool,
-) -> Result<bool, Error> {
-    if after >= until {
-        return Ok(true);
-    }
-    let (lower, upper) = (log_key(Revision::new(after + 1, 0)), log_key(Revision::new(until + 1, 0)));
-    let mut rows = view.cursor(Family::Log, &lower, Some(&upper))?;
-    while let Some(row) = rows.next()? {
-        let log = LogRow::decode(row.key, row.value)?;
-        let change = match log.kind {
-            LogKind::Create => 1,
-            LogKind::Update => 0,
-            // The state of an etcd may have tombstones of keys whose versions are compacted. They replace nothing.
-            LogKind::Delete => -i32::from(log.superseded.is_some_and(|replaced| replaced.row_bytes > 0)),
-        };
-        if !visit(read_log_key(row.key)?.main, log.key, change) {
-            return Ok(false);
-        }
-    }
-    Ok(true)
 }

@@ -12,7 +12,7 @@ use quorate_api::mvccpb::KeyValue;
 
 use super::keys::{self, newest_at};
 use super::rows::{KeyRow, decode_value};
-use super::walk::{walk_keys, walk_newest, walk_values};
+use super::walk::{walk_changes, walk_keys, walk_newest, walk_values};
 use super::{Error, Interval, State};
 use crate::backend::{Family, View};
 
@@ -224,9 +224,31 @@ pub fn count(view: &dyn View, state: &State, interval: &Interval, revision: i64)
     if let Some(keys) = view.count(&lower, upper.as_deref(), revision) {
         return Ok(keys);
     }
-    let keys = count_each(view, state, interval, revision)?;
+    let keys = match count_back(view, state, interval, revision)? {
+        Some(keys) => keys,
+        None => count_each(view, state, interval, revision)?,
+    };
     view.visited(keys);
     Ok(keys)
+}
+
+/// Counts the keys that exist now, and takes back the changes since `revision`. So no value is read, of which there may be gigabytes. `None` if there
+/// are more changes than keys.
+fn count_back(view: &dyn View, state: &State, interval: &Interval, revision: i64) -> Result<Option<usize>, Error> {
+    let now = to_count(count_each(view, state, interval, state.revision)?);
+    // Each revision has at least one change.
+    if state.revision - revision > now {
+        return Ok(None);
+    }
+    let (mut keys, mut changes) = (now, 0);
+    let came_to_end = walk_changes(view, revision, state.revision, |_, key, change| {
+        if interval.contains(key) {
+            keys -= i64::from(change);
+        }
+        changes += 1;
+        changes <= now
+    })?;
+    Ok(usize::try_from(keys).ok().filter(|_| came_to_end))
 }
 
 /// Like [`count`], but visits the keys.

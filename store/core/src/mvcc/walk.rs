@@ -1,12 +1,12 @@
-//! Visits the keys of an interval that exist at one revision, in key order, and skips everything else.
+//! Visits the keys of an interval that exist at one revision, in key order, and skips everything else; or the changes between two revisions.
 //!
 //! In `values` the first row of a key at or below the revision is the right one. At the newest revision, `keys` shows where the next
 //! existing key is, so deleted keys cost nothing, whether or not they are compacted, and neither do older versions of keys whose newest
 //! value is in memory.
 
-use super::keys::{self, newest_at, split_values_key};
-use super::rows::KeyRow;
-use super::{Error, Interval, read};
+use super::keys::{self, log_key, newest_at, read_log_key, split_values_key};
+use super::rows::{KeyRow, LogKind, LogRow};
+use super::{Error, Interval, Revision, read};
 use crate::backend::{Cursor, Family, Row, View};
 
 /// After so many skipped rows of one key, a seek is cheaper than further single steps (a step costs about a tenth of a seek).
@@ -173,6 +173,34 @@ pub(crate) fn walk_values(
         };
     }
     Ok(())
+}
+
+/// Visits the rows of `log` above one revision and up to another: the revision, the key, and the change of the number of keys. Returns false as
+/// soon as `visit` does.
+pub(super) fn walk_changes(
+    view: &dyn View,
+    after: i64,
+    until: i64,
+    mut visit: impl FnMut(i64, &[u8], i32) -> bool,
+) -> Result<bool, Error> {
+    if after >= until {
+        return Ok(true);
+    }
+    let (lower, upper) = (log_key(Revision::new(after + 1, 0)), log_key(Revision::new(until + 1, 0)));
+    let mut rows = view.cursor(Family::Log, &lower, Some(&upper))?;
+    while let Some(row) = rows.next()? {
+        let log = LogRow::decode(row.key, row.value)?;
+        let change = match log.kind {
+            LogKind::Create => 1,
+            LogKind::Update => 0,
+            // The state of an etcd may have tombstones of keys whose versions are compacted. They replace nothing.
+            LogKind::Delete => -i32::from(log.superseded.is_some_and(|replaced| replaced.row_bytes > 0)),
+        };
+        if !visit(read_log_key(row.key)?.main, log.key, change) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 /// Why a row does not count.

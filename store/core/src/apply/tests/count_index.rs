@@ -20,17 +20,18 @@ const SMALL: CountLimits = CountLimits { block_keys: 2, versions_max: 4, bytes_m
 /// Bounds of ranges: some are prefixes of others, and the first one as an end means all keys.
 const BOUNDS: [&[u8]; 7] = [b"\0", b"a", b"a\0", b"ab", b"ac", b"b", b"\xff\xff"];
 
-/// Rows with an index for counts. It notes how many rows of other families than `log`, and how many of `log`, its cursors visit.
+/// Rows with an index for counts. It notes how many rows of other families than `log`, and how many of `log`, its cursors visit, and whether it reads values.
 struct Counted<'a> {
     rows: &'a Memory,
     index: Option<&'a CountIndex>,
     visited: Cell<usize>,
     visited_log: Cell<usize>,
+    reads_values: Cell<bool>,
 }
 
 impl<'a> Counted<'a> {
     fn new(rows: &'a Memory, index: Option<&'a CountIndex>) -> Counted<'a> {
-        Counted { rows, index, visited: Cell::new(0), visited_log: Cell::new(0) }
+        Counted { rows, index, visited: Cell::new(0), visited_log: Cell::new(0), reads_values: Cell::new(false) }
     }
 
     fn count(&self, (key, range_end): (&'static [u8], &'static [u8]), revision: i64) -> i64 {
@@ -51,6 +52,7 @@ impl View for Counted<'_> {
         lower: &[u8],
         upper: Option<&[u8]>,
     ) -> Result<Box<dyn Cursor + '_>, backend::Error> {
+        self.reads_values.set(self.reads_values.get() || family == Family::Values);
         let visited = if family == Family::Log { &self.visited_log } else { &self.visited };
         Ok(Box::new(Visiting { rows: self.rows.cursor(family, lower, upper)?, visited }))
     }
@@ -98,14 +100,18 @@ fn renew(index: Option<&CountIndex>, rows: &Memory, limits: CountLimits) -> Coun
     CountIndex::renew(index, rows, limits).unwrap().expect("no other number of keys is stored")
 }
 
-/// Compares the counts with those of visited keys, at all revisions.
+/// Compares the counts, with the index and without it, with the keys that are listed, at all revisions.
 fn check(rows: &Memory, index: &CountIndex, ranges: &[(usize, usize)]) {
-    let (counted, visited) = (Counted::new(rows, Some(index)), Counted::new(rows, None));
-    let State { revision: newest, compact_revision } = State::load(rows).unwrap();
+    let counters = [Counted::new(rows, Some(index)), Counted::new(rows, None)];
+    let state = State::load(rows).unwrap();
+    let State { revision: newest, compact_revision } = state;
     for revision in compact_revision.max(1)..=newest {
         for (key, end) in ranges {
             let range = (BOUNDS[*key], BOUNDS[*end]);
-            let (found, expected) = (counted.count(range, revision), visited.count(range, revision));
+            let (key, range_end) = (Bytes::from_static(range.0), Bytes::from_static(range.1));
+            let list = pb::RangeRequest { key, range_end, revision, ..Default::default() };
+            let listed = i64::try_from(mvcc::range(rows, &state, &list).unwrap().kvs.len()).unwrap();
+            let (found, expected) = (counters.each_ref().map(|counted| counted.count(range, revision)), [listed; 2]);
             assert_eq!(found, expected, "{range:?} at {revision} of {compact_revision}..={newest}: {index:?}");
         }
     }
@@ -182,6 +188,24 @@ fn a_count_visits_few_keys_also_at_an_old_revision() {
         let (found, visited) = count(&index, revision);
         assert!(found == expected && visited < few, "{found} at {revision}, {visited} rows for it");
     }
+}
+
+#[test]
+fn without_an_index_a_count_at_a_recent_revision_reads_no_value() {
+    let mut store = with_keys(500);
+    let before = store.machine.revision();
+    store.delete("k00", "k01");
+    store.put("k9", "new");
+    store.put("k0499", "again");
+    store.put("other", "new");
+    let count = |store: &Store, revision| {
+        let counted = Counted::new(&store.rows, None);
+        (counted.count(ALL, revision), counted.reads_values.get())
+    };
+    let counts = [0, 1, 2, 3].map(|later| count(&store, before + later));
+    assert_eq!(counts, [(500, false), (400, false), (401, false), (401, false)]);
+    store.delete("k01", "k04");
+    assert_eq!(count(&store, before), (500, true), "there are more changes than keys");
 }
 
 #[test]
