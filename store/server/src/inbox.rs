@@ -5,13 +5,17 @@
 //! `node`'s own bounds. What this member's threads report is never refused: each has one thing under way. Reads are a number and
 //! not items, and take no lock.
 //!
-//! A wake-up is a system call, even if nobody sleeps. So the driver notes when it goes to sleep, and the first one who sees that wakes it.
+//! A wake-up is a system call, even if nobody sleeps. So the driver leaves a waker when it goes to sleep, and the first one who finds it wakes it.
+//! That entries are applied wakes it only if something waits for that (`Awaited`).
 
 use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll, Wake, Waker};
+use std::thread::Thread;
 use std::time::{Duration, Instant};
 
+use futures::task::AtomicWaker;
 use quorate_core::apply::ChangeOutcome;
 use quorate_core::integrity::Report;
 use quorate_core::log::{Index, MemberId, Term};
@@ -160,7 +164,35 @@ struct State {
     items: Vec<Input>,
     clients: Account,
     peers: Account,
+    /// `Awaited::applied`, as the driver said it last.
+    awaits_applied: bool,
     closed: bool,
+}
+
+impl State {
+    /// Whether the driver must not sleep any longer. This looks at two items at most, because one batch is applied at a time.
+    fn is_due(&self) -> bool {
+        let is_due = |input: &Input| self.awaits_applied || !matches!(input, Input::Event(Event::Applied { .. }));
+        self.items.iter().any(is_due)
+    }
+}
+
+/// What the driver waits for, beside items.
+#[derive(Debug, Clone, Copy)]
+pub struct Awaited {
+    /// The last token of a read that it has taken.
+    pub read_after: u64,
+    /// Whether it has to hear at once that entries are applied. If not, it takes that with whatever comes next, and before it.
+    pub applied: bool,
+}
+
+/// Wakes a thread that is in no runtime.
+struct Unpark(Thread);
+
+impl Wake for Unpark {
+    fn wake(self: Arc<Self>) {
+        self.0.unpark();
+    }
 }
 
 /// See the module. Shared by all threads.
@@ -168,9 +200,8 @@ pub struct Inbox {
     state: Mutex<State>,
     /// The highest token of a requested linearizable read.
     read_token: AtomicU64,
-    /// The driver sleeps or is about to, and nobody has woken it yet. Set under the lock of `state`.
-    sleeps: AtomicBool,
-    filled: Condvar,
+    /// Set while the driver sleeps or is about to, and nobody has woken it yet.
+    driver: AtomicWaker,
     /// Held by the one proposal that found no room and tries again. The others wait behind it, in order.
     tries_again: tokio::sync::Mutex<()>,
 }
@@ -190,10 +221,9 @@ pub struct Drained {
 impl Inbox {
     pub(crate) fn bounded(clients: Bounds, peers: Bounds) -> Inbox {
         let (clients, peers) = (Account::new(clients), Account::new(peers));
-        let state = State { items: Vec::new(), clients, peers, closed: false };
-        let (read_token, sleeps) = (AtomicU64::new(0), AtomicBool::new(false));
-        let (filled, tries_again) = (Condvar::new(), tokio::sync::Mutex::default());
-        Inbox { state: Mutex::new(state), read_token, sleeps, filled, tries_again }
+        let state = State { items: Vec::new(), clients, peers, awaits_applied: true, closed: false };
+        let (driver, tries_again) = (AtomicWaker::new(), tokio::sync::Mutex::default());
+        Inbox { state: Mutex::new(state), read_token: AtomicU64::new(0), driver, tries_again }
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -261,43 +291,50 @@ impl Inbox {
     }
 
     /// Wakes the driver for something that was added under this lock.
-    ///
-    /// Invariant: whoever sees that the driver sleeps wakes it after it has begun to wait. Without the lock, the wake-up could come before
-    /// the driver waits, and would be lost; everybody else would believe that it was already sent.
     fn wake_after(&self, state: MutexGuard<'_, State>) {
-        let sleeps = self.sleeps.swap(false, Ordering::SeqCst);
+        let is_due = state.is_due();
         // Otherwise the driver would wake up only to wait for the lock.
         drop(state);
-        if sleeps {
-            self.filled.notify_one();
+        if is_due {
+            self.driver.wake();
         }
     }
 
     /// Asks for a linearizable read point for `token` and all below.
     pub fn request_read(&self, token: u64) {
         self.read_token.fetch_max(token, Ordering::SeqCst);
-        if self.sleeps.swap(false, Ordering::SeqCst) {
-            // The driver holds the lock until it really waits; before that it would miss the wake-up.
-            drop(self.lock());
-            self.filled.notify_one();
-        }
+        self.driver.wake();
     }
 
-    /// Takes everything, waiting until `deadline` for something to come. `seen_read` is the last token that was taken.
-    pub fn drain(&self, deadline: Instant, seen_read: u64) -> Drained {
+    /// Ready when there is something to `take`. Only the driver waits here.
+    pub fn poll_filled(&self, context: &mut Context<'_>, awaited: Awaited) -> Poll<()> {
+        let has_reads = || self.read_token.load(Ordering::SeqCst) != awaited.read_after;
         let mut state = self.lock();
-        while state.items.is_empty() && self.read_token.load(Ordering::SeqCst) == seen_read {
-            let left = deadline.saturating_duration_since(Instant::now());
-            if left == Duration::ZERO {
-                break;
-            }
-            self.sleeps.store(true, Ordering::SeqCst);
-            // This is checked again: whoever asked before did not see that the driver sleeps, and whoever asks later does.
-            if self.read_token.load(Ordering::SeqCst) == seen_read {
-                state = self.filled.wait_timeout(state, left).unwrap_or_else(PoisonError::into_inner).0;
-            }
-            self.sleeps.store(false, Ordering::SeqCst);
+        state.awaits_applied = awaited.applied;
+        if state.is_due() || has_reads() {
+            return Poll::Ready(());
         }
+        // Invariant: whoever adds an item later finds the waker, because it is left under the lock.
+        self.driver.register(context.waker());
+        // Reads take no lock, so they are checked again: whoever asked before did not find the waker, and whoever asks later does.
+        if has_reads() { Poll::Ready(()) } else { Poll::Pending }
+    }
+
+    /// For a thread in no runtime: takes everything, waiting until `deadline` for something to come. `seen_read` is the last token that was taken.
+    pub fn drain(&self, deadline: Instant, seen_read: u64) -> Drained {
+        let waker = Waker::from(Arc::new(Unpark(std::thread::current())));
+        let awaited = Awaited { read_after: seen_read, applied: true };
+        while self.poll_filled(&mut Context::from_waker(&waker), awaited).is_pending()
+            && let Some(left) = deadline.checked_duration_since(Instant::now())
+        {
+            std::thread::park_timeout(left);
+        }
+        self.take()
+    }
+
+    /// Takes everything.
+    pub fn take(&self) -> Drained {
+        let mut state = self.lock();
         let items = std::mem::take(&mut state.items);
         (state.clients, state.peers) = (Account::new(state.clients.max), Account::new(state.peers.max));
         Drained { items, read_token: self.read_token.load(Ordering::SeqCst) }
@@ -447,6 +484,37 @@ mod tests {
             panic!("it is not there");
         };
         assert!((50_000..=60_000).contains(&last.patience_ms.unwrap()) && last.bytes() == 92, "{last:?}");
+    }
+
+    #[test]
+    fn applied_entries_wake_only_a_driver_that_awaits_them_and_keep_their_place() {
+        #[derive(Default)]
+        struct Count(AtomicU64);
+        impl Wake for Count {
+            fn wake(self: Arc<Self>) {
+                self.0.fetch_add(1, Ordering::SeqCst);
+            }
+        }
+        let (inbox, count) = (Inbox::default(), Arc::new(Count::default()));
+        let waker = Waker::from(count.clone());
+        let is_filled = |applied| {
+            inbox.poll_filled(&mut Context::from_waker(&waker), Awaited { read_after: 0, applied }).is_ready()
+        };
+        let woken_by = |event| {
+            assert!(inbox.push(Input::Event(event)));
+            count.0.swap(0, Ordering::SeqCst)
+        };
+        assert!(!is_filled(true));
+        assert_eq!(woken_by(Event::Applied { index: 1 }), 1);
+        assert_eq!(inbox.take().items.len(), 1);
+
+        assert!(!is_filled(false));
+        assert_eq!(woken_by(Event::Applied { index: 2 }), 0);
+        assert!(is_filled(true), "more was committed in the turn during which it came");
+        assert!(!is_filled(false));
+        assert_eq!(woken_by(Event::Tick), 1);
+        let items = inbox.take().items;
+        assert!(matches!(items[..], [Input::Event(Event::Applied { index: 2 }), Input::Event(Event::Tick)]));
     }
 
     #[test]

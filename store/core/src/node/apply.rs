@@ -155,6 +155,11 @@ impl Pipeline {
 }
 
 impl Node {
+    /// Whether something may wait for `Event::Applied`. If not, the caller may keep that event until it has another one.
+    pub fn awaits_applied(&self) -> bool {
+        self.replica.commit() > self.apply.handed || !self.proposals.is_empty() || self.replica.is_joint()
+    }
+
     /// Hands over the next batch; nothing while a snapshot is being installed, because the entries would be applied to the database that it
     /// replaces.
     pub(super) fn hand_to_apply(&mut self, effects: &mut Vec<Effect>) {

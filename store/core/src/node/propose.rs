@@ -84,6 +84,10 @@ pub(super) struct Queue {
 }
 
 impl Queue {
+    pub fn is_empty(&self) -> bool {
+        self.waiting.is_empty()
+    }
+
     /// Time has passed.
     pub fn pass(&mut self, ms: u64) {
         self.now_ms += ms;

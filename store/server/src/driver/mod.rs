@@ -2,7 +2,7 @@
 //!
 //! In a cluster nothing here waits for a disk, so that heartbeats are never late: the log has a thread (`log_thread`), and so has the
 //! database (`storage`). A sole voter has nobody to send heartbeats to. It does their work on this thread while they are idle, which saves
-//! four hand-overs between threads for each put.
+//! four hand-overs between threads for each put. While the driver waits, its thread reads and writes the connections with peers (`runtime`).
 
 mod flush;
 mod full;
@@ -16,10 +16,12 @@ mod publish;
 mod rebuild;
 mod removal;
 mod remover;
+mod runtime;
 
 pub use flush::{Flusher, flush_policy};
 pub use log_reads::LogReads;
 pub use log_thread::LogThread;
+pub use runtime::DriverRuntime;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -37,7 +39,7 @@ use crate::backend::Troubles;
 use crate::clock::millis;
 use crate::directory::Directory;
 use crate::fatal::Fatal;
-use crate::inbox::{Input, Inspection};
+use crate::inbox::{Awaited, Input, Inspection};
 use crate::peer::Snapshots;
 use crate::storage::{StorageThread, Work};
 use crate::store::{Inner, Store};
@@ -97,11 +99,19 @@ struct Loop {
 }
 
 impl Driver {
-    /// Starts the thread.
+    /// Starts the thread, for peers whose connections run elsewhere.
+    ///
+    /// # Errors
+    /// The system provides no thread or no descriptor.
+    pub fn spawn(self) -> std::io::Result<JoinHandle<Ended>> {
+        self.spawn_in(DriverRuntime::new()?)
+    }
+
+    /// Starts the thread, which also runs the tasks of this runtime.
     ///
     /// # Errors
     /// The system cannot start another thread.
-    pub fn spawn(self) -> std::io::Result<JoinHandle<Ended>> {
+    pub fn spawn_in(self, runtime: DriverRuntime) -> std::io::Result<JoinHandle<Ended>> {
         std::thread::Builder::new().name("driver".into()).spawn(move || {
             let inner = self.inner.clone();
             let full = full::Full::open(&self.directory);
@@ -120,9 +130,12 @@ impl Driver {
                 older: older::Older::default(),
                 changes: 0,
             };
-            let ended = driver_loop.run().unwrap_or_else(Ended::Failed);
+            let ended = runtime.block_on(driver_loop.run()).unwrap_or_else(Ended::Failed);
+            // The frames of the last turn are written now, because a connection ends when the inbox refuses what it has read.
+            runtime.block_on(tokio::task::yield_now());
             inner.inbox.close();
             inner.read_waiters.set_alone(0);
+            runtime.linger();
             inner.stop_waiting();
             if !matches!(ended, Ended::Failed(_))
                 && let Err(error) = driver_loop.close()
@@ -164,22 +177,25 @@ impl Loop {
         Ok(())
     }
 
-    fn run(&mut self) -> Result<Ended, Fatal> {
+    async fn run(&mut self) -> Result<Ended, Fatal> {
         if self.driver.inner.fenced.load(Ordering::Acquire) {
             self.events.push(Event::Fence { fenced: true });
         }
         // Committed entries that are not applied are replayed before the first tick.
         self.turn()?;
         let mut next_tick = Instant::now() + self.driver.heartbeat;
+        let (inner, mut waiter) = (self.driver.inner.clone(), runtime::Waiter::new());
         let mut has_ticked_early = false;
         loop {
             // Only once, so that the node's clock stays right if something else keeps this member from leading.
             if !has_ticked_early && self.leads_at_next_tick() {
                 (next_tick, has_ticked_early) = (Instant::now(), true);
             }
-            // Do not sleep while results wait to be handled.
-            let deadline = if self.events.is_empty() { next_tick } else { Instant::now() };
-            let drained = self.driver.inner.inbox.drain(deadline, self.read_token);
+            // A member that has yet to serve waits until its log is applied.
+            let applied = self.driver.node.awaits_applied() || !inner.open.load(Ordering::Acquire);
+            let awaited = Awaited { read_after: self.read_token, applied };
+            waiter.wait(next_tick, |context| inner.inbox.poll_filled(context, awaited)).await;
+            let drained = inner.inbox.take();
             // One time for the whole round. The next round notices a pause that begins later.
             let now = Instant::now();
             let paused_ms = pause::stood_still_ms(next_tick, self.driver.heartbeat, now);
@@ -217,8 +233,7 @@ impl Loop {
 
     /// Whether this is a sole voter that has replayed its log and does not lead yet. It has nobody to wait for.
     fn leads_at_next_tick(&self) -> bool {
-        let NodeStatus { sole_voter, role, applied, commit, .. } = self.driver.node.status();
-        sole_voter && role != Role::Leader && applied >= commit
+        self.published.is_some_and(|now| now.sole_voter && now.role != Role::Leader && now.applied >= now.commit)
     }
 
     /// Counts heartbeats that a leader sends a whole interval too late, as etcd does: the member is overloaded.

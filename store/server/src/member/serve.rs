@@ -22,7 +22,7 @@ use super::open::Opened;
 use super::{Error, Lifecycle, found, publish, ready};
 use crate::access::Access;
 use crate::config::{Config, Url};
-use crate::driver::{Driver, Ended, Flusher, LogReads, LogThread};
+use crate::driver::{Driver, DriverRuntime, Ended, Flusher, LogReads, LogThread};
 use crate::fatal::Fatal;
 use crate::gateway::Gateway;
 use crate::http::{Facts, Pages, Probe, Surface};
@@ -182,10 +182,10 @@ impl Serving {
         let bind = |urls| Listener::bind_all(urls, client, config.socket_reuse_port);
         let (listeners, http) = (bind(&config.listen_client_urls).await?, bind(&config.listen_client_http_urls).await?);
         let (serve_from, threads) = (opened.serve_from, ClientThreads::start().map_err(Error::Thread)?);
-        let (store, driver, requests) = build(config, opened, lifecycle, metrics.clone())?;
+        let (store, driver, runtime, requests) = build(config, opened, lifecycle, metrics.clone())?;
         let peers = listen_for_peers(config, &store, &driver.snapshots, requests).await?;
         let (ended_sender, ended) = watch::channel(false);
-        let thread = driver.spawn().map_err(Error::Thread)?;
+        let thread = driver.spawn_in(runtime).map_err(Error::Thread)?;
         let driver = tokio::task::spawn_blocking(move || {
             let ended = thread.join().unwrap_or(Ended::Failed(Fatal::Told("the driver's thread panicked".into())));
             let _ = ended_sender.send(true);
@@ -335,7 +335,7 @@ fn build(
     opened: Opened,
     lifecycle: &Arc<Lifecycle>,
     metrics: Arc<Metrics>,
-) -> Result<(Store, Driver, Requests), Error> {
+) -> Result<(Store, Driver, DriverRuntime, Requests), Error> {
     let Opened { directory, identity, backend, wal, machine, node, membership, serve_from, timers } = opened;
     let member = directory.member();
     let inbox = Arc::new(Inbox::default());
@@ -357,7 +357,8 @@ fn build(
         believes_one: config.is_for_operator(),
         disk_refusals: Mutex::default(),
     });
-    let (peers, requests) = Peers::new(local, Handle::current());
+    let runtime = DriverRuntime::new().map_err(Error::Thread)?;
+    let (peers, requests) = Peers::with_lines_in(runtime.handle(), local, Handle::current());
     peers.update(&membership);
     metrics.server.identify(identity.member_id, identity.cluster_id);
     let limits = match &member.limits {
@@ -436,7 +437,7 @@ fn build(
         heartbeat: timers.heartbeat,
         catch_up_entries: config.snapshot_catchup_entries,
     };
-    Ok((Store(inner), driver, requests))
+    Ok((Store(inner), driver, runtime, requests))
 }
 
 async fn listen_for_peers(

@@ -17,6 +17,7 @@ use tokio_rustls::TlsConnector;
 use super::handshake::{
     self, Acceptance, Channel, FEATURE_LEVEL, Hello, PROTOCOL_BOTH_WAYS, PROTOCOL_MAX, PROTOCOL_MIN, Refusal,
 };
+use super::socket::Socket;
 use super::{Local, lifeline};
 use crate::config;
 use crate::tls::Plane;
@@ -201,7 +202,7 @@ async fn dial(url: &str, from: Option<IpAddr>, channel: Channel) -> Result<Diall
     if let Ok(url) = url.parse::<config::Url>()
         && let Some(path) = url.socket_file()
     {
-        let stream: Stream = Box::new(UnixStream::connect(path).await?);
+        let stream: Stream = Box::new(Socket::new(UnixStream::connect(path).await?));
         return Ok(Dialled { stream, name: "localhost".to_owned(), is_secure: url.is_tls() });
     }
     let parsed = url::Url::parse(url).ok().filter(|url| matches!(url.scheme(), "http" | "https"));
@@ -211,7 +212,7 @@ async fn dial(url: &str, from: Option<IpAddr>, channel: Channel) -> Result<Diall
     let tcp = connect_to(host, port, from).await?;
     tcp.set_nodelay(true)?;
     lifeline::guard(&tcp, channel)?;
-    let stream: Stream = Box::new(tcp);
+    let stream: Stream = Box::new(Socket::new(tcp));
     Ok(Dialled { stream, name: host.to_owned(), is_secure: parsed.scheme() == "https" })
 }
 

@@ -19,6 +19,7 @@ use super::failing::Failing;
 use super::handshake::{self, Acceptance, Channel, FEATURE_LEVEL, Hello};
 use super::line::Line;
 use super::receive::{self, Sender};
+use super::socket::Socket;
 use super::{Hangup, IncomingSnapshot, Local, Peers, Stream, lifeline};
 use crate::listen::{self, SocketFile};
 
@@ -80,9 +81,9 @@ async fn connection(caller: Caller, tls: bool, peers: &Peers) -> Result<(), hand
             tcp.set_nodelay(true)?;
             lifeline::guard(&tcp, Channel::Frames)?;
             let socket = tcp.as_fd().try_clone_to_owned()?;
-            (Box::new(tcp) as Stream, Some(socket))
+            (Box::new(Socket::new(tcp)) as Stream, Some(socket))
         }
-        Caller::File(file) => (Box::new(file) as Stream, None),
+        Caller::File(file) => (Box::new(Socket::new(file)) as Stream, None),
     };
     let greeted = tokio::time::timeout(HANDSHAKE_TIMEOUT, greet(stream, tls, peers.local())).await;
     let (stream, hello) = greeted.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
@@ -93,7 +94,7 @@ async fn connection(caller: Caller, tls: bool, peers: &Peers) -> Result<(), hand
         Channel::Discover => tell_configuration(stream, peers.local()).await,
         Channel::Frames => {
             let from = hello.from;
-            let ended = exchange_frames(stream, &hello, peers).await;
+            let ended = peers.carry(exchange_frames(stream, hello, peers.clone())).await;
             if ended.is_err() {
                 peers.local().metrics.peers.not_received(from);
             }
@@ -111,7 +112,8 @@ async fn connection(caller: Caller, tls: bool, peers: &Peers) -> Result<(), hand
 }
 
 /// Takes the peer's frames, and sends it what waits for it while no connection stands that this member opened.
-async fn exchange_frames(stream: Stream, hello: &Hello, peers: &Peers) -> Result<(), handshake::Error> {
+async fn exchange_frames(stream: Stream, hello: Hello, peers: Peers) -> Result<(), handshake::Error> {
+    let peers = &peers;
     let (mut reader, writer) = tokio::io::split(stream);
     let line = Line::new(writer, hello.protocol_max.min(peers.local().protocol_max));
     peers.links().update(hello.from, |link| {

@@ -28,6 +28,26 @@ const WRITE_BYTES_MAX: usize = 1 << 20;
 /// forwarded proposals in another order, and drops those that come late: their clients time out, as when a connection breaks.
 const SETTLE_MAX: Duration = Duration::from_secs(1);
 
+/// A connection lets the others on its thread run when it has read or written so much. With TLS that takes about two milliseconds, for which a
+/// heartbeat may have to wait.
+const SLICE_BYTES: usize = 2 << 20;
+
+/// Counts what a connection has read or written, so that it does not keep the thread.
+#[derive(Default)]
+pub(super) struct Slice {
+    bytes: usize,
+}
+
+impl Slice {
+    pub async fn spend(&mut self, bytes: usize) {
+        self.bytes += bytes;
+        if self.bytes >= SLICE_BYTES {
+            self.bytes = 0;
+            tokio::task::yield_now().await;
+        }
+    }
+}
+
 /// What the reader of a connection and its writers share.
 pub(super) struct Line {
     writer: Mutex<WriteHalf<Stream>>,
@@ -114,6 +134,7 @@ impl Line {
         let mut buffer = BytesMut::with_capacity(64 << 10);
         // Index of the configuration by which the peer was told where this member is reached.
         let mut told = None;
+        let mut slice = Slice::default();
         let mut ping = tokio::time::interval(PING_INTERVAL);
         ping.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -138,9 +159,10 @@ impl Line {
                         }
                     }
                 }
-                let bytes = buffer.len() as u64;
+                let bytes = buffer.len();
                 self.write(&mut buffer).await?;
-                links.update_known(id, |link| link.sent_bytes += bytes);
+                links.update_known(id, |link| link.sent_bytes += bytes as u64);
+                slice.spend(bytes).await;
             }
             self.settle().await?;
         }

@@ -2,7 +2,8 @@
 //! snapshots, so that heartbeats never wait behind one.
 //!
 //! Each member dials the others (`outgoing`) and accepts their calls (`incoming`). On a connection (`line`) frames travel in both directions;
-//! which of the two takes those for a peer is `route`'s to say, and one is enough. What comes is handed on by `receive`.
+//! which of the two takes those for a peer is `route`'s to say, and one is enough. What comes is handed on by `receive`. After its
+//! handshake such a connection runs on the driver's thread (`driver/runtime`).
 //!
 //! Every queue is bounded; what does not fit is dropped and reported to raft as unreachable, which is what raft expects of a network.
 
@@ -20,6 +21,7 @@ mod receive;
 mod route;
 mod schedule;
 mod snapshots;
+mod socket;
 #[cfg(test)]
 mod tests;
 mod transit;
@@ -43,6 +45,7 @@ use quorate_core::node::{Event, Proposal};
 use quorate_core::replica::Message;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot, watch};
+use tokio_util::task::AbortOnDropHandle;
 
 use crate::inbox::Input;
 use queue::Queue;
@@ -120,6 +123,8 @@ type Calls = HashMap<u64, (MemberId, oneshot::Sender<Reply>)>;
 struct Shared {
     local: Arc<Local>,
     runtime: Handle,
+    /// Where connections exchange frames.
+    lines: Handle,
     peers: RwLock<BTreeMap<MemberId, Peer>>,
     reach: Mutex<Reach>,
     links: Arc<Links>,
@@ -150,7 +155,13 @@ impl Links {
 }
 
 impl Peers {
+    /// With all connections in one runtime.
     pub fn new(local: Arc<Local>, runtime: Handle) -> (Peers, Requests) {
+        Peers::with_lines_in(runtime.clone(), local, runtime)
+    }
+
+    /// Frames are exchanged in `lines`. Handshakes and snapshots run in `runtime`.
+    pub fn with_lines_in(lines: Handle, local: Arc<Local>, runtime: Handle) -> (Peers, Requests) {
         let (call_sender, calls) = mpsc::channel(INCOMING_CALLS_MAX);
         let (snapshot_sender, snapshots) = mpsc::channel(INCOMING_SNAPSHOTS_MAX);
         // Above the numbers of the process before: a reply to one of its calls may still come.
@@ -158,6 +169,7 @@ impl Peers {
         let peers = Peers(Arc::new(Shared {
             local,
             runtime,
+            lines,
             peers: RwLock::default(),
             reach: Mutex::default(),
             links: Arc::default(),
@@ -238,6 +250,18 @@ impl Peers {
         let urls = watch::Sender::new(urls);
         runtime.spawn(outgoing::run(self.clone(), id, urls.subscribe(), route.clone()));
         Peer { urls, queue, route }
+    }
+
+    /// Lets a connection exchange frames in the runtime for that, until it ends or the caller stops waiting. The end of that runtime counts as
+    /// hanging up.
+    async fn carry(
+        &self,
+        exchange: impl Future<Output = Result<(), handshake::Error>> + Send + 'static,
+    ) -> Result<(), handshake::Error> {
+        match AbortOnDropHandle::new(self.0.lines.spawn(exchange)).await {
+            Ok(ended) => ended,
+            Err(error) => error.try_into_panic().map_or(Ok(()), |panic| std::panic::resume_unwind(panic)),
+        }
     }
 
     /// Who takes the frames for a member; `None` while it is not reached.

@@ -44,7 +44,7 @@ async fn keep_connected(peers: &Peers, id: MemberId, urls: &watch::Receiver<Vec<
                 peers.local().note_disk_refusal(id, None);
                 peers.local().note_removal(id, false);
                 tracing::info!(remote, name = peers.name(id), url, "established connection to peer");
-                let ended = exchange_frames(connected, peers, id, route).await;
+                let ended = peers.carry(exchange_frames(connected, peers.clone(), id, route.clone())).await;
                 if route.has_left() {
                     return;
                 }
@@ -94,10 +94,11 @@ fn note_verdict(peers: &Peers, id: MemberId, error: &connection::Error) {
 /// Sends what waits for the peer, and takes what it sends, until the connection ends.
 async fn exchange_frames(
     Connected { stream, acceptance }: Connected,
-    peers: &Peers,
+    peers: Peers,
     id: MemberId,
-    route: &Arc<Route>,
+    route: Arc<Route>,
 ) -> Result<(), handshake::Error> {
+    let peers = &peers;
     let (mut reader, writer) = tokio::io::split(stream);
     let line = Line::new(writer, acceptance.protocol.min(peers.local().protocol_max));
     peers.links().update_known(id, |link| {

@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 use super::connection::connect;
 use super::frame::FRAME_BYTES_MAX;
 use super::handshake::{self, Channel, Refusal};
-use super::line::Line;
+use super::line::{Line, Slice};
 use super::transit::Transit;
 use super::{Call, Frame, IncomingCall, IncomingSnapshot, Peers, Reply};
 use crate::inbox::{Inbox, Offered, Source};
@@ -54,7 +54,7 @@ pub(super) async fn frames(
     peers: &Peers,
 ) -> Result<(), handshake::Error> {
     let inbox = peers.local().inbox.clone();
-    let mut visit = None;
+    let (mut visit, mut slice) = (None, Slice::default());
     let (mut transit, mut patience) = (Transit::default(), None);
     let mut buffer = BytesMut::with_capacity(64 << 10);
     let mut membership = peers.local().membership.load_full();
@@ -128,6 +128,7 @@ pub(super) async fn frames(
         if !deliver(&inbox, event, bytes).await {
             return Ok(());
         }
+        slice.spend(bytes).await;
     }
 }
 
@@ -187,7 +188,8 @@ fn answer_call(peers: Peers, from: MemberId, number: u64, call: Call) {
         peers.queue(from, Frame::Reply { number, reply: busy });
         return;
     }
-    tokio::spawn(async move {
+    // Not here: thousands of these would come before the connections that have a heartbeat to write.
+    peers.0.runtime.clone().spawn(async move {
         if let Ok(reply) = answered.await {
             peers.queue(from, Frame::Reply { number, reply });
         }
@@ -197,8 +199,8 @@ fn answer_call(peers: Peers, from: MemberId, number: u64, call: Call) {
 /// Opens the connection for a snapshot that a peer has and cannot bring. One that waits for others to be received is asked for again.
 fn fetch_snapshot(peers: &Peers, from: MemberId) {
     let Ok(place) = peers.requests().snapshots.clone().try_reserve_owned() else { return };
-    let peers = peers.clone();
-    tokio::spawn(async move {
+    let (runtime, peers) = (&peers.0.runtime, peers.clone());
+    runtime.spawn(async move {
         for url in peers.dialled_urls(from) {
             match connect(peers.local(), from, &url, Channel::FetchSnapshot).await {
                 Ok(connected) => {

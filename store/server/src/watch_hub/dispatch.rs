@@ -1,7 +1,7 @@
-//! Wakes the streams that want an event. One task, so that finding a thousand streams never delays what is to be applied.
+//! Wakes the streams that want an event. A task does it where there are many, so that finding a thousand streams never delays what is to be applied.
 
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use quorate_core::watch::{IntervalIndex, KeyRange, Look, Wanted, Woken};
 use slab::Slab;
@@ -44,7 +44,7 @@ pub(super) async fn run(hub: Arc<Hub>) {
             () = hub.stopped.cancelled() => return,
             () = hub.work.notified() => {}
         }
-        while hub.dispatch() {
+        while hub.dispatch(lock(&hub.index)) {
             // Lets the woken streams run on this thread, too.
             tokio::task::yield_now().await;
         }
@@ -52,11 +52,10 @@ pub(super) async fn run(hub: Arc<Hub>) {
 }
 
 impl Hub {
-    /// Looks at the next published revisions; whether there were any.
-    fn dispatch(&self) -> bool {
+    /// Looks at the next published revisions; whether there were any. The index is locked first, so that the store does not go back to an earlier
+    /// revision meanwhile.
+    pub(super) fn dispatch(&self, index: MutexGuard<'_, Index>) -> bool {
         let mut woken: Vec<Arc<Wake>> = Vec::new();
-        // Taken first, so that the store does not go back to an earlier revision meanwhile.
-        let index = lock(&self.index);
         let look = Look::after(self.dispatched.load(Ordering::Acquire), self.feed().ring());
         let mut want = |wake: &Arc<Wake>, first, last| {
             if lock(&wake.wanted).add(first, last) {

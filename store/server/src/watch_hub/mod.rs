@@ -1,8 +1,8 @@
 //! The watches of this member: the ring of recent events, the index of watched keys, and a task for each client stream
 //! (`store/README.md`, "Watch"). What decides, from publishing to the order of messages, is `quorate_core::watch`.
 //!
-//! The storage thread publishes and goes on; a dispatcher task finds the streams that want an event and wakes them; each stream's task
-//! takes what it wants out of the ring, as fast as its client reads. A stream that falls out of the ring reads the log.
+//! The storage thread publishes. If that is quick, it also finds the streams that want an event and wakes them; else a dispatcher task does. Each
+//! stream's task takes what it wants out of the ring, as fast as its client reads. A stream that falls out of the ring reads the log.
 //!
 //! Invariant: a revision is published before anybody who waits for it is answered, so a watcher made after an answer
 //! starts above it.
@@ -41,6 +41,9 @@ const CATCH_UPS_MAX: usize = 2;
 const PREVIOUS_AT_ONCE: usize = 64;
 /// Streams that look up more at one time.
 const LOOK_UPS_MAX: usize = 2;
+/// Up to so many events times watchers, whoever publishes also dispatches. If every watcher wants every event, that takes a tenth of a millisecond. Mostly
+/// few do, and it takes less than waking the dispatcher's thread.
+const DISPATCHED_AT_ONCE_MAX: usize = 4_096;
 /// The ring's part of the memory budget, at most.
 const RING_PART: usize = 4;
 /// The default of `Settings::recent_bytes_max`, and its part of the memory budget, at most. A large Kubernetes cluster writes 30 000 objects of 1 KB
@@ -179,14 +182,27 @@ impl WatchHub {
         }
         // Encoding happens outside of the lock, and not at all when nobody watches.
         let watched = hub.feed().streams() > 0;
+        let watchers = usize::try_from(hub.counters.watchers.load(Ordering::Relaxed)).unwrap_or(0);
+        let is_quick = left_out.is_empty() && events.len().saturating_mul(watchers.max(1)) <= DISPATCHED_AT_ONCE_MAX;
         let encoded = watched.then(|| encode(events));
         if let Some(encoded) = &encoded {
             hub.follow(encoded);
         }
         let mut feed = hub.feed();
         feed.publish(revision, encoded, left_out);
-        hub.published.store(revision, Ordering::Release);
-        if feed.streams() > 0 {
+        let before = hub.published.swap(revision, Ordering::AcqRel);
+        if feed.streams() == 0 {
+            return;
+        }
+        drop(feed);
+        // If the dispatcher is behind, there would be more to do than these events.
+        if is_quick
+            && hub.dispatched.load(Ordering::Acquire) >= before
+            && let Ok(index) = hub.index.try_lock()
+        {
+            hub.dispatch(index);
+        }
+        if hub.dispatched.load(Ordering::Acquire) < revision {
             hub.work.notify_one();
         }
     }

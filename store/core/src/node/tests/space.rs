@@ -329,3 +329,29 @@ fn a_follower_whose_disk_does_not_answer_holds_a_bounded_number_of_bytes_for_it(
     let owed = members.owed / MIB;
     assert!((32..=65).contains(&owed), "{owed} MiB wait for its disk");
 }
+
+#[test]
+fn a_member_awaits_what_is_being_applied_only_when_more_is_committed_behind_it() {
+    let mut hand = Hand::found(&[1, 2, 3], 3);
+    hand.elect(1);
+    hand.settle();
+    hand.stuck.extend([1, 2]);
+    for is_awaited in [false, true] {
+        hand.propose(1);
+        hand.settle();
+        assert_eq!([1, 2, 3].map(|id| hand.node(id).awaits_applied()), [is_awaited, is_awaited, false]);
+    }
+}
+
+#[test]
+fn a_leader_awaits_what_is_being_applied_while_it_holds_proposals_back() {
+    let mut hand = Hand::found(&[1, 2, 3], 3);
+    hand.elect(1);
+    hand.settle();
+    hand.stalled.insert(1);
+    for _ in 0..5 {
+        hand.propose(1);
+    }
+    assert_eq!(hand.status(1).commit, hand.status(1).applied);
+    assert!(hand.node(1).awaits_applied());
+}
