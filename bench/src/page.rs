@@ -190,7 +190,8 @@ all of them in an hour. `quorate-bench page full.json --output docs/performance.
 
 Each ratio is Quorate's figure over the other server's in the same round: the median, with the least and the most in brackets. For op/s more is better, for
 all others less is. In the pictures the thin line goes from the least to the most; a bar is grey if Quorate was better in some rounds and worse in others.
-Servers, loader and other programs share the processors, so CPU per operation says more than throughput does.
+Servers, loader and other programs share the processors, so CPU per operation says more than throughput does. [store/README.md](../store/README.md#what-a-request-costs)
+shows where that CPU goes, and how much of it no code of Quorate can save.
 
 {sections}## Two builds
 
@@ -203,12 +204,12 @@ Servers, loader and other programs share the processors, so CPU per operation sa
 - Both servers run on this machine, on loopback, with `{flags}` and else the defaults of each. They take turns, and each is the first in every other round.
 - The costs of several members are added up. Each of several members of Quorate gets `--memory-budget-bytes={budget}`, since they share the machine's memory.
 - Each measurement has a new process with new data: {keys} keys of 16 B with random values of {value} B, where a row says nothing else, written in transactions of {txn}. From 250 MB on the data are
-  written once, and a round starts the server on them, unless the last one deleted keys or left many old revisions; from 5 GB on one server has all its rounds before the other.
+  written once, and a round starts the server on them and waits until it has tidied up, unless the last one deleted keys or left many old revisions; from 5 GB on one server has all its rounds before the other.
   When all that was written is on the disk, the load begins, and after {warm_up} s of it the window.
 - Clients ask for random ones of these keys over at most {connections} connections, each when it has the answer to its last request. Every answer is checked.
 - `50 % load` is half of the rate that etcd answers to 256 clients. Then requests are sent when they are due, whether or not others were answered, and latency counts from that time. What is refused is sent again after 10 ms.
 - `put` overwrites a key, and `txn-put` does it in a transaction; `get` is linearizable, and `get-serializable` is served by the member alone; `get-beside-lists` is `get` while one more client reads lists; `keep-alive` renews a lease on an open stream.
-- `list` reads {list} keys, `page` {page} with the number of all behind them, `page-pinned` the same at an earlier revision, `keys-only` all without their values, and `count` counts them. `list-deleted` lists all keys after they were created and deleted {DELETIONS} times.
+- `list` reads {list} keys, `page` {page} with the number of all behind them, `page-pinned` the same at an earlier revision, `keys-only` all without their values, and `count` counts them; `1 GB` is a million keys of 1 KiB. `list-deleted` lists all keys after they were created and deleted {DELETIONS} times.
 - `churn` deletes 100 keys, creates 100 others and lists these in one transaction.
 - `watch` puts a key when the last event has come to all streams, `watch-one-stream` when it has come to all watches; an operation is an event, and its latency counts from the put.
 - `expiry` lets leases end within one second, each with a key; an operation is a lease, and its latency is the time from its end until a watcher hears that the key is deleted.

@@ -1,6 +1,7 @@
 //! What a process has cost so far, and all processes together, read from /proc (proc(5)).
 
 use std::path::Path;
+use std::time::{Duration, Instant};
 
 use quorate_harness::{Processors, Status};
 
@@ -53,6 +54,22 @@ impl Usage {
     pub fn cpu_us(&self) -> u64 {
         self.user_us + self.system_us
     }
+}
+
+/// Waits until each process takes less than a tenth of a processor, but no longer than `patience`.
+pub async fn until_quiet(pids: &[u32], patience: Duration) -> Result<()> {
+    const LOOK: Duration = Duration::from_millis(500);
+    const QUIET_US: u64 = 50_000;
+    let began = Instant::now();
+    let used = || pids.iter().map(|pid| Ok(Usage::of(*pid)?.cpu_us())).collect::<Result<Vec<u64>>>();
+    while began.elapsed() < patience {
+        let before = used()?;
+        tokio::time::sleep(LOOK).await;
+        if used()?.iter().zip(before).all(|(after, before)| after - before < QUIET_US) {
+            break;
+        }
+    }
+    Ok(())
 }
 
 /// CPU that all programs of the machine have taken since it started, µs; stolen time counts as taken.

@@ -25,12 +25,14 @@ use crate::suite::{Step, steps};
 use crate::summary::summarize;
 use crate::window::{Ended, Window};
 use crate::workload::{DELETIONS, Source, Workload};
-use crate::{change, loader, page, table};
+use crate::{change, loader, page, process, table};
 
 /// Seed of all keys and values: every run asks for the same.
 const SEED: u64 = 1;
 /// What a server opens beside the connections of clients.
 const OTHER_FILES: u64 = 500;
+/// How long a server may tidy up after large data were written. Merging 30 GB takes some minutes.
+const TIDY_UP_MAX: Duration = Duration::from_secs(600);
 
 /// Runs the plan, prints its results and writes what the arguments ask for.
 pub async fn run(arguments: &Run) -> Result<()> {
@@ -155,6 +157,10 @@ impl Bench {
         }
         let source = Source::new(SEED).over(cell.keys, cell.value_bytes);
         let (mut cluster, start) = self.cluster(cell, side, &source).await?;
+        if cell.kept().is_some() {
+            // Otherwise each round would pay for the same merge, which the end of the round breaks off.
+            process::until_quiet(&cluster.members.iter().map(Server::pid).collect::<Vec<_>>(), TIDY_UP_MAX).await?;
+        }
         let endpoint = cluster.members[0].endpoint();
         if cell.workload == Workload::ListDeleted {
             loader::delete_all(endpoint).await?;

@@ -8,7 +8,9 @@ use crate::workload::Workload;
 
 /// Keys of lists, pages and counts.
 const MANY_KEYS: u64 = 1_000_000;
-/// Puts a second while the servers do something else, too.
+/// Their values: about a small object of Kubernetes.
+const OBJECT_BYTES: u16 = 1024;
+/// Puts a second that are far from the most: as in a large Kubernetes cluster, and while the servers do something else, too.
 const CALM_RATE: u32 = 1000;
 const GIGABYTE: u64 = 1_000_000_000;
 /// Members that a follower needs that comes back.
@@ -75,7 +77,14 @@ impl Suite {
                     loads: vec![Load::Part(50), Load::Part(70), Load::Part(90)],
                     ..of(&[Workload::Put, Workload::Get])
                 },
-                Group { clients: many.clone(), members: vec![3, 5], ..of(&[Workload::Put, Workload::Get]) },
+                Group { members: vec![3], ..of(&[Workload::Put, Workload::Get]) },
+                Group { loads: vec![Load::Rate(CALM_RATE)], members: vec![3], ..of(&[Workload::Put]) },
+                Group {
+                    clients: many.clone(),
+                    members: vec![3],
+                    ..of(&[Workload::TxnPut, Workload::GetSerializable, Workload::KeepAlive])
+                },
+                Group { clients: many.clone(), members: vec![5], ..of(&[Workload::Put, Workload::Get]) },
                 Group {
                     clients: many,
                     rest: Cell { tls: true, ..Cell::default() },
@@ -84,6 +93,7 @@ impl Suite {
                 Group { rest: Cell { in_memory: true, ..Cell::default() }, ..of(&[Workload::Put]) },
                 Group {
                     keys: vec![MANY_KEYS],
+                    rest: Cell { value_bytes: OBJECT_BYTES, ..Cell::default() },
                     ..of(&[Workload::List, Workload::Page, Workload::PagePinned, Workload::Count, Workload::KeysOnly])
                 },
             ],
@@ -91,7 +101,7 @@ impl Suite {
                 let puts = Group {
                     loads: vec![Load::Rate(CALM_RATE)],
                     keys: vec![MANY_KEYS],
-                    rest: Cell { value_bytes: 1024, ..Cell::default() },
+                    rest: Cell { value_bytes: OBJECT_BYTES, ..Cell::default() },
                     ..of(&[Workload::Put])
                 };
                 let alone = vec![
