@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 
 pub use crate::cell::CONNECTIONS;
 use crate::cell::Cell;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::grpc::{Channel, Endpoint, Stream, frame};
 use crate::job::newest_revision;
 use crate::soak::cluster::Members;
@@ -29,6 +29,8 @@ const PREPARERS: u64 = 8;
 const WRITERS: u64 = 256;
 /// The TTL of leases, far longer than a run. They are renewed only because that is measured.
 const LEASE_SECONDS: i64 = 3_600;
+/// What an overloaded server answers.
+const TOO_MANY: &str = "too many requests";
 
 /// Writes every key once.
 pub async fn prepare(endpoint: Endpoint, source: &Source) -> Result<()> {
@@ -142,9 +144,16 @@ impl Line {
         }
     }
 
-    async fn ask(&mut self, request: Bytes) -> Result<Bytes> {
+    async fn ask(&mut self, request: Bytes, refused: impl Fn()) -> Result<Bytes> {
         match self {
-            Self::Calls(channel, method) => channel.call(method, request).await,
+            // etcd refuses some of 10 000 clients. As at a fixed rate, they ask again, and their latency counts from the first time.
+            Self::Calls(channel, method) => loop {
+                match channel.call(method, request.clone()).await {
+                    Err(error @ Error::Refused { .. }) if error.to_string().ends_with(TOO_MANY) => refused(),
+                    answer => return answer,
+                }
+                tokio::time::sleep(open_loop::AFTER_REFUSAL).await;
+            },
             Self::Stream(stream) => stream.ask(request).await,
         }
     }
@@ -160,7 +169,7 @@ async fn client(
     while !shared.is_over() {
         let request = workload.request(&mut source, subject);
         let sent = Instant::now();
-        let answer = line.ask(request).await?;
+        let answer = line.ask(request, || shared.refuse(sent)).await?;
         let latency = sent.elapsed();
         workload.check(answer, &source)?;
         if is_counted && shared.is_counted() {

@@ -18,7 +18,7 @@ use crate::window::Shared;
 use crate::workload::{Source, Workload};
 
 /// Before a request is sent again that was refused.
-const AFTER_REFUSAL: Duration = Duration::from_millis(10);
+pub const AFTER_REFUSAL: Duration = Duration::from_millis(10);
 
 /// Why the run must end, if it must.
 type Failure = Rc<RefCell<Option<Error>>>;

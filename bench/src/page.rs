@@ -206,7 +206,7 @@ shows where that CPU goes, and how much of it no code of Quorate can save.
 - Each measurement has a new process with new data: {keys} keys of 16 B with random values of {value} B, where a row says nothing else, written in transactions of {txn}. From 250 MB on the data are
   written once, and a round starts the server on them and waits until it has tidied up, unless the last one deleted keys or left many old revisions; from 5 GB on one server has all its rounds before the other.
   When all that was written is on the disk, the load begins, and after {warm_up} s of it the window.
-- Clients ask for random ones of these keys over at most {connections} connections, each when it has the answer to its last request. Every answer is checked.
+- Clients ask for random ones of these keys over at most {connections} connections, each when it has the answer to its last request. Every answer is checked. After `too many requests` a client asks again.
 - `50 % load` is half of the rate that etcd answers to 256 clients. Then requests are sent when they are due, whether or not others were answered, and latency counts from that time. What is refused is sent again after 10 ms.
 - `put` overwrites a key, and `txn-put` does it in a transaction; `get` is linearizable, and `get-serializable` is served by the member alone; `get-beside-lists` is `get` while one more client reads lists; `keep-alive` renews a lease on an open stream.
 - `list` reads {list} keys, `page` {page} with the number of all behind them, `page-pinned` the same at an earlier revision, `keys-only` all without their values, and `count` counts them; `1 GB` is a million keys of 1 KiB. `list-deleted` lists all keys after they were created and deleted {DELETIONS} times.
