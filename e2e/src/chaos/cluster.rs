@@ -1,8 +1,9 @@
 //! The members of a run with their network and disks, and functions that wait for a state of the cluster.
 
+use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 use std::{env, fmt, fs};
 
 use quorate_api::etcdserverpb::alarm_request::AlarmAction;
@@ -53,6 +54,8 @@ pub struct Cluster {
     /// None where the network is shared.
     pub switch: Option<Switch>,
     pub endpoints: Endpoints,
+    /// From the start of each replaced member until its promotion.
+    pub learning: Vec<Range<SystemTime>>,
     _clients: Namespace,
     tls: bool,
     /// The certificate of clients that are separate programs.
@@ -120,7 +123,16 @@ impl Cluster {
         }
         let endpoints = Endpoints::new(plan.members, tls.as_ref().map(|tls| &tls.clients))?;
         let certificate = tls.map(|tls| tls.certificate);
-        Ok(Cluster { members, switch, endpoints, _clients: clients, tls: plan.tls, certificate, workspace })
+        Ok(Cluster {
+            members,
+            switch,
+            endpoints,
+            learning: Vec::new(),
+            _clients: clients,
+            tls: plan.tls,
+            certificate,
+            workspace,
+        })
     }
 
     /// Starts the long-lived clients. The calling thread must be in the clients' network; the clients end when it ends.
@@ -282,13 +294,15 @@ impl Cluster {
                 within(client.member_add(request)).await.map(|added| added.member.unwrap_or_default().id)
             }
         });
-        let id = added.await?;
+        let (id, began) = (added.await?, SystemTime::now());
         self.members[place].start()?;
         self.retry_for(limit, "the promotion of a learner", |cluster| {
             let mut client = cluster.endpoints.cluster(helper);
             async move { promoted(within(client.member_promote(MemberPromoteRequest { id })).await) }
         })
-        .await
+        .await?;
+        self.learning.push(began..SystemTime::now());
+        Ok(())
     }
 
     /// Repeats a request until it succeeds, for at most `BACK_WITHIN`.

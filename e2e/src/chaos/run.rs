@@ -118,7 +118,8 @@ async fn run_inside(
     };
     let seen = activity.end(report).await;
     if let Some(go_clients) = go_clients.filter(|_| back) {
-        let lines = interrupt.or(go_clients.end()).await?;
+        let mut lines = interrupt.or(go_clients.end()).await?;
+        lines.retain(|line| !line.is_refusal_by_learner(&cluster.learning));
         let (summary, violations) = longlived::judge::judge(&lines, Treatment::Faults);
         report.go_clients = Some(summary);
         report.violations.extend(violations);

@@ -3,6 +3,8 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::ops::Range;
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde::Deserialize;
 
@@ -34,6 +36,12 @@ const NO_SPACE: &str = "etcdserver: mvcc: database space exceeded";
 
 /// The error of a watch whose start revision was compacted before it began.
 const COMPACTED: &str = "required revision has been compacted";
+
+/// The error of a learner for nearly every call, as in etcd.
+const LEARNER: &str = "etcdserver: rpc not supported for learner";
+
+/// How much later than the others a learner may hear of its promotion, on a network that loses packets.
+const PROMOTION_SECONDS: f64 = 5.0;
 
 /// The only message that an observer of an election gets when its channel closes.
 const OBSERVER_CLOSED: &str = "observing: the channel was closed";
@@ -73,6 +81,14 @@ impl Line {
             why: text.into(),
             ..Line::default()
         })
+    }
+
+    /// Whether a learner refused the client at one of the times when there was one. At any other time a voter would have taken itself for one.
+    pub fn is_refusal_by_learner(&self, learning: &[Range<SystemTime>]) -> bool {
+        let seconds = |time: SystemTime| time.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64();
+        let was_then =
+            |time: &Range<SystemTime>| (seconds(time.start)..seconds(time.end) + PROMOTION_SECONDS).contains(&self.at);
+        self.saw == "end" && self.why.contains(LEARNER) && learning.iter().any(was_then)
     }
 
     /// Whether etcd shows this too.
@@ -149,6 +165,20 @@ mod tests {
         let (summary, violations) = judge(&lines, treatment);
         assert_eq!(summary.counts["writes"], 12);
         violations.iter().map(ToString::to_string).collect()
+    }
+
+    #[test]
+    fn only_a_member_that_is_being_replaced_may_refuse_as_a_learner() {
+        let time = |seconds| UNIX_EPOCH + std::time::Duration::from_secs(seconds);
+        let is_excused = |at, why: &str| {
+            let line = Line { at, saw: "end".into(), why: why.into(), ..Line::default() };
+            line.is_refusal_by_learner(&[time(100)..time(110), time(200)..time(210)])
+        };
+        assert_eq!(
+            [99.0, 105.0, 112.0, 150.0, 205.0].map(|at| is_excused(at, LEARNER)),
+            [false, true, true, false, true]
+        );
+        assert!(!is_excused(105.0, "etcdserver: no leader"));
     }
 
     #[test]
