@@ -31,7 +31,7 @@ use crate::{change, loader, page, process, table};
 const SEED: u64 = 1;
 /// What a server opens beside the connections of clients.
 const OTHER_FILES: u64 = 500;
-/// How long a server may tidy up after large data were written. Merging 30 GB takes some minutes.
+/// How long a server may tidy up after large data were written. Then it is measured as it is.
 const TIDY_UP_MAX: Duration = Duration::from_secs(600);
 
 /// Runs the plan, prints its results and writes what the arguments ask for.

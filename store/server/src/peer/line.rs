@@ -28,7 +28,7 @@ const WRITE_BYTES_MAX: usize = 1 << 20;
 /// forwarded proposals in another order, and drops those that come late: their clients time out, as when a connection breaks.
 const SETTLE_MAX: Duration = Duration::from_secs(1);
 
-/// A connection lets the others on its thread run when it has read or written so much. With TLS that takes about two milliseconds, for which a
+/// A connection lets the others on its thread run when it has read or written so much. That is two of its largest writes, for which a
 /// heartbeat may have to wait.
 const SLICE_BYTES: usize = 2 << 20;
 

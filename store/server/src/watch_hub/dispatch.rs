@@ -1,4 +1,4 @@
-//! Wakes the streams that want an event. A task does it where there are many, so that finding a thousand streams never delays what is to be applied.
+//! Wakes the streams that want an event. Above `DISPATCHED_AT_ONCE_MAX` a task does it, so that this does not delay what is to be applied.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard};

@@ -41,8 +41,8 @@ const CATCH_UPS_MAX: usize = 2;
 const PREVIOUS_AT_ONCE: usize = 64;
 /// Streams that look up more at one time.
 const LOOK_UPS_MAX: usize = 2;
-/// Up to so many events times watchers, whoever publishes also dispatches. If every watcher wants every event, that takes a tenth of a millisecond. Mostly
-/// few do, and it takes less than waking the dispatcher's thread.
+/// Up to so many events times watchers, whoever publishes also dispatches. Writers wait for as many steps only if every watcher wants every event.
+/// Mostly few do, and the dispatcher's thread need not be woken.
 const DISPATCHED_AT_ONCE_MAX: usize = 4_096;
 /// The ring's part of the memory budget, at most.
 const RING_PART: usize = 4;
