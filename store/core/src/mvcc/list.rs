@@ -1,11 +1,14 @@
 //! Answers lists with the bytes of the stored rows. A row of `values` is what an answer has for its key, so nothing is decoded and encoded.
+//! Keys without values are encoded as they are visited.
 
 use bytes::{BufMut, Bytes, BytesMut};
+use prost::Message;
 use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint, key_len};
 use quorate_api::etcdserverpb::{self as pb, range_request::SortTarget};
 use quorate_api::mvccpb::KeyValue;
 
-use super::walk::{walk_newest, walk_values};
+use super::rows::decode_value;
+use super::walk::{walk_keys, walk_newest, walk_values};
 use super::{Error, Interval, State, keys, read};
 use crate::backend::View;
 
@@ -26,10 +29,10 @@ pub struct List {
     pub revision: i64,
 }
 
-/// Whether [`list`] can answer a request: it wants a range of keys with their values, unfiltered and in key order.
+/// Whether [`list`] can answer a request: it wants a range of keys, unfiltered and in key order.
 pub fn is_list(request: &pb::RangeRequest) -> bool {
-    let has_values = !request.range_end.is_empty() && !request.count_only && !request.keys_only;
-    has_values && request.sort_target == SortTarget::Key as i32 && !read::reads_all(request)
+    let has_keys = !request.range_end.is_empty() && !request.count_only;
+    has_keys && request.sort_target == SortTarget::Key as i32 && !read::reads_all(request)
 }
 
 /// Like [`range`](super::range), for a request that [`is_list`].
@@ -41,33 +44,72 @@ pub fn list(view: &dyn View, state: &State, request: &pb::RangeRequest) -> Resul
     let revision = state.readable(request.revision)?;
     let interval = Interval::new(&request.key, &request.range_end);
     let keys_max = usize::try_from(request.limit).ok().filter(|limit| *limit > 0).unwrap_or(usize::MAX);
-    let (mut pieces, mut found, mut more) = (Pieces::default(), 0, false);
-    // The place of the last key, if there may be more than are wanted.
-    let mut last = Vec::new();
-    let visit = |row_key: &[u8], row: &[u8]| {
-        if found == keys_max {
-            more = true;
+    let mut taken = Taken { view, keys_max, pieces: Pieces::default(), keys: 0, last: Vec::new(), more: false };
+    let mut whole =
+        |row_key: &[u8], row: &[u8]| taken.take(row, || Ok(keys::user_key(keys::split_values_key(row_key)?.0)));
+    let mut bare = Bare::default();
+    match (revision == state.revision, request.keys_only) {
+        (true, false) => walk_newest(view, &interval, &mut whole)?,
+        (false, false) => walk_values(view, &interval, revision, &mut whole)?,
+        (true, true) => walk_keys(view, &interval, |key, row| {
+            taken.take(bare.encode(key, row.create_revision, row.modified.main, row.version), || Ok(key.to_vec()))
+        })?,
+        (false, true) => walk_values(view, &interval, revision, |row_key, row| {
+            let Some(kv) = decode_value(row_key, Bytes::copy_from_slice(row))? else { return Ok(true) };
+            taken.take(bare.encode(&kv.key, kv.create_revision, kv.mod_revision, kv.version), || Ok(kv.key.to_vec()))
+        })?,
+    }
+    let Taken { pieces, keys, last, more, .. } = taken;
+    let behind = if more { read::count(view, state, &interval.after(&last), revision)? } else { 0 };
+    Ok(List { kvs: pieces.into_bytes(), more, count: read::to_count(keys + behind), revision: state.revision })
+}
+
+/// The keys of an answer so far.
+struct Taken<'v> {
+    view: &'v dyn View,
+    keys_max: usize,
+    pieces: Pieces,
+    keys: usize,
+    /// The last key that is wanted, once it is taken.
+    last: Vec<u8>,
+    /// Whether there is one behind it.
+    more: bool,
+}
+
+impl Taken<'_> {
+    /// Takes a KeyValue in wire format, unless there are enough. Returns whether to go on.
+    fn take(&mut self, encoded: &[u8], key: impl FnOnce() -> Result<Vec<u8>, Error>) -> Result<bool, Error> {
+        if self.keys == self.keys_max {
+            self.more = true;
             return Ok(false);
         }
-        if !view.admits(size_of::<KeyValue>() + row.len()) {
+        if !self.view.admits(size_of::<KeyValue>() + encoded.len()) {
             return Err(Error::NoRoom);
         }
-        pieces.push(row);
-        found += 1;
-        if found == keys_max {
-            last.extend_from_slice(row_key);
+        self.pieces.push(encoded);
+        self.keys += 1;
+        if self.keys == self.keys_max {
+            self.last = key()?;
         }
         Ok(true)
-    };
-    match revision == state.revision {
-        true => walk_newest(view, &interval, visit)?,
-        false => walk_values(view, &interval, revision, visit)?,
     }
-    if more {
-        let (prefix, _) = keys::split_values_key(&last)?;
-        found += read::count(view, state, &interval.after(&keys::user_key(prefix)), revision)?;
+}
+
+/// Memory in which one key after the other is encoded without value and lease. etcd answers from its index, which has neither.
+#[derive(Default)]
+struct Bare(Vec<u8>);
+
+impl Bare {
+    fn encode(&mut self, key: &[u8], create_revision: i64, mod_revision: i64, version: i64) -> &[u8] {
+        /// The number of the field `key` in a KeyValue. It is written by hand, because the message would own a copy of it.
+        const KEY: u32 = 1;
+        self.0.clear();
+        encode_key(KEY, WireType::LengthDelimited, &mut self.0);
+        encode_varint(key.len() as u64, &mut self.0);
+        self.0.extend_from_slice(key);
+        KeyValue { create_revision, mod_revision, version, ..Default::default() }.encode_raw(&mut self.0);
+        &self.0
     }
-    Ok(List { kvs: pieces.into_bytes(), more, count: read::to_count(found), revision: state.revision })
 }
 
 /// The fields `kvs`, as far as they are written.
@@ -100,8 +142,6 @@ impl Pieces {
 
 #[cfg(test)]
 mod tests {
-    use prost::Message;
-
     use super::*;
 
     #[test]
