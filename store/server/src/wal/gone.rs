@@ -5,14 +5,16 @@ use std::fs::File;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use super::Error;
+use super::{Error, segment};
 
 /// Files to delete, the oldest first. Those of an earlier cut must be deleted before those of a later one.
 #[derive(Debug)]
 #[must_use = "the files stay on the disk until they are deleted"]
 pub struct Gone {
     files: Vec<PathBuf>,
-    /// Their folder, which is open already: the process may have no descriptor left when they go.
+    /// Files that stay as spares. Only their pages in the cache go, which takes time, too.
+    recycled: Vec<PathBuf>,
+    /// The folder, which is open already: the process may have no descriptor left when they go.
     directory: Arc<File>,
     pending: Pending,
 }
@@ -29,16 +31,22 @@ impl Pending {
     }
 
     pub fn add(&self, files: Vec<PathBuf>, directory: &Arc<File>) -> Gone {
-        Gone { files, directory: directory.clone(), pending: self.clone() }
+        Gone { files, recycled: Vec::new(), directory: directory.clone(), pending: self.clone() }
     }
 }
 
 impl Gone {
+    pub(super) fn and_recycled(self, recycled: Vec<PathBuf>) -> Gone {
+        Gone { recycled, ..self }
+    }
+
     /// Deletes them for good.
     ///
     /// # Errors
     /// A failing disk; the process must end.
     pub fn delete(self) -> Result<(), Error> {
+        // One that cannot be opened is a segment again already.
+        self.recycled.iter().flat_map(File::open).for_each(|file| segment::forget_all(&file));
         for path in &self.files {
             if let Err(source) = std::fs::remove_file(path) {
                 // It counts for ever, so that nothing newer goes.

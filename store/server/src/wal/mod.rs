@@ -374,22 +374,22 @@ impl Wal {
 
     /// Makes spare files of the oldest segments, as far as they are needed.
     fn discard(&mut self, dropped: Vec<Arc<SegmentFile>>) -> Result<Gone, Error> {
-        let (count, mut files) = (dropped.len(), Vec::new());
+        let (mut files, mut recycled) = (Vec::new(), Vec::new());
         for segment in dropped {
             let path = segment.path.clone();
             // A reader may still use this file. The unlink does not disturb it, but its content must not change.
             match Arc::try_unwrap(segment) {
                 Ok(segment) if self.may_recycle(&files) && self.spares.wants(segment.bytes) => {
-                    self.spares.recycle(segment)?;
+                    recycled.push(self.spares.recycle(segment)?);
                 }
                 _ => files.push(path),
             }
         }
-        if files.len() < count {
+        if !recycled.is_empty() {
             // The old name of a recycled file must be durably gone before the file is written again.
             self.sync_directory()?;
         }
-        Ok(self.pending.add(files, &self.directory_handle))
+        Ok(self.pending.add(files, &self.directory_handle).and_recycled(recycled))
     }
 
     /// Whether no older file is still to be deleted, of earlier cuts or of those in `files`.

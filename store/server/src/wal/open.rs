@@ -76,6 +76,8 @@ pub(super) fn open(directory: &Path, options: Options, durable_applied: Index) -
         settle(&current, &scanned)?;
         directory_handle.sync_all().map_err(Error::io("sync", directory))?;
     }
+    // Not before `settle`, which may find the last group nowhere else.
+    segment::forget_all(&current.file);
     Ok(assemble(directory, directory_handle, options, spares, current, segments, scanned))
 }
 

@@ -71,7 +71,23 @@ pub(super) fn name(segment: &SegmentFile, from: &Path) -> Result<(), Error> {
 }
 
 pub(super) fn open(path: &Path) -> io::Result<File> {
-    OpenOptions::new().read(true).write(true).open(path)
+    OpenOptions::new().read(true).write(true).open(path).inspect(read_nothing_ahead)
+}
+
+fn create(path: &Path) -> io::Result<File> {
+    OpenOptions::new()
+        .read(true)
+        .write(true)
+        .create(true)
+        .truncate(true)
+        .mode(0o600)
+        .open(path)
+        .inspect(read_nothing_ahead)
+}
+
+/// Otherwise a follower that reads the log would bring the space behind its end into the page cache, in large folios (see `fill`).
+fn read_nothing_ahead(file: &File) {
+    let _ = posix_fadvise(file, 0, 0, PosixFadviseAdvice::POSIX_FADV_RANDOM);
 }
 
 /// Creates a file of `bytes` that are merely reserved: at once, where `create_filled` takes as long as it takes to write them.
@@ -79,7 +95,7 @@ pub(super) fn open(path: &Path) -> io::Result<File> {
 /// # Errors
 /// No space, or a file system that cannot reserve.
 pub(super) fn create_reserved(path: &Path, bytes: u64) -> io::Result<File> {
-    let file = OpenOptions::new().read(true).write(true).create(true).truncate(true).mode(0o600).open(path)?;
+    let file = create(path)?;
     fallocate(&file, FallocateFlags::empty(), 0, i64::try_from(bytes).map_err(|_| Errno::EFBIG)?)?;
     Ok(file)
 }
@@ -87,7 +103,7 @@ pub(super) fn create_reserved(path: &Path, bytes: u64) -> io::Result<File> {
 /// Creates a file of `bytes` zeros that are really written: a sync of data in a merely reserved block commits metadata, which
 /// doubles its time (measured on ext4: 101-114 µs filled, 117-266 µs reserved).
 pub(super) fn create_filled(path: &Path, bytes: u64) -> io::Result<File> {
-    let file = OpenOptions::new().read(true).write(true).create(true).truncate(true).mode(0o600).open(path)?;
+    let file = create(path)?;
     extend(&file, 0, bytes)?;
     Ok(file)
 }
@@ -120,6 +136,12 @@ fn fill(file: &File, from: u64, to: u64) -> io::Result<()> {
         offset += length as u64;
     }
     Ok(())
+}
+
+/// Removes a file that will be written again from the page cache, where a scan or large groups have left it in large folios (see `fill`).
+pub(super) fn forget_all(file: &File) {
+    const TO_THE_END: usize = 0;
+    forget(file, 0, TO_THE_END);
 }
 
 /// Asks the kernel to drop clean pages from its cache. This only makes later writes faster.

@@ -269,13 +269,13 @@ impl Spares {
         bytes == self.segment_bytes && self.ready.len() + self.asked < RECYCLED_MAX
     }
 
-    /// Makes a spare file from a segment by renaming it. The caller syncs the directory before the file is written again.
-    pub fn recycle(&mut self, segment: SegmentFile) -> Result<(), Error> {
+    /// Makes a spare file from a segment by renaming it, and returns its path. The caller syncs the directory before the file is written again.
+    pub fn recycle(&mut self, segment: SegmentFile) -> Result<PathBuf, Error> {
         let number = self.next_number();
         let path = self.directory.join(file_name(number));
         std::fs::rename(&segment.path, &path).map_err(Error::io("rename", &segment.path))?;
-        self.add(Spare { path, file: segment.file, bytes: segment.bytes });
-        Ok(())
+        self.add(Spare { path: path.clone(), file: segment.file, bytes: segment.bytes });
+        Ok(path)
     }
 
     /// Waits until the helper has nothing left to do.
