@@ -31,6 +31,8 @@ const SETTLE_MAX: Duration = Duration::from_secs(1);
 /// A connection lets the others on its thread run when it has read or written so much. That is two of its largest writes, for which a
 /// heartbeat may have to wait.
 const SLICE_BYTES: usize = 2 << 20;
+/// What a frame or a write counts for at least: many small ones take long, too.
+const SPENT_BYTES_MIN: usize = 1 << 10;
 
 /// Counts what a connection has read or written, so that it does not keep the thread.
 #[derive(Default)]
@@ -40,7 +42,7 @@ pub(super) struct Slice {
 
 impl Slice {
     pub async fn spend(&mut self, bytes: usize) {
-        self.bytes += bytes;
+        self.bytes += bytes.max(SPENT_BYTES_MIN);
         if self.bytes >= SLICE_BYTES {
             self.bytes = 0;
             tokio::task::yield_now().await;
@@ -205,4 +207,20 @@ fn put(buffer: &mut BytesMut, frame: &Frame) {
     frame.encode(buffer);
     let length = u32::try_from(buffer.len() - at - 4).expect("frames are bounded far below 4 GiB");
     buffer[at..at + 4].copy_from_slice(&length.to_be_bytes());
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_connection_lets_others_run_after_many_small_frames_as_after_few_large_ones() {
+        for (bytes, expected) in [(1 << 20, 2), (20, 2_048)] {
+            let (mut slice, mut frames) = (Slice::default(), 1);
+            while futures::poll!(std::pin::pin!(slice.spend(bytes))).is_ready() {
+                frames += 1;
+            }
+            assert_eq!(frames, expected);
+        }
+    }
 }

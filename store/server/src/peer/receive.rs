@@ -62,11 +62,12 @@ pub(super) async fn frames(
     from.check(&membership)?;
     loop {
         let Some(body) = next_frame(reader, &mut buffer).await? else { return Ok(()) };
+        let bytes = body.len();
+        slice.spend(bytes).await;
         if !Arc::ptr_eq(&membership, &peers.local().membership.load()) {
             membership = peers.local().membership.load_full();
             from.check(&membership)?;
         }
-        let bytes = body.len();
         peers.links().update_known(from.id, |link| link.received_bytes += bytes as u64 + 4);
         let frame = Frame::decode(body.freeze()).map_err(|error| handshake::Error::Refused(error.to_string()))?;
         let event = match frame {
@@ -128,7 +129,6 @@ pub(super) async fn frames(
         if !deliver(&inbox, event, bytes).await {
             return Ok(());
         }
-        slice.spend(bytes).await;
     }
 }
 
