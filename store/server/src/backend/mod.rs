@@ -4,6 +4,7 @@
 //! Invariant: every family holds the same applied row (`APPLIED_KEY`), in memory and on disk; opening asserts it.
 
 mod counts;
+mod merges;
 mod metrics;
 mod options;
 mod parts;
@@ -141,6 +142,8 @@ pub(crate) struct Database {
     written: written::Written,
     /// Rows in which readers find values sooner.
     values: values::Values,
+    /// Families with much to merge.
+    behind: merges::Behind,
     rocks: DB,
     path: PathBuf,
     /// Invariant: declared after `rocks`, so that the files go when the database is closed and not before.
@@ -218,6 +221,7 @@ impl Database {
             counts: Counts::default(),
             written: written::Written::new(options.memory_bytes),
             values: values::Values::new(options.memory_bytes),
+            behind: merges::Behind::default(),
             rocks,
             path,
             removal,
@@ -452,6 +456,7 @@ impl Backend {
         fail::fail_point!("backend::before_flush");
         let mut room = self.free_bytes();
         self.begin_flush()?;
+        self.database.order_merges(merges::BASE_BYTES);
         let mut began = Instant::now();
         let mut looked = began;
         // In a burst something always waits: it is done, too, when the disk has a later point of the log. Bounded by `abandon`, and by the driver,

@@ -6,6 +6,7 @@ use std::thread::Builder;
 use quorate_core::backend::Family;
 use rocksdb::{BlockBasedIndexType, BlockBasedOptions, Cache, DBCompressionType, Env, WriteBufferManager};
 
+use super::merges;
 use super::trouble::Troubles;
 use crate::priority::on_thread_with_lower_priority;
 use crate::{descriptors, memory};
@@ -156,6 +157,8 @@ impl Tuning {
         let mut options = text.expect("an option of this version of RocksDB");
         options.set_write_buffer_size(self.write_buffer_bytes(family));
         options.set_max_write_buffer_number(ROCKSDB_MEMTABLES_MAX);
+        options.set_level_zero_file_num_compaction_trigger(merges::FILES_USUAL);
+        options.set_max_bytes_for_level_base(merges::BASE_BYTES);
         options.set_level_zero_slowdown_writes_trigger(LEVEL0_FILES_MAX);
         options.set_level_zero_stop_writes_trigger(LEVEL0_FILES_MAX);
         // Never: a database of hundreds of gigabytes may have that much to merge.

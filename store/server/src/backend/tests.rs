@@ -46,6 +46,23 @@ fn crash_image(backend: &Backend) -> TempDir {
     image
 }
 
+#[test]
+fn a_family_that_is_behind_collects_more_files_for_a_merge_until_it_has_caught_up() {
+    let directory = TempDir::new().unwrap();
+    let backend = open(&directory);
+    let database = &backend.database;
+    let unmerged_after = |index: Index, behind_bytes| {
+        backend.write(&batch(index, &[(Family::Values, "k", "v")])).unwrap();
+        database.order_merges(behind_bytes);
+        backend.begin_flush().unwrap();
+        database.rocks.wait_for_compact(&rocksdb::WaitForCompactOptions::default()).unwrap();
+        database.unmerged_files()
+    };
+    let behind: Vec<u64> = (1..=6).map(|index| unmerged_after(index, 1)).collect();
+    assert_eq!(behind, [1, 2, 3, 4, 5, 6]);
+    assert!(unmerged_after(7, merges::BASE_BYTES) <= 1);
+}
+
 /// A start reads the whole list, and a snapshot copies it.
 #[test]
 fn the_list_of_files_begins_anew_instead_of_growing_with_every_flush() {
