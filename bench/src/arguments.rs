@@ -2,6 +2,7 @@
 
 use std::ffi::OsStr;
 use std::fs;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use clap::{Parser, Subcommand, ValueEnum};
@@ -10,6 +11,7 @@ use serde::Serialize;
 use crate::cell::{Cell, Load};
 use crate::error::{Error, Result};
 use crate::job::Job;
+use crate::page::with_other_suites;
 use crate::picture::Picture;
 use crate::suite::{Group, Suite, keys_of};
 use crate::workload::{LIST_KEYS, Workload};
@@ -55,8 +57,8 @@ pub struct Servers {
 /// Where results go beside the terminal.
 #[derive(Debug, Default, clap::Args)]
 pub struct Output {
-    /// Write the results into this file, too: a page of documentation if its name ends in .md, all figures if it ends in .json. May be given
-    /// for both
+    /// Write the results into this file, too: a page of documentation if its name ends in .md, all figures if it ends in .json, which `run` writes
+    /// after each measurement. May be given for both
     #[arg(long = "output", value_name = "FILE", value_parser = named_by_content)]
     files: Vec<PathBuf>,
     /// The same for figures, whatever the name
@@ -80,7 +82,7 @@ fn write(file: &Path, content: &str) -> Result<()> {
     fs::write(file, content).map_err(Error::file(file))
 }
 
-/// Writes a page and its pictures, whose names begin as its own does.
+/// Writes a page and its pictures, whose names begin as its own does. The results of other suites that the file has stay in it.
 ///
 /// # Errors
 /// A file cannot be written.
@@ -89,7 +91,11 @@ pub fn write_page(file: &Path, page: impl Fn(&str) -> (String, Vec<Picture>)) ->
     for Picture { name, content, .. } in pictures {
         write(&file.with_file_name(name), &content)?;
     }
-    write(file, &text)
+    let old = match fs::read_to_string(file) {
+        Err(error) if error.kind() == ErrorKind::NotFound => String::new(),
+        read => read.map_err(Error::file(file))?,
+    };
+    write(file, &with_other_suites(&text, &old))
 }
 
 impl Output {
@@ -111,10 +117,16 @@ impl Output {
     /// # Errors
     /// A file cannot be written.
     pub fn write_all(&self, figures: &impl Serialize, page: impl Fn(&str) -> (String, Vec<Picture>)) -> Result<()> {
-        for file in self.files(FIGURES) {
-            write(file, &(serde_json::to_string_pretty(figures)? + "\n"))?;
-        }
+        self.write_figures(figures)?;
         self.files(PAGE).try_for_each(|file| write_page(file, &page))
+    }
+
+    /// Writes the figures, if they were asked for, and no page.
+    ///
+    /// # Errors
+    /// A file cannot be written.
+    pub fn write_figures(&self, figures: &impl Serialize) -> Result<()> {
+        self.files(FIGURES).try_for_each(|file| write(file, &(serde_json::to_string_pretty(figures)? + "\n")))
     }
 }
 
@@ -311,7 +323,7 @@ pub struct Compare {
 /// Arguments of `page`.
 #[derive(Debug, clap::Args)]
 pub struct Page {
-    /// Results, as `run --output FILE.json` writes them; each file becomes a section
+    /// Results, as `run --output FILE.json` writes them; files of one suite that follow each other become one section
     #[arg(required = true, value_name = "FILE.json")]
     pub files: Vec<PathBuf>,
     /// The page; its pictures are written beside it

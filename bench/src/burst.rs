@@ -14,6 +14,7 @@ use tokio::task::JoinSet;
 use crate::arguments::Burst;
 use crate::comparison::Comparison;
 use crate::error::{Error, Result};
+use crate::grpc::AFTER_REFUSAL;
 use crate::machine::Machine;
 use crate::server::Kind;
 use crate::soak::cluster::{Cluster, MEMBERS};
@@ -30,8 +31,6 @@ use crate::workload::{KEYS, Source};
 const VALUE_BYTES: usize = 1024;
 /// Connections that the clients share, to each member alike.
 const CONNECTIONS: usize = 4 * MEMBERS;
-/// Before a client asks again that was refused.
-const AFTER_REFUSAL: Duration = Duration::from_millis(10);
 const SEED: u64 = 1;
 
 /// What one server made of it.

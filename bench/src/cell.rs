@@ -16,6 +16,8 @@ pub const CONNECTIONS: u16 = 16;
 const KEPT_BYTES: u64 = 250_000_000;
 /// Of this size there are only one server's data at a time, because many disks have no room for both.
 const ALONE_BYTES: u64 = 5_000_000_000;
+/// On data of this size a server runs on from one measurement to the next, because etcd needs minutes to start on half as much.
+const RUNNING_BYTES: u64 = 20_000_000_000;
 /// For the logs of both servers.
 const SPARE_BYTES: u64 = 1_000_000_000;
 /// More than clients were ever seen to write in a second.
@@ -119,6 +121,11 @@ impl Cell {
     /// Whether there are only one server's data at a time.
     pub fn is_alone(&self) -> bool {
         self.payload() >= ALONE_BYTES
+    }
+
+    /// Whether the server runs on after the measurement, for the next one with its data.
+    pub fn runs_on(&self) -> bool {
+        self.payload() >= RUNNING_BYTES
     }
 
     /// Whether the data cannot be used again although they would be kept: keys are gone, others were added, or see [`Job::spends_data`].
@@ -232,7 +239,7 @@ mod tests {
         let of = |keys, beside| Cell { keys, value_bytes: 900, beside, ..Cell::default() }.needed_bytes(20);
         assert_eq!(of(1_000_000, Job::Nothing), 5_000_000_000);
         assert_eq!(of(1_000_000, Job::Return), 6_500_000_000);
-        assert_eq!(of(1_000_000, Job::LateWatcher), 5_750_000_000);
+        assert_eq!(of(1_000_000, Job::LateWatcher), 5_150_000_000);
         assert_eq!(of(10_000_000, Job::Nothing), 17_000_000_000, "the largest data stand alone");
     }
 }

@@ -1,4 +1,4 @@
-//! What can go wrong. Any failed request ends a `run`: a figure with failures in it compares nothing. A `soak` counts them and goes on.
+//! What can go wrong. Any failed request ends a measurement of `run`: a figure with failures in it compares nothing. A `soak` counts them and goes on.
 
 use std::path::PathBuf;
 
@@ -51,6 +51,9 @@ pub enum Error {
     /// A soak did not hold its bounds.
     #[error("{}", .0.join("\n"))]
     OutOfBounds(Vec<String>),
+    /// Rows of a run could not be measured.
+    #[error("all other rows are measured, but not these:\n{}", .0.join("\n"))]
+    Unmeasured(Vec<String>),
     /// A file or folder could not be used.
     #[error("cannot use {}: {source}", path.display())]
     File {
@@ -159,7 +162,7 @@ pub enum Error {
     #[error("cannot write the results as JSON: {0}")]
     Json(#[from] serde_json::Error),
     /// SIGINT or SIGTERM.
-    #[error("{0}: nothing was written")]
+    #[error("{0}")]
     Interrupted(#[from] quorate_harness::Interrupted),
 }
 

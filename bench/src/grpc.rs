@@ -5,6 +5,7 @@
 
 use std::future::poll_fn;
 use std::net::SocketAddr;
+use std::time::{Duration, Instant};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use h2::client::SendRequest;
@@ -24,6 +25,10 @@ const STREAM_WINDOW: u32 = 1 << 20;
 const CONNECTION_WINDOW: u32 = 1 << 24;
 /// The header that tells how a call ended.
 const STATUS: &str = "grpc-status";
+/// Before a request is sent again that was refused.
+pub const AFTER_REFUSAL: Duration = Duration::from_millis(10);
+/// For so long a request is sent again.
+const REFUSALS_LIMIT: Duration = Duration::from_secs(120);
 
 /// Where a member listens for clients.
 #[derive(Debug, Clone, Copy)]
@@ -104,6 +109,20 @@ impl Channel {
         unframe(message)
     }
 
+    /// Like [`Channel::call`], but sends the request again, as clients do, while the server is overloaded or unavailable. `refused` hears of each time.
+    pub async fn call_until_taken(&mut self, method: &Uri, framed: Bytes, refused: impl Fn()) -> Result<Bytes> {
+        let mut first = None;
+        loop {
+            match self.call(method, framed.clone()).await {
+                Err(error) if passes(&error) && first.get_or_insert_with(Instant::now).elapsed() < REFUSALS_LIMIT => {
+                    refused()
+                }
+                answer => return answer,
+            }
+            tokio::time::sleep(AFTER_REFUSAL).await;
+        }
+    }
+
     /// A call whose answers are so large that nobody wants to keep them. Returns their length in bytes.
     pub async fn download(&mut self, method: &Uri, framed: Bytes) -> Result<u64> {
         poll_fn(|context| self.sender.poll_ready(context)).await?;
@@ -144,8 +163,13 @@ pub struct Stream {
 impl Stream {
     /// Sends a request on the stream, and returns its answer.
     pub async fn ask(&mut self, framed: Bytes) -> Result<Bytes> {
-        self.request.send_data(framed, false)?;
+        self.send(framed)?;
         self.next().await
+    }
+
+    /// Sends a request on the stream, and waits for nothing.
+    pub fn send(&mut self, framed: Bytes) -> Result<()> {
+        Ok(self.request.send_data(framed, false)?)
     }
 
     /// The next answer. The end of the call is an error.
@@ -211,6 +235,13 @@ fn succeeded(headers: &HeaderMap) -> Result<()> {
     }
 }
 
+/// Whether the same request may succeed soon. A full database has the same status as an overload, but it stays full.
+fn passes(error: &Error) -> bool {
+    const UNAVAILABLE: &str = "14";
+    let Error::Refused { status, message } = error else { return false };
+    status == UNAVAILABLE || message.replace("%20", " ").ends_with("too many requests")
+}
+
 /// Takes the first message, if all of it is there.
 fn first_message(received: &mut BytesMut) -> Result<Option<Bytes>> {
     let Some(&[_, a, b, c, d]) = received.first_chunk::<PREFIX>() else { return Ok(None) };
@@ -266,6 +297,23 @@ mod tests {
                 }
             }
             assert_eq!(read, messages, "in pieces of {piece} bytes");
+        }
+    }
+
+    #[test]
+    fn only_refusals_that_pass_are_worth_another_try() {
+        for (status, message, expected) in [
+            ("8", "etcdserver: too many requests", true),
+            ("8", "etcdserver:%20too%20many%20requests", true),
+            ("14", "etcdserver: request timed out", true),
+            ("8", "etcdserver: mvcc: database space exceeded", false),
+            ("3", "etcdserver: key is not provided", false),
+        ] {
+            assert_eq!(
+                passes(&Error::Refused { status: status.into(), message: message.into() }),
+                expected,
+                "{message}"
+            );
         }
     }
 

@@ -34,7 +34,7 @@ pub enum Job {
     ContinuousBackup,
     /// A defragmentation
     Defragmentation,
-    /// A watcher that first has to catch up with half a million revisions
+    /// A watcher that first has to catch up with 100 000 revisions
     LateWatcher,
     /// A compaction of a million revisions
     Compaction,
@@ -81,7 +81,8 @@ impl Job {
     /// Revisions that must be made before it, each by one put.
     pub fn revisions(self) -> u64 {
         match self {
-            Self::LateWatcher => 500_000,
+            // Beside these writes etcd had not caught up with 500 000 after ten minutes.
+            Self::LateWatcher => 100_000,
             Self::Compaction => 1_000_000,
             _ => 0,
         }

@@ -3,7 +3,7 @@
 //!
 //! Reading order: [`arguments`] says what to run, [`suite`] which rows ([`cell`]) that are and in which order, [`comparison`] finds both programs and
 //! a [`folder`] for their data, [`run`] alternates the servers, and [`server`] is one process of either. [`loader`] drives it over [`grpc`] and [`tls`] with the
-//! requests of [`workload`], in a closed loop or by [`open_loop`], [`fan_out`] or [`expiry`], while it may do a [`job`] beside, such as
+//! requests of [`workload`], in a closed loop or by [`open_loop`], [`fan_out`], [`renewals`] or [`expiry`], while it may do a [`job`] beside, such as
 //! a [`backup`]; [`process`] reads what it cost in the [`window`]. Each round gives a [`measurement`] of each, and all of them a [`report`]: [`summary`] makes medians and
 //! ratios with [`statistics`], [`change`] says what a change of Quorate is worth, and [`page`], [`picture`] and [`table`] show all that with the facts of
 //! [`machine`].
@@ -28,6 +28,7 @@ pub mod open_loop;
 pub mod page;
 pub mod picture;
 pub mod process;
+pub mod renewals;
 pub mod report;
 pub mod run;
 pub mod server;

@@ -7,30 +7,25 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use http::Uri;
-use quorate_api::etcdserverpb::{DeleteRangeRequest, LeaseGrantRequest, LeaseGrantResponse};
+use quorate_api::etcdserverpb::DeleteRangeRequest;
 use tokio::task::JoinSet;
 
 pub use crate::cell::CONNECTIONS;
 use crate::cell::Cell;
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::grpc::{Channel, Endpoint, Stream, frame};
 use crate::job::newest_revision;
 use crate::soak::cluster::Members;
-use crate::soak::connection::read;
 use crate::tasks::all_well;
 use crate::window::{Ended, Shared};
 pub use crate::window::{WARM_UP, Window};
 use crate::workload::{ALL, KEYS_PER_TXN, Source, Workload, preparation};
-use crate::{expiry, fan_out, open_loop};
+use crate::{expiry, fan_out, open_loop, renewals};
 
 /// Transactions in flight while the keys are written.
 const PREPARERS: u64 = 8;
 /// Puts in flight while old revisions are made.
 const WRITERS: u64 = 256;
-/// The TTL of leases, far longer than a run. They are renewed only because that is measured.
-const LEASE_SECONDS: i64 = 3_600;
-/// What an overloaded server answers.
-const TOO_MANY: &str = "too many requests";
 
 /// Writes every key once.
 pub async fn prepare(endpoint: Endpoint, source: &Source) -> Result<()> {
@@ -42,7 +37,7 @@ pub async fn prepare(endpoint: Endpoint, source: &Source) -> Result<()> {
             let method = channel.method(Workload::TxnPut.path());
             while next.get() < source.keys() {
                 let first = next.replace(next.get() + KEYS_PER_TXN);
-                channel.call(&method, preparation(first, &mut source)).await?;
+                channel.call_until_taken(&method, preparation(first, &mut source), || ()).await?;
             }
             Ok(())
         });
@@ -61,7 +56,7 @@ pub async fn overwrite(members: &Members, revisions: u64, source: &Source) -> Re
             let method = channel.method(Workload::Put.path());
             while let Some(rest) = left.get().checked_sub(1) {
                 left.set(rest);
-                channel.call(&method, Workload::Put.request(&mut source, 0)).await?;
+                channel.call_until_taken(&method, Workload::Put.request(&mut source, 0), || ()).await?;
             }
             Ok(())
         });
@@ -88,6 +83,7 @@ pub async fn drive(
     let load = match (cell.workload, rate) {
         (Workload::Expiry, _) => return expiry::measure(members, cell).await,
         (Workload::Watch | Workload::WatchOneStream, _) => fan_out::start(members, cell, source, &shared).await?,
+        (Workload::KeepAliveMany, _) => renewals::start(members, cell, source, &shared).await?,
         (_, Some(rate)) => open_loop::start(members, (cell, rate), source, &shared).await?,
         (_, None) => start(members, cell, source, &shared).await?,
     };
@@ -133,9 +129,7 @@ impl Line {
                 Ok((Self::Calls(channel, method), number))
             }
             Workload::KeepAlive => {
-                let grant = channel.method("/etcdserverpb.Lease/LeaseGrant");
-                let granted = channel.call(&grant, frame(&LeaseGrantRequest { ttl: LEASE_SECONDS, id: 0 })).await?;
-                let LeaseGrantResponse { id: lease, .. } = read(granted)?;
+                let lease = renewals::grant(&mut channel).await?;
                 let mut stream = channel.stream(&method, workload.request(source, lease)).await?;
                 workload.check(stream.next().await?, source)?;
                 Ok((Self::Stream(stream), lease))
@@ -146,14 +140,7 @@ impl Line {
 
     async fn ask(&mut self, request: Bytes, refused: impl Fn()) -> Result<Bytes> {
         match self {
-            // etcd refuses some of 10 000 clients. As at a fixed rate, they ask again, and their latency counts from the first time.
-            Self::Calls(channel, method) => loop {
-                match channel.call(method, request.clone()).await {
-                    Err(error @ Error::Refused { .. }) if error.to_string().ends_with(TOO_MANY) => refused(),
-                    answer => return answer,
-                }
-                tokio::time::sleep(open_loop::AFTER_REFUSAL).await;
-            },
+            Self::Calls(channel, method) => channel.call_until_taken(method, request, refused).await,
             Self::Stream(stream) => stream.ask(request).await,
         }
     }

@@ -38,9 +38,9 @@ pub struct Measurement {
     pub written_bytes_per_operation: f64,
     /// Most memory that the server had resident since its start.
     pub peak_rss_bytes: u64,
-    /// From the start of its processes to the first answer of each, with data if they are kept from round to round.
+    /// From the start of its processes to the first answer of each, with data if they are kept from round to round. None if they were running.
     #[serde(default)]
-    pub start_seconds: f64,
+    pub start_seconds: Option<f64>,
     /// Bytes of its files when the window ended.
     #[serde(default)]
     pub disk_bytes: u64,

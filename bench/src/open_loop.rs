@@ -3,7 +3,7 @@
 
 use std::cell::RefCell;
 use std::rc::Rc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use bytes::Bytes;
 use http::Uri;
@@ -16,9 +16,6 @@ use crate::soak::cluster::Members;
 use crate::soak::pressure::keep_rate;
 use crate::window::Shared;
 use crate::workload::{Source, Workload};
-
-/// Before a request is sent again that was refused.
-pub const AFTER_REFUSAL: Duration = Duration::from_millis(10);
 
 /// Why the run must end, if it must.
 type Failure = Rc<RefCell<Option<Error>>>;
@@ -73,22 +70,11 @@ struct Client {
 
 impl Client {
     async fn ask(mut self, request: Bytes, due: Instant) {
-        loop {
-            let answer = self.channel.call(&self.method, request.clone()).await;
-            match answer.and_then(|answer| self.workload.check(answer, &self.source)) {
-                Ok(()) => break,
-                Err(Error::Refused { .. }) => {
-                    self.shared.refuse(due);
-                    tokio::time::sleep(AFTER_REFUSAL).await;
-                }
-                Err(error) => {
-                    *self.failure.borrow_mut() = Some(error);
-                    return;
-                }
-            }
-        }
-        if self.shared.holds(due) {
-            self.shared.record(due.elapsed(), 1);
+        let answer = self.channel.call_until_taken(&self.method, request, || self.shared.refuse(due)).await;
+        match answer.and_then(|answer| self.workload.check(answer, &self.source)) {
+            Ok(()) if self.shared.holds(due) => self.shared.record(due.elapsed(), 1),
+            Ok(()) => {}
+            Err(error) => *self.failure.borrow_mut() = Some(error),
         }
     }
 }

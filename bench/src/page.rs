@@ -1,15 +1,19 @@
 //! The results as people read them: the table of the terminal, and docs/performance.md with its pictures.
 
+use clap::ValueEnum;
+
 use crate::cell::{CONNECTIONS, Load};
 use crate::change;
 use crate::job::Job;
 use crate::measurement::Measurement;
 use crate::picture::{Bar, Picture, bars};
+use crate::renewals::{BATCH, LEASES};
 use crate::report::Report;
 use crate::server::{Kind, member_flags};
 use crate::soak::cluster::{MEMORY_BYTES, Shape, own_flags};
 use crate::statistics::{Spread, float};
-use crate::summary::{Figures, Ratios, Summary};
+use crate::suite::Suite;
+use crate::summary::{Figures, Ratios, Summary, summarize};
 use crate::table::{self, Table};
 use crate::window::WARM_UP;
 use crate::workload::{DELETIONS, KEYS, KEYS_PER_TXN, LIST_KEYS, PAGE_KEYS, VALUE_BYTES};
@@ -50,30 +54,31 @@ static USUAL: [Column; 7] = [
 
 /// Where data are kept from round to round, so that the servers start with them.
 static WITH_DATA: [Column; 2] = [
-    Column { heading: "start s", figure: |of| format!("{:.2}", of.start_seconds), ratio: |of| of.start },
+    Column { heading: "start s", figure: |of| seconds(of.start_seconds), ratio: |of| of.start },
     Column { heading: "disk MiB", figure: |of| format!("{:.0}", of.disk_bytes / MIB), ratio: |of| of.disk },
 ];
 
 /// Where something runs beside the clients.
-static WITH_JOB: [Column; 3] = [
+static WITH_JOB: [Column; 2] = [
     Column {
         heading: "slowest ms",
         figure: |of| of.slowest_us.map_or_else(|| "-".into(), |slowest| format!("{:.3}", slowest / 1000.0)),
         ratio: |of| of.slowest,
     },
-    Column {
-        heading: "that took s",
-        figure: |of| of.job_seconds.map_or_else(|| "-".into(), |seconds| format!("{seconds:.2}")),
-        ratio: |of| of.job,
-    },
-    Column { heading: "refused", figure: |of| format!("{:.0}", of.refused), ratio: |_| None },
+    Column { heading: "that took s", figure: |of| seconds(of.job_seconds), ratio: |of| of.job },
 ];
+
+/// Where requests had to be sent again.
+static REFUSED: Column = Column { heading: "refused", figure: |of| format!("{:.0}", of.refused), ratio: |_| None };
 
 /// Three rows for each cell: the other server, Quorate, and Quorate's ratio to the other.
 pub fn results(summary: &[Summary]) -> Table {
     let mut columns: Vec<&Column> = USUAL.iter().collect();
     if summary.iter().any(|row| row.cell.beside != Job::Nothing) {
         columns.extend(WITH_JOB.iter());
+    }
+    if summary.iter().flat_map(|row| row.servers.values()).any(|figures| figures.refused > 0.0) {
+        columns.push(&REFUSED);
     }
     if summary.iter().any(|row| row.cell.kept().is_some()) {
         columns.extend(WITH_DATA.iter());
@@ -92,8 +97,17 @@ pub fn results(summary: &[Summary]) -> Table {
     Table { heading: heading.map(String::from).collect(), rows }
 }
 
+fn seconds(of: Option<f64>) -> String {
+    of.map_or_else(|| "-".into(), |seconds| format!("{seconds:.2}"))
+}
+
 fn ratio(of: Option<Spread>) -> String {
-    of.map_or_else(|| "-".into(), |Spread { median, min, max }| format!("{median:.2}× ({min:.2}–{max:.2})"))
+    match of {
+        None => "-".into(),
+        // A single round has no spread.
+        Some(Spread { median, min, max }) if min.total_cmp(&max).is_eq() => format!("{median:.2}×"),
+        Some(Spread { median, min, max }) => format!("{median:.2}× ({min:.2}–{max:.2})"),
+    }
 }
 
 /// How much other programs disturbed, in a sentence.
@@ -110,8 +124,8 @@ pub fn disturbance(measurements: &[Measurement]) -> String {
     )
 }
 
-/// The pictures of one run. Their names begin with `stem`.
-fn pictures(Report { title, summary, versions, .. }: &Report, stem: &str) -> Vec<Picture> {
+/// The pictures of a section, of which this is a run. Their names begin with `stem`.
+fn pictures(Report { title, versions, .. }: &Report, summary: &[Summary], stem: &str) -> Vec<Picture> {
     let other = versions.first().and_then(|version| version.split(' ').next()).unwrap_or("the other server");
     let section: String = title.to_lowercase().replace(|c: char| !c.is_ascii_alphanumeric(), "-");
     let is_calm = summary.iter().all(|row| row.cell.beside == Job::Nothing);
@@ -135,29 +149,47 @@ fn pictures(Report { title, summary, versions, .. }: &Report, stem: &str) -> Vec
     cpu.into_iter().chain(throughput).chain(latency).collect()
 }
 
-/// The results of one run.
-fn section(report: &Report, pictures: &[Picture]) -> String {
-    let Report { title, machine, versions, command, summary, measurements } = report;
-    let rounds = measurements.iter().map(|done| done.round).max().unwrap_or(0);
-    let pictures: String =
-        pictures.iter().map(|Picture { name, title, .. }| format!("![{title}]({name})\n\n")).collect();
-    let is_against_baseline = measurements.iter().any(|done| done.server == Kind::Baseline);
-    let changes = if is_against_baseline {
-        format!("{}\n\n", table::markdown(&change::within(measurements)))
-    } else {
-        String::new()
+/// The measurements of several runs as those of one: what a later run measures again becomes further rounds.
+fn joined(runs: &[Report]) -> Vec<Measurement> {
+    let mut all: Vec<Measurement> = Vec::new();
+    for run in runs {
+        let rounds_before =
+            |cell| all.iter().filter(|done| done.cell == cell).map(|done| done.round).max().unwrap_or(0);
+        let later = |done: &Measurement| Measurement { round: rounds_before(done.cell) + done.round, ..done.clone() };
+        let more: Vec<Measurement> = run.measurements.iter().map(later).collect();
+        all.extend(more);
+    }
+    all
+}
+
+/// The results of runs with the same title, of which there is at least one, and their pictures.
+fn section(runs: &[Report], stem: &str) -> (String, Vec<Picture>) {
+    let measurements = joined(runs);
+    let summary = summarize(&measurements);
+    let pictures = pictures(&runs[0], &summary, stem);
+    let mut parts = vec![format!("## {}", runs[0].title)];
+    parts.extend(pictures.iter().map(|Picture { name, title, .. }| format!("![{title}]({name})")));
+    parts.push(table::markdown(&results(&summary)));
+    // What follows the first line are a server's last words.
+    let failures = runs.iter().flat_map(|run| &run.failures).filter_map(|failure| failure.lines().next());
+    parts.extend(failures.map(|failure| format!("**Failed:** {failure}")));
+    if measurements.iter().any(|done| done.server == Kind::Baseline) {
+        parts.push(table::markdown(&change::within(&measurements)));
+    }
+    parts.extend(runs.iter().map(origin));
+    (parts.join("\n\n") + "\n\n", pictures)
+}
+
+/// What was run, where and when.
+fn origin(Report { machine, versions, command, measurements, .. }: &Report) -> String {
+    let rounds = match measurements.iter().map(|done| done.round).max().unwrap_or(0) {
+        1 => "one round".into(),
+        rounds => format!("the median of {rounds} rounds"),
     };
     format!(
         "\
-## {title}
-
-{pictures}{table}
-
-{changes}{versions}, {date}: `{command}`, the median of {rounds} rounds. {processor} with {cores} cores, {gib:.1} GiB, kernel {kernel}, {file_system}.
-{disturbance}
-
-",
-        table = table::markdown(&results(summary)),
+{versions}, {date}: `{command}`, {rounds}. {processor} with {cores} cores, {gib:.1} GiB, kernel {kernel}, {file_system}.
+{disturbance}",
         versions = versions.join(" and "),
         date = machine.date,
         processor = machine.processor,
@@ -169,12 +201,34 @@ fn section(report: &Report, pictures: &[Picture]) -> String {
     )
 }
 
+/// What each section of a page begins with.
+const SECTION: &str = "\n## ";
+/// The first section behind the results.
+const AFTER_RESULTS: &str = "Two builds";
+
+/// A new page, with the results of those suites that only the old one has. Together they take hours, so they are measured one at a time.
+pub fn with_other_suites(new: &str, old: &str) -> String {
+    let is_named = |section: &str, title: &str| section.lines().next() == Some(title);
+    let mut sections: Vec<&str> = new.split(SECTION).collect();
+    let Some(mut place) = sections.iter().position(|section| is_named(section, AFTER_RESULTS)) else {
+        return new.into();
+    };
+    for title in Suite::value_variants().iter().rev().map(|suite| suite.title()) {
+        if let Some(found) = sections.iter().position(|section| is_named(section, title)) {
+            place = found;
+        } else if let Some(kept) = old.split(SECTION).find(|section| is_named(section, title)) {
+            sections.insert(place, kept);
+        }
+    }
+    sections.join(SECTION)
+}
+
 /// The page for these runs, with its pictures, whose names begin with `stem`.
 pub fn render(reports: &[Report], stem: &str) -> (String, Vec<Picture>) {
     let (mut sections, mut all) = (String::new(), Vec::new());
-    for report in reports {
-        let pictures = pictures(report, stem);
-        sections += &section(report, &pictures);
+    for runs in reports.chunk_by(|one, next| one.title == next.title) {
+        let (text, pictures) = section(runs, stem);
+        sections += &text;
         all.extend(pictures);
     }
     let url = "http://127.0.0.1:PORT";
@@ -185,15 +239,15 @@ pub fn render(reports: &[Report], stem: &str) -> (String, Vec<Picture>) {
         "\
 # Performance
 
-`quorate-bench` writes this page; nobody edits it. `make bench` measures the most important rows again in ten minutes, and `quorate-bench run --suite full --output full.json`
-all of them in an hour. `quorate-bench page full.json --output docs/performance.md` writes this page from one or more such files.
+`quorate-bench` writes this page; nobody edits it. `make bench` measures the most important rows again in ten minutes. The command below a table measures that one again,
+and with `--output docs/performance.md` replaces it here. With `--output FILE.json` it keeps all figures, of which `quorate-bench page FILE.json` does the same.
 
 Each ratio is Quorate's figure over the other server's in the same round: the median, with the least and the most in brackets. For op/s more is better, for
 all others less is. In the pictures the thin line goes from the least to the most; a bar is grey if Quorate was better in some rounds and worse in others.
 Servers, loader and other programs share the processors, so CPU per operation says more than throughput does. [store/README.md](../store/README.md#what-a-request-costs)
 shows where that CPU goes, and how much of it no code of Quorate can save.
 
-{sections}## Two builds
+{sections}## {AFTER_RESULTS}
 
 - `quorate-bench run --quorate NEW --against OLD --workload put --clients 256` runs two builds in the same rounds, without etcd. For each figure it shows the change, its 95 % confidence
   interval (`surely between`), and whether the new build is better, worse, or whether that is not clear. More `--rounds` make the interval narrower.
@@ -204,18 +258,19 @@ shows where that CPU goes, and how much of it no code of Quorate can save.
 - Both servers run on this machine, on loopback, with `{flags}` and else the defaults of each. They take turns, and each is the first in every other round.
 - The costs of several members are added up. Each of several members of Quorate gets `--memory-budget-bytes={budget}`, since they share the machine's memory.
 - Each measurement has a new process with new data: {keys} keys of 16 B with random values of {value} B, where a row says nothing else, written in transactions of {txn}. From 250 MB on the data are
-  written once, and a round starts the server on them and waits until it has tidied up, unless the last one deleted keys or left many old revisions; from 5 GB on one server has all its rounds before the other.
+  written once, and a round starts the server on them and waits until it has tidied up, unless the last one deleted keys or left many old revisions; from 5 GB on one server has all its rounds before the other, and from 20 GB on it is not restarted.
   When all that was written is on the disk, the load begins, and after {warm_up} s of it the window.
-- Clients ask for random ones of these keys over at most {connections} connections, each when it has the answer to its last request. Every answer is checked. After `too many requests` a client asks again.
-- `50 % load` is half of the rate that etcd answers to 256 clients. Then requests are sent when they are due, whether or not others were answered, and latency counts from that time. What is refused is sent again after 10 ms.
-- `put` overwrites a key, and `txn-put` does it in a transaction; `get` is linearizable, and `get-serializable` is served by the member alone; `get-beside-lists` is `get` while one more client reads lists; `keep-alive` renews a lease on an open stream.
-- `list` reads {list} keys, `page` {page} with the number of all behind them, `page-pinned` the same at an earlier revision, `keys-only` all without their values, and `count` counts them; `1 GB` is a million keys of 1 KiB. `list-deleted` lists all keys after they were created and deleted {DELETIONS} times.
+- Clients ask for random ones of these keys over at most {connections} connections, each when it has the answer to its last request. Every answer is checked. A request that is refused as one of too many, or as unavailable, is sent again after 10 ms.
+- `50 % load` is half of the rate that etcd answers to 256 clients. Then requests are sent when they are due, whether or not others were answered, and latency counts from that time.
+- `put` overwrites a key, and `txn-put` does it in a transaction; `get` is linearizable, and `get-serializable` is served by the member alone; `get-beside-lists` is `get` while one more client reads lists; `keep-alive` renews a lease on an open stream, and `keep-alive-many` {LEASES} leases in turn, each client {BATCH} at a time.
+- `list` reads {list} keys, `page` {page} with the number of all behind them, `page-pinned` the same at an earlier revision, `keys-only` all without their values, and `count` counts them (from some million keys on, Quorate's [index for counts](../store/README.md#counts) is still being built when the window begins); `1 GB` is a million keys of 1 KiB. `list-deleted` lists all keys after they were created and deleted {DELETIONS} times.
 - `churn` deletes 100 keys, creates 100 others and lists these in one transaction.
 - `watch` puts a key when the last event has come to all streams, `watch-one-stream` when it has come to all watches; an operation is an event, and its latency counts from the put.
 - `expiry` lets leases end within one second, each with a key; an operation is a lease, and its latency is the time from its end until a watcher hears that the key is deleted.
-- Beside heavy work the window lasts until that is done, and at least as long as the command says. `a late watcher` catches up with 500000 revisions, `a compaction` removes a million, and `a follower's return` lasts until one that missed all writes of the keys serves again.
+- Beside heavy work the window lasts until that is done, and at least as long as the command says. `a late watcher` catches up with {late} revisions, `a compaction` removes a million at full speed (`physical`), and `a follower's return` lasts until one that missed all writes of the keys serves again.
 - `a continuous backup` is `quoratectl backup follow`, which writes every change into a folder on the same disk during the whole window, after a `backup create`. etcd has none, and is measured without.
-- CPU is the time of the servers' processes in `/proc/PID/stat`, bytes written are `write_bytes` in `/proc/PID/io`, peak RSS is `VmHWM` since the process started, and `start s` is the time until a linearizable read is answered.
+- CPU is the time of the servers' processes in `/proc/PID/stat`, bytes written are `write_bytes` in `/proc/PID/io`, peak RSS is `VmHWM` since the process started, and `start s` is the time until a linearizable read is answered (without data, where they are written only then).
+- The bytes written include the zeros with which Quorate fills new segments of its log, 64 MiB at a time, until it has enough of them to recycle.
 - Where the page cache has large folios (seen with ext4 on Linux 6.18), `write_bytes` counts a whole folio of up to 2 MiB for a small write, although the disk gets only the blocks that changed.
 ",
         flags = flags.join(" "),
@@ -225,6 +280,7 @@ shows where that CPU goes, and how much of it no code of Quorate can save.
         warm_up = WARM_UP.as_secs(),
         budget = MEMORY_BYTES / 4,
         connections = CONNECTIONS,
+        late = Job::LateWatcher.revisions(),
         list = LIST_KEYS,
         page = PAGE_KEYS,
     );
@@ -236,7 +292,6 @@ mod tests {
     use super::*;
     use crate::cell::Cell;
     use crate::report::tests::report;
-    use crate::summary::summarize;
     use crate::summary::tests::three_rounds;
 
     #[test]
@@ -257,14 +312,55 @@ mod tests {
             done.job_seconds = Some(if done.server == Kind::Etcd { 8.0 } else { 2.0 });
         }
         let table = results(&summarize(&measurements));
-        for (heading, expected) in [
-            ("slowest ms", ["0.400", "0.400", "1.00× (1.00–1.00)"]),
-            ("that took s", ["8.00", "2.00", "0.25× (0.25–0.25)"]),
-        ] {
+        for (heading, expected) in
+            [("slowest ms", ["0.400", "0.400", "1.00×"]), ("that took s", ["8.00", "2.00", "0.25×"])]
+        {
             let column = table.heading.iter().position(|found| found == heading).unwrap();
             let shown: Vec<&str> = table.rows.iter().map(|row| row[column].as_str()).collect();
             assert_eq!(shown, expected);
         }
+    }
+
+    #[test]
+    fn a_run_replaces_the_results_of_its_own_suite_and_leaves_the_others() {
+        let of =
+            |suite: Suite, command: &str| Report { title: suite.title().into(), command: command.into(), ..report() };
+        let page = |reports: &[Report]| render(reports, "performance").0;
+        let mut written = String::new();
+        for (suite, command) in
+            [(Suite::Contention, "old"), (Suite::Large, "l"), (Suite::Full, "f"), (Suite::Contention, "c")]
+        {
+            written = with_other_suites(&page(&[of(suite, command)]), &written);
+        }
+        assert_eq!(written, page(&[of(Suite::Full, "f"), of(Suite::Contention, "c"), of(Suite::Large, "l")]));
+        assert_eq!(with_other_suites("# Soak\n\n## Results\n", &written), "# Soak\n\n## Results\n");
+    }
+
+    #[test]
+    fn runs_of_one_suite_are_one_section_with_the_rounds_of_all() {
+        let mut later = report();
+        later.measurements.truncate(2);
+        later.measurements[1].operations_per_second = 900.0;
+        later.command = "later".into();
+        let (page, pictures) = render(&[report(), later], "performance");
+        assert_eq!((page.matches("## Requests").count(), pictures.len()), (1, 3));
+        assert!(page.contains("2.50× (1.00–9.00)") && page.contains("`later`, one round"), "{page}");
+    }
+
+    #[test]
+    fn what_failed_or_was_refused_is_on_the_page() {
+        let mut measurements = three_rounds();
+        measurements.iter_mut().for_each(|done| done.refused = 7);
+        let failures = vec!["count, etcd, round 2: it ended; its last words:\nout of memory".into()];
+        let (page, _) = render(&[Report { summary: summarize(&measurements), failures, ..report() }], "performance");
+        assert!(
+            page.contains("**Failed:** count, etcd, round 2: it ended") && !page.contains("out of memory"),
+            "{page}"
+        );
+        assert!(
+            page.contains("| refused |") && !render(&[report()], "performance").0.contains("| refused |"),
+            "{page}"
+        );
     }
 
     #[test]

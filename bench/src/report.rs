@@ -28,6 +28,9 @@ pub struct Report {
     pub summary: Vec<Summary>,
     /// All that the summary is made of.
     pub measurements: Vec<Measurement>,
+    /// Measurements that failed, and why.
+    #[serde(default)]
+    pub failures: Vec<String>,
 }
 
 impl Report {
@@ -59,6 +62,7 @@ pub(crate) mod tests {
             command: "quorate-bench run --suite quick".into(),
             summary: summarize(&measurements),
             measurements,
+            failures: Vec::new(),
         }
     }
 

@@ -55,24 +55,40 @@ pub async fn run(arguments: &Run) -> Result<()> {
     let length = Duration::from_secs(plan.seconds);
     let mut bench = Bench { kinds, programs, client, folders, length, kept: [None, None], most: Vec::new() };
 
-    let (steps, mut measurements) = (steps(&plan.cells, plan.rounds), Vec::new());
+    let (summary, measurements, failures) = (Vec::new(), Vec::new(), Vec::new());
+    let mut report = Report { title: plan.title, machine, versions, command, summary, measurements, failures };
+    arguments.output.write_figures(&report)?;
+    let (steps, mut failed) = (steps(&plan.cells, plan.rounds), Vec::new());
     for (number, step) in (1..).zip(&steps) {
-        let rate = bench.rate(step.cell).await?;
-        let done = bench.measure(*step, rate).await?;
-        eprintln!("{number}/{}  {}", steps.len(), progress(&done));
-        measurements.push(done);
+        if failed.contains(&step.cell) {
+            continue;
+        }
+        match bench.take(*step).await {
+            Ok(done) => {
+                eprintln!("{number}/{}  {}", steps.len(), progress(&done));
+                report.measurements.push(done);
+                report.summary = summarize(&report.measurements);
+            }
+            // The other rows may have taken hours.
+            Err(error) => {
+                let failure =
+                    format!("{}, {}, round {}: {error}", step.cell.name(), kinds[step.side].name(), step.round);
+                eprintln!("{number}/{}  failed: {failure}", steps.len());
+                report.failures.push(failure);
+                failed.push(step.cell);
+            }
+        }
+        arguments.output.write_figures(&report)?;
     }
     drop(bench);
 
-    let summary = summarize(&measurements);
-    println!("{}", table::aligned(&page::results(&summary)));
+    println!("{}", table::aligned(&page::results(&report.summary)));
     if kinds[0] == Kind::Baseline {
-        println!("\n{}\n", table::aligned(&change::within(&measurements)));
+        println!("\n{}\n", table::aligned(&change::within(&report.measurements)));
     }
-    println!("{}", page::disturbance(&measurements));
-    let report = Report { title: plan.title, machine, versions, command, summary, measurements };
-    let reports = [report];
-    arguments.output.write_all(&reports[0], |stem| page::render(&reports, stem))
+    println!("{}", page::disturbance(&report.measurements));
+    arguments.output.write_all(&report, |stem| page::render(std::slice::from_ref(&report), stem))?;
+    if report.failures.is_empty() { Ok(()) } else { Err(Error::Unmeasured(report.failures)) }
 }
 
 /// Refuses what would fill the disk after an hour.
@@ -118,7 +134,7 @@ struct Bench {
     folders: [Option<PathBuf>; 2],
     /// The shortest window.
     length: Duration,
-    /// A cluster of each server with its data, which stands still while it is not measured.
+    /// A cluster of each server with its data, which stands still while the other is measured.
     kept: [Option<(Cell, Cluster)>; 2],
     /// How many requests a second the other server answered at most.
     most: Vec<(Cell, f64)>,
@@ -128,6 +144,11 @@ impl Bench {
     /// Where the servers write.
     fn folder(&self, cell: Cell) -> &Path {
         self.folders[usize::from(cell.in_memory)].as_ref().expect("it was made for such cells")
+    }
+
+    async fn take(&mut self, step: Step) -> Result<Measurement> {
+        let rate = self.rate(step.cell).await?;
+        self.measure(step, rate).await
     }
 
     /// At what rate requests are sent; none if the clients wait for their answers.
@@ -157,10 +178,6 @@ impl Bench {
         }
         let source = Source::new(SEED).over(cell.keys, cell.value_bytes);
         let (mut cluster, start) = self.cluster(cell, side, &source).await?;
-        if cell.kept().is_some() {
-            // Otherwise each round would pay for the same merge, which the end of the round breaks off.
-            process::until_quiet(&cluster.members.iter().map(Server::pid).collect::<Vec<_>>(), TIDY_UP_MAX).await?;
-        }
         let endpoint = cluster.members[0].endpoint();
         if cell.workload == Workload::ListDeleted {
             loader::delete_all(endpoint).await?;
@@ -184,6 +201,10 @@ impl Bench {
         let since = newest_revision(&mut Channel::open(endpoint).await?).await?;
         if cell.beside.revisions() > 0 {
             loader::overwrite(&members, cell.beside.revisions(), &source).await?;
+        }
+        if cell.kept().is_some() {
+            // Otherwise each round would pay for the same merge, which the end of the round breaks off.
+            process::until_quiet(&members.pids, TIDY_UP_MAX).await?;
         }
 
         let (job, mut backup) = (cell.beside.on(self.kinds[side]), None);
@@ -213,21 +234,26 @@ impl Bench {
         let disks = cluster.members.iter().map(|member| Disk::of(&member.data()));
         let disk_bytes = disks.map(|disk| disk.log + disk.rest).sum();
         let done = reckon(self.kinds[side], step, &window)?;
-        cluster.end().await?;
+        if !cell.runs_on() {
+            cluster.end().await?;
+        }
         if cell.kept().is_some() && !cell.spends_data() {
             self.kept[side] = Some((cell, cluster));
         }
-        Ok(Measurement { start_seconds: start.as_secs_f64(), disk_bytes, ..done })
+        Ok(Measurement { start_seconds: start.as_ref().map(Duration::as_secs_f64), disk_bytes, ..done })
     }
 
-    /// A cluster with the data of a cell that serves, and how long it took to start.
-    async fn cluster(&mut self, cell: Cell, side: usize, source: &Source) -> Result<(Cluster, Duration)> {
+    /// A cluster with the data of a cell that serves, and how long it took to start, unless it was running.
+    async fn cluster(&mut self, cell: Cell, side: usize, source: &Source) -> Result<(Cluster, Option<Duration>)> {
         // One with other data ends here, and so makes room.
         let kept = self.kept[side].take().filter(|(of, _)| of.kept() == cell.kept());
         let began = Instant::now();
         if let Some((_, mut cluster)) = kept {
+            if cell.runs_on() {
+                return Ok((cluster, None));
+            }
             cluster.start_again().await?;
-            return Ok((cluster, began.elapsed()));
+            return Ok((cluster, Some(began.elapsed())));
         }
         let kind = self.kinds[side];
         let folder = self.folder(cell).join(kind.name());
@@ -236,7 +262,7 @@ impl Bench {
         loader::prepare(cluster.members[0].endpoint(), source).await?;
         // After this, the members have applied everything that was written.
         cluster.wait_until_serving().await?;
-        Ok((cluster, start))
+        Ok((cluster, Some(start)))
     }
 }
 
@@ -266,7 +292,7 @@ fn reckon(server: Kind, Step { round, cell, .. }: Step, window: &Window) -> Resu
         system_us_per_operation: each(after.system_us - before.system_us),
         written_bytes_per_operation: each(after.written_bytes - before.written_bytes),
         peak_rss_bytes: after.peak_rss_bytes,
-        start_seconds: 0.0,
+        start_seconds: None,
         disk_bytes: 0,
         refused: window.refused,
         job_seconds: window.job_seconds,

@@ -60,6 +60,7 @@ impl Suite {
                     Workload::Get,
                     Workload::GetSerializable,
                     Workload::KeepAlive,
+                    Workload::KeepAliveMany,
                     Workload::Churn,
                     Workload::ListDeleted,
                     Workload::Watch,

@@ -53,6 +53,8 @@ pub enum Workload {
     TxnPut,
     /// Renew a lease, on a stream that stays open
     KeepAlive,
+    /// Renew 100 000 leases in turn, each client 100 at a time
+    KeepAliveMany,
     /// Read 10 000 keys with their values
     List,
     /// Read 500 keys from a random one on, with the number of all behind it
@@ -85,6 +87,7 @@ impl Workload {
             Self::GetBesideLists => "get-beside-lists",
             Self::TxnPut => "txn-put",
             Self::KeepAlive => "keep-alive",
+            Self::KeepAliveMany => "keep-alive-many",
             Self::List => "list",
             Self::Page => "page",
             Self::PagePinned => "page-pinned",
@@ -111,7 +114,7 @@ impl Workload {
     /// Numbers of clients, unless the arguments say otherwise.
     pub fn usual_clients(self) -> &'static [u16] {
         match self {
-            Self::Churn => &[16],
+            Self::KeepAliveMany | Self::Churn => &[16],
             Self::Watch => &[1000],
             Self::WatchOneStream => &[10_000],
             Self::Expiry => &[20_000],
@@ -126,6 +129,7 @@ impl Workload {
             self,
             Self::GetBesideLists
                 | Self::KeepAlive
+                | Self::KeepAliveMany
                 | Self::PagePinned
                 | Self::Churn
                 | Self::Watch
@@ -150,7 +154,7 @@ impl Workload {
         match self {
             Self::Put | Self::Watch | Self::WatchOneStream | Self::Expiry => "/etcdserverpb.KV/Put",
             Self::TxnPut | Self::Churn => "/etcdserverpb.KV/Txn",
-            Self::KeepAlive => "/etcdserverpb.Lease/LeaseKeepAlive",
+            Self::KeepAlive | Self::KeepAliveMany => "/etcdserverpb.Lease/LeaseKeepAlive",
             Self::Get
             | Self::GetSerializable
             | Self::GetBesideLists
@@ -173,7 +177,7 @@ impl Workload {
                 let put = RequestOp { request: Some(Operation::RequestPut(source.put())) };
                 frame(&TxnRequest { success: vec![put], ..Default::default() })
             }
-            Self::KeepAlive => frame(&LeaseKeepAliveRequest { id: subject }),
+            Self::KeepAlive | Self::KeepAliveMany => frame(&LeaseKeepAliveRequest { id: subject }),
             Self::List => frame(&RangeRequest { limit: limit(LIST_KEYS), ..all() }),
             Self::Page | Self::PagePinned => {
                 let key = key_named(source.below(source.keys - PAGE_KEYS));
@@ -214,7 +218,7 @@ impl Workload {
                     _ => Err(wrong("no list".into())),
                 }
             }
-            Self::KeepAlive => {
+            Self::KeepAlive | Self::KeepAliveMany => {
                 let answer = LeaseKeepAliveResponse::decode(answer).map_err(|error| wrong(error.to_string()))?;
                 if answer.ttl > 0 { Ok(()) } else { Err(wrong(format!("lease {:x} is over", answer.id))) }
             }

@@ -2,8 +2,9 @@
 //! closer together.
 #![allow(clippy::unwrap_used)] // clippy's allow-unwrap-in-tests does not reach files in tests/
 
-use std::fs;
+use std::fs::{self, Permissions};
 use std::io::{BufRead, BufReader, Read};
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::{Mutex, PoisonError};
@@ -90,7 +91,7 @@ fn rows() -> Vec<&'static str> {
     let usual = "--workload put --load 200 --tls --beside snapshot,continuous-backup --keys 10000";
     let long = [
         usual,
-        "--workload put,txn-put,get,get-serializable,get-beside-lists,keep-alive,churn,watch,watch-one-stream,expiry --clients 8 --keys 20000",
+        "--workload put,txn-put,get,get-serializable,get-beside-lists,keep-alive,keep-alive-many,churn,watch,watch-one-stream,expiry --clients 8 --keys 20000",
         "--workload list,page,page-pinned,count,keys-only,list-deleted,put --load closed --clients 8 --in-memory --keys 20000",
         "--workload put --load 5% --beside list,defragmentation,return --keys 10000",
         "--workload put --clients 8 --members 5 --keys 20000",
@@ -131,6 +132,32 @@ fn a_run_shows_both_servers_and_its_file_can_be_compared_and_made_a_page() {
         let picture = fs::read_to_string(folder.path().join("page-requests-latency.svg")).unwrap();
         assert!(fs::read_to_string(page).unwrap().contains("| quorate |") && picture.ends_with("</svg>\n"));
     }
+}
+
+#[test]
+fn a_row_that_fails_is_named_and_the_others_are_measured() {
+    let _one = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
+    let folder = tempfile::tempdir().unwrap();
+    let (broken, json) = (folder.path().join("broken"), folder.path().join("run.json"));
+    let script = format!(
+        "#!/bin/sh\ncase \"$*\" in *m3=*) echo only alone; exit 1;; esac\nexec '{}' \"$@\"\n",
+        quorate().display()
+    );
+    fs::write(&broken, script).unwrap();
+    fs::set_permissions(&broken, Permissions::from_mode(0o755)).unwrap();
+    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate-bench"));
+    command.args("run --workload get --clients 1 --members 3,1 --keys 10000 --seconds 1 --rounds 1".split(' '));
+    command.arg("--quorate").arg(quorate()).arg("--against").arg(&broken);
+    let output = command.arg("--data").arg(folder.path().join("data")).arg("--output").arg(&json).output().unwrap();
+    assert_eq!(output.status.code(), Some(1), "{output:?}");
+    let report: Value = serde_json::from_str(&fs::read_to_string(&json).unwrap()).unwrap();
+    let ([row], [failure]) = (&report["summary"].as_array().unwrap()[..], &report["failures"].as_array().unwrap()[..])
+    else {
+        panic!("{report}")
+    };
+    assert_eq!(row["members"], 1);
+    let failure = failure.as_str().unwrap();
+    assert!(failure.starts_with("get, 1 client, 3 members") && failure.contains("only alone"), "{failure}");
 }
 
 /// Killed with this value.
