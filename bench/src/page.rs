@@ -352,7 +352,7 @@ mod tests {
         let mut measurements = three_rounds();
         measurements.iter_mut().for_each(|done| done.refused = 7);
         let failures = vec!["count, etcd, round 2: it ended; its last words:\nout of memory".into()];
-        let (page, _) = render(&[Report { summary: summarize(&measurements), failures, ..report() }], "performance");
+        let (page, _) = render(&[Report { measurements, failures, ..report() }], "performance");
         assert!(
             page.contains("**Failed:** count, etcd, round 2: it ended") && !page.contains("out of memory"),
             "{page}"
