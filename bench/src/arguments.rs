@@ -11,8 +11,8 @@ use serde::Serialize;
 use crate::cell::{Cell, Load};
 use crate::error::{Error, Result};
 use crate::job::Job;
-use crate::page::with_other_suites;
 use crate::picture::Picture;
+use crate::sections::with_other_suites;
 use crate::suite::{Group, Suite, keys_of};
 use crate::workload::{LIST_KEYS, Workload};
 

@@ -133,13 +133,13 @@ impl Cell {
         matches!(self.workload, Workload::ListDeleted | Workload::Churn) || self.beside.spends_data()
     }
 
-    /// What the disk must have free for a measurement of so many seconds: half as much again as the data, because databases copy them now and then.
+    /// What the disk must have free for a measurement of so many seconds: three quarters more than the data, because etcd fills its pages only partly.
     pub fn needed_bytes(&self, seconds: u64) -> u64 {
         // The data of the other server stand still meanwhile.
         let servers = if self.is_alone() { 1 } else { 2 };
         let rows = servers * self.keys + self.beside.added_rows(self.keys);
         let data = u64::from(self.members) * rows * (u64::from(self.value_bytes) + ROW_BYTES);
-        SPARE_BYTES + QUOTA_BYTES.min(seconds * WRITTEN_A_SECOND) + data * 3 / 2
+        SPARE_BYTES + QUOTA_BYTES.min(seconds * WRITTEN_A_SECOND) + data * 7 / 4
     }
 
     /// How the servers are started.
@@ -237,9 +237,9 @@ mod tests {
     #[test]
     fn the_disk_needs_room_for_the_data_of_both_servers_and_for_what_is_added() {
         let of = |keys, beside| Cell { keys, value_bytes: 900, beside, ..Cell::default() }.needed_bytes(20);
-        assert_eq!(of(1_000_000, Job::Nothing), 5_000_000_000);
-        assert_eq!(of(1_000_000, Job::Return), 6_500_000_000);
-        assert_eq!(of(1_000_000, Job::LateWatcher), 5_150_000_000);
-        assert_eq!(of(10_000_000, Job::Nothing), 17_000_000_000, "the largest data stand alone");
+        assert_eq!(of(1_000_000, Job::Nothing), 5_500_000_000);
+        assert_eq!(of(1_000_000, Job::Return), 7_250_000_000);
+        assert_eq!(of(1_000_000, Job::LateWatcher), 5_675_000_000);
+        assert_eq!(of(10_000_000, Job::Nothing), 19_500_000_000, "the largest data stand alone");
     }
 }

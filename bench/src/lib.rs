@@ -5,7 +5,7 @@
 //! a [`folder`] for their data, [`run`] alternates the servers, and [`server`] is one process of either. [`loader`] drives it over [`grpc`] and [`tls`] with the
 //! requests of [`workload`], in a closed loop or by [`open_loop`], [`fan_out`], [`renewals`] or [`expiry`], while it may do a [`job`] beside, such as
 //! a [`backup`]; [`process`] reads what it cost in the [`window`]. Each round gives a [`measurement`] of each, and all of them a [`report`]: [`summary`] makes medians and
-//! ratios with [`statistics`], [`change`] says what a change of Quorate is worth, and [`page`], [`picture`] and [`table`] show all that with the facts of
+//! ratios with [`statistics`], [`change`] says what a change of Quorate is worth, and [`page`] with its [`sections`], [`picture`] and [`table`] show all that with the facts of
 //! [`machine`].
 //! [`soak`] loads three members of each for long instead, and judges whether they keep their pace; [`burst`] loads them all at once.
 
@@ -31,6 +31,7 @@ pub mod process;
 pub mod renewals;
 pub mod report;
 pub mod run;
+pub mod sections;
 pub mod server;
 pub mod soak;
 pub mod statistics;

@@ -1,7 +1,5 @@
 //! The results as people read them: the table of the terminal, and docs/performance.md with its pictures.
 
-use clap::ValueEnum;
-
 use crate::cell::{CONNECTIONS, Load};
 use crate::change;
 use crate::job::Job;
@@ -9,10 +7,10 @@ use crate::measurement::Measurement;
 use crate::picture::{Bar, Picture, bars};
 use crate::renewals::{BATCH, LEASES};
 use crate::report::Report;
+use crate::sections::AFTER_RESULTS;
 use crate::server::{Kind, member_flags};
 use crate::soak::cluster::{MEMORY_BYTES, Shape, own_flags};
 use crate::statistics::{Spread, float};
-use crate::suite::Suite;
 use crate::summary::{Figures, Ratios, Summary, summarize};
 use crate::table::{self, Table};
 use crate::window::WARM_UP;
@@ -201,28 +199,6 @@ fn origin(Report { machine, versions, command, measurements, .. }: &Report) -> S
     )
 }
 
-/// What each section of a page begins with.
-const SECTION: &str = "\n## ";
-/// The first section behind the results.
-const AFTER_RESULTS: &str = "Two builds";
-
-/// A new page, with the results of those suites that only the old one has. Together they take hours, so they are measured one at a time.
-pub fn with_other_suites(new: &str, old: &str) -> String {
-    let is_named = |section: &str, title: &str| section.lines().next() == Some(title);
-    let mut sections: Vec<&str> = new.split(SECTION).collect();
-    let Some(mut place) = sections.iter().position(|section| is_named(section, AFTER_RESULTS)) else {
-        return new.into();
-    };
-    for title in Suite::value_variants().iter().rev().map(|suite| suite.title()) {
-        if let Some(found) = sections.iter().position(|section| is_named(section, title)) {
-            place = found;
-        } else if let Some(kept) = old.split(SECTION).find(|section| is_named(section, title)) {
-            sections.insert(place, kept);
-        }
-    }
-    sections.join(SECTION)
-}
-
 /// The page for these runs, with its pictures, whose names begin with `stem`.
 pub fn render(reports: &[Report], stem: &str) -> (String, Vec<Picture>) {
     let (mut sections, mut all) = (String::new(), Vec::new());
@@ -292,6 +268,8 @@ mod tests {
     use super::*;
     use crate::cell::Cell;
     use crate::report::tests::report;
+    use crate::sections::with_other_suites;
+    use crate::suite::Suite;
     use crate::summary::tests::three_rounds;
 
     #[test]

@@ -25,7 +25,7 @@ pub enum Suite {
     Full,
     /// The latency of puts while lists, snapshots and other heavy work run, three rounds of at least 10 s: 40 minutes
     Contention,
-    /// Databases of 2, 10 and 30 GB, three rounds of 5 s: two hours, and room for 48 GB
+    /// Databases of 2, 10 and 30 GB, three rounds of 5 s: two hours, and room for 56 GB
     Large,
 }
 

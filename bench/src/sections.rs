@@ -1,0 +1,27 @@
+//! Puts the sections of a new page of results together with those of the old one.
+
+use clap::ValueEnum;
+
+use crate::suite::Suite;
+
+/// What each section of a page begins with.
+const SECTION: &str = "\n## ";
+/// The first section behind the results.
+pub const AFTER_RESULTS: &str = "Two builds";
+
+/// A new page, with the results of those suites that only the old one has. Together they take hours, so they are measured one at a time.
+pub fn with_other_suites(new: &str, old: &str) -> String {
+    let is_named = |section: &str, title: &str| section.lines().next() == Some(title);
+    let mut sections: Vec<&str> = new.split(SECTION).collect();
+    let Some(mut place) = sections.iter().position(|section| is_named(section, AFTER_RESULTS)) else {
+        return new.into();
+    };
+    for title in Suite::value_variants().iter().rev().map(|suite| suite.title()) {
+        if let Some(found) = sections.iter().position(|section| is_named(section, title)) {
+            place = found;
+        } else if let Some(kept) = old.split(SECTION).find(|section| is_named(section, title)) {
+            sections.insert(place, kept);
+        }
+    }
+    sections.join(SECTION)
+}
