@@ -10,7 +10,7 @@ use quorate_core::replica::{LOG_READS_MAX, LogRange, LogReadError, LogReader};
 
 use super::Fatal;
 use crate::inbox::{Inbox, Input};
-use crate::peer::due;
+use crate::peer::{Stall, due};
 use crate::wal::{RaftReader, WalReader};
 
 /// The log is read at least this many times as fast as it grows, whatever the rate limit says. Otherwise a follower could never catch up.
@@ -21,13 +21,17 @@ const GAIN: u32 = 2;
 /// figures.
 const PART_OF_RATE: u64 = 4;
 
+/// How often a pause is interrupted to look whether commits have stalled.
+const LOOK_AGAIN: Duration = Duration::from_millis(100);
+
 /// See the module.
 pub struct LogReads {
     ranges: SyncSender<LogRange>,
 }
 
 impl LogReads {
-    /// Starts the thread. The limit is shared by all followers: a fraction of `snapshot_bytes_per_second`, or none if that is `None`.
+    /// Starts the thread. The limit is shared by all followers: a fraction of `snapshot_bytes_per_second`, or none if that is `None` or
+    /// commits stall.
     ///
     /// # Errors
     /// The system cannot start another thread.
@@ -35,11 +39,12 @@ impl LogReads {
         reader: WalReader,
         inbox: Arc<Inbox>,
         snapshot_bytes_per_second: Option<u64>,
+        stall: Stall,
     ) -> std::io::Result<LogReads> {
         let (ranges, receiver) = sync_channel(LOG_READS_MAX);
         let rate = snapshot_bytes_per_second.map(|rate| (rate / PART_OF_RATE).max(1));
         let pace = rate.map(|rate| Pace::new(rate, reader.last_index(), Instant::now()));
-        let thread = move || run(&reader, &inbox, pace, &receiver);
+        let thread = move || run(&reader, &inbox, pace, &stall, &receiver);
         std::thread::Builder::new().name("log-reads".into()).spawn(thread)?;
         Ok(LogReads { ranges })
     }
@@ -53,11 +58,13 @@ impl LogReads {
     }
 }
 
-fn run(reader: &WalReader, inbox: &Inbox, mut pace: Option<Pace>, ranges: &Receiver<LogRange>) {
+fn run(reader: &WalReader, inbox: &Inbox, mut pace: Option<Pace>, stall: &Stall, ranges: &Receiver<LogRange>) {
     let log = RaftReader(reader.clone());
     while let Ok(range) = ranges.recv() {
-        if let Some(pace) = &pace {
-            std::thread::sleep(pace.due.saturating_duration_since(Instant::now()));
+        while let Some(left) = pace.and_then(|pace| pace.due.checked_duration_since(Instant::now()))
+            && !stall.lasts()
+        {
+            std::thread::sleep(left.min(LOOK_AGAIN));
         }
         let read = log.entries(range.low, range.high, range.bytes_max);
         if let Err(error) = &read {

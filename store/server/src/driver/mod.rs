@@ -40,7 +40,7 @@ use crate::clock::millis;
 use crate::directory::Directory;
 use crate::fatal::Fatal;
 use crate::inbox::{Awaited, Input, Inspection};
-use crate::peer::Snapshots;
+use crate::peer::{Snapshots, StallDetector};
 use crate::storage::{StorageThread, Work};
 use crate::store::{Inner, Store};
 use crate::waiters::Confirmed;
@@ -68,6 +68,7 @@ pub struct Driver {
     pub troubles: Troubles,
     pub log: LogThread,
     pub log_reads: LogReads,
+    pub stall: StallDetector,
     pub flusher: Flusher,
     pub snapshots: Snapshots,
     pub directory: Directory,
@@ -222,6 +223,7 @@ impl Loop {
                 self.events.push(Event::Tick);
                 // Missed ticks are not repeated: after a pause the leader must not seem to have been silent.
                 next_tick = (next_tick + self.driver.heartbeat).max(now);
+                self.driver.stall.tick(self.driver.node.status().commit, self.driver.node.last_index());
                 self.every_tick()?;
             }
             self.turn()?;

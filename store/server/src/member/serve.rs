@@ -34,7 +34,7 @@ use crate::listen::{
 use crate::manager;
 use crate::memory::Budget;
 use crate::metrics::{Disks, Metrics};
-use crate::peer::{self, Door, Local, Peers, Requests, Schedule, Snapshots, handshake};
+use crate::peer::{self, Door, Local, Peers, Requests, Schedule, Snapshots, Stall, StallDetector, handshake};
 use crate::rpc::{self, AdminService, Router};
 use crate::storage::{Storage, StorageThread};
 use crate::store::{Inner, Limits, NoSpaceAlarm, Status, Store};
@@ -374,12 +374,14 @@ fn build(
         WatchSettings::new(config.watch_progress_interval, limits.request_bytes_max, budget.bytes_max());
     let report = machine.integrity().report();
     let peak = Peak::load(&backend.live(), machine.size_in_use_bytes()).map_err(apply::Error::from)?;
-    let log_reads =
-        LogReads::spawn(wal.reader(), inbox.clone(), config.catch_up_bytes_per_second).map_err(Error::Thread)?;
+    let stall = Stall::default();
+    let log_reads = LogReads::spawn(wal.reader(), inbox.clone(), config.catch_up_bytes_per_second, stall.clone())
+        .map_err(Error::Thread)?;
     let schedule = Schedule {
         bytes_per_second: config.catch_up_bytes_per_second,
         log: wal.reader(),
         keep_wanted_bytes: wal.keep_wanted_bytes(),
+        stall: stall.clone(),
     };
     let log = LogThread::spawn(wal, inbox.clone(), metrics.clone()).map_err(Error::Thread)?;
     let flusher = Flusher::spawn(inbox.clone(), metrics.clone()).map_err(Error::Thread)?;
@@ -431,6 +433,7 @@ fn build(
         troubles,
         log,
         log_reads,
+        stall: StallDetector::new(stall),
         flusher,
         snapshots,
         directory,

@@ -22,6 +22,7 @@ mod route;
 mod schedule;
 mod snapshots;
 mod socket;
+mod stall;
 #[cfg(test)]
 mod tests;
 mod transit;
@@ -32,6 +33,7 @@ pub use incoming::{Door, serve};
 pub use local::{Answered, Local, Removal};
 pub use schedule::{Schedule, due};
 pub use snapshots::Snapshots;
+pub use stall::{Stall, StallDetector};
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use quorate_core::log::Index;
 
+use super::Stall;
 use crate::wal::WalReader;
 
 /// The part of what is kept of the log that may be written while a snapshot is on its way; the follower installs it meanwhile.
@@ -25,12 +26,14 @@ pub struct Schedule {
     pub bytes_per_second: Option<u64>,
     pub log: WalReader,
     pub keep_wanted_bytes: u64,
+    /// While it lasts there is no limit.
+    pub stall: Stall,
 }
 
 impl Schedule {
     /// How long nothing is sent behind a chunk.
     pub fn pause(&self, index: Index, transfer: Transfer, chunk: Chunk) -> Duration {
-        let Some(rate) = self.bytes_per_second else { return Duration::ZERO };
+        let Some(rate) = self.bytes_per_second.filter(|_| !self.stall.lasts()) else { return Duration::ZERO };
         pause(rate, transfer, chunk, self.log.bytes_above(index), self.keep_wanted_bytes / KEPT_PART)
     }
 }

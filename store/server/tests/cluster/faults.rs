@@ -100,6 +100,35 @@ pub async fn comes_back_by_a_snapshot(change: impl FnOnce(&mut Member)) {
     all_at(&members, after).await;
 }
 
+/// At the rate of the flag either would take longer than the test waits.
+#[tokio::test]
+async fn a_follower_that_the_majority_needs_catches_up_without_a_limit_by_the_log_and_by_a_snapshot() {
+    let rate = "--catch-up-bytes-per-second=4096";
+    let by = async |flags: &[&str]| {
+        let folder = tempfile::tempdir().unwrap();
+        let (mut members, _) = one_left_behind(folder.path(), flags).await;
+        lead(&members[..2], 0).await;
+        for i in 0..5 {
+            let request = pb::PutRequest {
+                key: format!("noise{i}").into(),
+                value: noise(i, 1 << 20).into(),
+                ..Default::default()
+            };
+            members[0].kv().put(request).await.unwrap();
+        }
+        members[2].start();
+        members[1].kill();
+        let deadline = Instant::now() + PATIENCE;
+        while members[0].kv().put(pb::PutRequest { key: "after".into(), ..Default::default() }).await.is_err() {
+            assert!(Instant::now() < deadline, "nothing is committed\n{}", members[0].log());
+            tokio::time::sleep(LOOK_AGAIN).await;
+        }
+    };
+    let (log, snapshot) =
+        ([rate, "--wal-keep-bytes=1000000000"], [rate, "--snapshot-catchup-entries=1", "--wal-keep-bytes=1048576"]);
+    tokio::join!(by(&log), by(&snapshot));
+}
+
 /// The follower gets it to its end, and cannot use it: it follows the next leader by then, which sends its own.
 #[tokio::test]
 async fn the_snapshot_of_a_leader_that_leads_no_more_does_not_stay_on_the_disk() {

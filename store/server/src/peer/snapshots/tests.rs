@@ -27,7 +27,12 @@ fn member(volume: &TempDir) -> Snapshots {
         inbox: peers.local().inbox.clone(),
         peers,
         runtime: Handle::current(),
-        schedule: Schedule { bytes_per_second: None, log: log.reader(), keep_wanted_bytes: 0 },
+        schedule: Schedule {
+            bytes_per_second: None,
+            log: log.reader(),
+            keep_wanted_bytes: 0,
+            stall: crate::peer::Stall::default(),
+        },
         silence_max: Duration::from_millis(50),
         state: Mutex::default(),
     }))
