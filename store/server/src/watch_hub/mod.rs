@@ -9,6 +9,7 @@
 
 mod dispatch;
 mod guard;
+mod lull;
 mod notices;
 mod outbox;
 mod source;

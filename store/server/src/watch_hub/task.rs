@@ -18,6 +18,7 @@ use tonic::Status;
 
 use super::dispatch::Wake;
 use super::guard::{self, Guard};
+use super::lull::Lull;
 use super::notices::Notices;
 use super::outbox::{Outbox, Responses, outbox};
 use super::source::{Failed, Member};
@@ -55,7 +56,8 @@ impl WatchHub {
             notices,
             counted: Counted::default(),
             progress: Box::pin(tokio::time::sleep_until(next_tick(&self.0))),
-            room_due: None,
+            read_due: None,
+            lull: Lull::default(),
             turn: None,
         };
         // The future of a function has room for its arguments twice, so this one only borrows them.
@@ -80,14 +82,14 @@ fn next_tick(hub: &Hub) -> Instant {
 /// A stream's place among those that wait for a permit. A permit that was given to it is held until this is awaited or dropped.
 type Turn = Pin<Box<dyn Future<Output = Result<OwnedSemaphorePermit, AcquireError>> + Send>>;
 
-/// Waits until a stream may read the log. If this is interrupted, the stream keeps its place. A read that found no memory is repeated only after
-/// a while.
+/// Waits until a stream may read the log. If this is interrupted, the stream keeps its place. After a request, and after a read that found no
+/// memory, it waits for a while first.
 async fn turn_to_read(
     hub: &Hub,
-    room_due: Option<Instant>,
+    read_due: Option<Instant>,
     turn: &mut Option<Turn>,
 ) -> Result<OwnedSemaphorePermit, End> {
-    if let Some(due) = room_due {
+    if let Some(due) = read_due {
         Box::pin(tokio::time::sleep_until(due)).await;
     }
     let permit = turn.get_or_insert_with(|| Box::pin(Arc::clone(&hub.catch_ups).acquire_owned())).await;
@@ -133,7 +135,8 @@ struct Task<S: Source> {
     counted: Counted,
     progress: Pin<Box<Sleep>>,
     /// The log is not read before it.
-    room_due: Option<Instant>,
+    read_due: Option<Instant>,
+    lull: Lull,
     /// While it waits to read the log.
     turn: Option<Turn>,
 }
@@ -230,7 +233,7 @@ impl<S: Source> Task<S> {
                 },
                 // It stands behind the requests, and `select!` begins at a random branch. So a request that waits is mostly taken first, but many
                 // of them cannot keep the log from being read.
-                turn = turn_to_read(&self.member.hub, self.room_due, &mut self.turn), if next.read_log => match turn {
+                turn = turn_to_read(&self.member.hub, self.read_due, &mut self.turn), if next.read_log => match turn {
                     Ok(turn) => Box::pin(self.catch_up(turn)).await,
                     Err(end) => Err(end),
                 },
@@ -357,13 +360,14 @@ impl<S: Source> Task<S> {
     /// Reads a chunk of the log.
     async fn catch_up(&mut self, permit: OwnedSemaphorePermit) -> Result<(), End> {
         let began = Instant::now();
+        self.lull.read();
         let read = self.elsewhere(move |session, member| {
             let read = session.catch_up(member);
             drop(permit);
             read
         });
         let messages = read.await?;
-        self.room_due = self.session.lacks_room().then(|| Instant::now() + ROOM_AGAIN);
+        self.read_due = self.session.lacks_room().then(|| Instant::now() + ROOM_AGAIN);
         self.send_timed(messages, began);
         Ok(())
     }
@@ -391,6 +395,10 @@ impl<S: Source> Task<S> {
             Err(error) => self.session.refuse(&self.member, guard::reason(&error)),
         };
         self.tell(handled);
+        // One that waits for its turn keeps its place, and would keep others from theirs.
+        if self.turn.is_none() && self.session.watchers().lagging_len() > 0 {
+            self.read_due = self.read_due.max(self.lull.after_request(Instant::now()));
+        }
         timer.observe_duration();
     }
 
