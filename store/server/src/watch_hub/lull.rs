@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// Longer than the way to a client and back.
-const LULL: Duration = Duration::from_millis(5);
+pub(super) const LULL: Duration = Duration::from_millis(5);
 /// Requests delay a read by no more than this. So long etcd lets all watchers wait that are behind.
 const DELAY_MAX: Duration = Duration::from_millis(100);
 

@@ -444,6 +444,14 @@ async fn settle() {
     }
 }
 
+/// Lets the lull after a request pass, at whose end a stream asks for its turn.
+async fn await_lull() {
+    settle().await;
+    // This timer is set after the stream's and in the same runtime, so it never ends before it.
+    tokio::time::sleep(super::lull::LULL).await;
+    settle().await;
+}
+
 #[tokio::test]
 async fn new_events_do_not_set_back_a_stream_that_waits_for_its_turn_to_read_the_log() {
     let store = Store::new(settings());
@@ -453,7 +461,7 @@ async fn new_events_do_not_set_back_a_stream_that_waits_for_its_turn_to_read_the
     let mut client = Client::open(&store);
     client.create(since(2));
     assert!(client.next().await.created);
-    settle().await;
+    await_lull().await;
     let mut later = std::pin::pin!(turns());
     assert!(futures::poll!(later.as_mut()).is_pending());
     store.apply(&[put("a", "2")]);
@@ -472,7 +480,7 @@ async fn requests_and_live_events_do_not_set_back_a_stream_that_waits_for_its_tu
     client.create(key("live"));
     client.create(since(2));
     assert!(client.next().await.created && client.next().await.created);
-    settle().await;
+    await_lull().await;
     let mut later = std::pin::pin!(turns());
     assert!(futures::poll!(later.as_mut()).is_pending());
     client.request_progress();
