@@ -13,13 +13,17 @@ fn append_large(wal: &mut Wal) {
 
 /// Only kernels and file systems with large folios can fail it.
 fn assert_small_groups_dirty_few_pages(wal: &mut Wal) {
-    const GROUPS: u64 = 20;
+    // Folios grow with the distance from where a read or a write began, so the groups cover 1 MiB.
+    const GROUPS: u64 = 64;
     let dirtied = || {
         let io = std::fs::read_to_string("/proc/thread-self/io").unwrap();
         io.lines().find_map(|line| line.strip_prefix("write_bytes: ")).unwrap().parse::<u64>().unwrap()
     };
     let before = dirtied();
-    fill(wal, GROUPS);
+    for _ in 0..GROUPS {
+        let next = wal.reader().last_index() + 1;
+        append(wal, next - 1, &[entry(next, 1, 16 << 10)]);
+    }
     let each = (dirtied() - before) / GROUPS;
     // Pages may have 64 KiB.
     assert!(each <= 128 << 10, "{each} bytes for each group");
