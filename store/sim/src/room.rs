@@ -75,7 +75,8 @@ impl Cluster {
             _ => process.disk.others.go_on(&process.lines.known, host.id),
         };
         let log_waits = !process.jobs.is_empty() && process.syncing.is_none();
-        let left_behind = go_on == Some(true) && (log_waits || (database_is_full && process.held.is_some()));
+        let is_stuck = log_waits || (database_is_full && process.held.is_some());
+        let left_behind = is_stuck && (process.disk.left_behind || go_on == Some(true));
         if std::mem::replace(&mut process.disk.left_behind, left_behind) != left_behind {
             process.events.push(Event::LeftBehind { left_behind });
             if left_behind {

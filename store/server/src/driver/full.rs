@@ -198,6 +198,8 @@ impl Loop {
         let status = self.driver.node.status();
         let takes_nothing = database.is_some() && self.driver.inner.backend.load().is_stuck();
         let is_stuck = is_held || (takes_nothing && status.commit > status.applied);
+        // It still lacks what the others wrote when their disks are full, too.
+        let was_left = self.full.meaning.as_ref().is_some_and(|full| full.left_behind);
         let meaning = self.full.reason().map(|reason| {
             let go_on = self.others_go_on();
             DiskFull {
@@ -206,7 +208,7 @@ impl Loop {
                 refuses_growth: go_on == Some(false) || is_stuck || (go_on.is_none() && database.is_some()),
                 sends_away: go_on != Some(false),
                 is_stuck,
-                left_behind: go_on == Some(true) && is_stuck,
+                left_behind: is_stuck && (was_left || go_on == Some(true)),
             }
         });
         self.full.is_stuck = is_stuck;
@@ -214,9 +216,8 @@ impl Loop {
             return;
         }
         self.changes += 1;
-        let before = std::mem::replace(&mut self.full.meaning, meaning);
-        let [was_left, left_behind] =
-            [&before, &self.full.meaning].map(|one| one.as_ref().is_some_and(|full| full.left_behind));
+        let left_behind = meaning.as_ref().is_some_and(|full| full.left_behind);
+        self.full.meaning = meaning;
         if left_behind && !was_left {
             tracing::error!("the other members have room and go on without this one, until its disk has room too");
         }

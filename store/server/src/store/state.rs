@@ -71,7 +71,7 @@ pub struct DiskFull {
     pub sends_away: bool,
     /// Its log or its database can store nothing more.
     pub is_stuck: bool,
-    /// The others go on, and this member does not follow them before it has room.
+    /// The others have gone on, and this member does not follow them before it has room.
     pub left_behind: bool,
 }
 

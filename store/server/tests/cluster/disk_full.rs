@@ -53,6 +53,7 @@ pub fn noise(seed: usize, bytes: usize) -> Vec<u8> {
     (0..bytes).map(next).collect()
 }
 
+const LEFT_BEHIND: &str = "the other members have room and go on without this one";
 const NO_SPACE: &str = "etcdserver: mvcc: database space exceeded";
 /// This makes etcd's client for Go send a write to the next endpoint, too.
 const ASK_ANOTHER: (Code, &str) = (Code::Unavailable, "there is no connection available");
@@ -461,12 +462,48 @@ async fn three_members_that_large_writes_have_filled_stay_ready_and_serve_reads(
             Err(status) => assert_eq!(status.code(), Code::Unavailable, "{status}"),
         }
     }
+    assert!(acknowledged > 50, "{acknowledged}");
+    // Flushes take room for a while, so one disk may be full so much earlier that the others have gone on without it.
+    let mut left_behind = 0;
     for member in &members {
-        let served = count(member, "full-", false).await.unwrap_or_else(|status| panic!("{status}\n{}", member.log()));
-        assert!(served >= acknowledged && acknowledged > 50, "{served} of {acknowledged}");
-        // As Kubernetes asks.
-        assert_eq!(member.get("/readyz?exclude=linearizable_read").0, 200, "{}", member.log());
+        // The second as Kubernetes asks.
+        let (served, ready) = (count(member, "full-", false).await, member.get("/readyz?exclude=linearizable_read"));
+        if member.log().contains(LEFT_BEHIND) {
+            left_behind += 1;
+            continue;
+        }
+        let served = served.unwrap_or_else(|status| panic!("{status}\n{}", member.log()));
+        assert!(served >= acknowledged, "{served} of {acknowledged}");
+        assert_eq!(ready.0, 200, "{}", member.log());
     }
+    assert!(left_behind <= 1, "a majority serves");
+}
+
+#[tokio::test]
+async fn a_member_that_was_left_behind_still_sends_clients_away_when_another_disk_is_full_too() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut members = Member::static_cluster(folder.path(), 3);
+    let disks = [0, 1].map(|place: usize| SmallDisk::mount(&members[place].data_dir(), DISK_MEBIBYTES));
+    members.iter_mut().for_each(Member::start);
+    members[0].put("first", "v").await;
+    lead(&members, 2).await;
+    let (first, other) = (&members[0], &members[2]);
+    until_spares(first).await;
+    disks[0].fill(1 << 20);
+    let mut acknowledged = put_until(other, first, 0, || first.log().contains(LEFT_BEHIND)).await;
+    until_spares(&members[1]).await;
+    disks[1].fill(1 << 20);
+    acknowledged += put_until_refused(other, "full-later-").await;
+    until_log(first, 0, "no majority has room without this member").await;
+
+    let refused = count(first, "full-", false).await.unwrap_err();
+    assert_eq!((refused.code(), refused.message()), ASK_ANOTHER);
+    assert_eq!(first.get("/readyz/current").0, 503);
+    assert_eq!(count(&members[1], "full-", false).await.unwrap(), acknowledged);
+    disks.iter().for_each(SmallDisk::free);
+    until_alarms(other, &[]).await;
+    let revision = first.put("after", "v").await.header.unwrap().revision;
+    all_agree(&members, revision).await;
 }
 
 #[tokio::test]
