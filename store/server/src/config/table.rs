@@ -322,7 +322,7 @@ pub const GROUPS: &[Group] = &[
                 "catch-up-bytes-per-second",
                 Uint(u64::MAX),
                 "33554432",
-                "How fast a snapshot is sent to a follower that is behind, so that clients do not notice. The log is sent at a quarter of this rate. Both are sent faster if the follower could not catch up otherwise, and without a limit while writes wait for it. 0 is as fast as possible.",
+                "How fast a snapshot is sent to a follower that is behind, so that clients do not notice. While clients write, the log is sent at a quarter of this rate. Both are sent faster if the follower could not catch up otherwise, and without a limit while writes wait for it. 0 is as fast as possible.",
             ),
         ],
     },

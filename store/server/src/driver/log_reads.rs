@@ -21,6 +21,9 @@ const GAIN: u32 = 2;
 /// figures.
 const PART_OF_RATE: u64 = 4;
 
+/// When the log has not grown for so long, there are no puts to spare, and it is read at the whole rate.
+const IDLE_FROM: Duration = Duration::from_millis(500);
+
 /// How often a pause is interrupted to look whether commits have stalled.
 const LOOK_AGAIN: Duration = Duration::from_millis(100);
 
@@ -86,11 +89,13 @@ struct Pace {
     due: Instant,
     /// The last index of the log when the previous range was read, and the time of that.
     seen: (Index, Instant),
+    /// When the log was last seen to have grown.
+    grew: Instant,
 }
 
 impl Pace {
     fn new(bytes_per_second: u64, last_index: Index, now: Instant) -> Pace {
-        Pace { bytes_per_second, due: now, seen: (last_index, now) }
+        Pace { bytes_per_second, due: now, seen: (last_index, now), grew: now }
     }
 
     fn took(&mut self, read: &Result<Vec<Entry>, LogReadError>, last_index: Index, now: Instant) {
@@ -98,7 +103,11 @@ impl Pace {
         let bytes = entries.iter().map(|entry| entry.data.len() as u64).sum();
         let (seen, at) = std::mem::replace(&mut self.seen, (last_index, now));
         let growth = Growth { entries: last_index.saturating_sub(seen), within: now.saturating_duration_since(at) };
-        self.due = now + wait(bytes, entries.len() as u64, self.bytes_per_second, growth);
+        if growth.entries > 0 {
+            self.grew = now;
+        }
+        let times = if now.saturating_duration_since(self.grew) >= IDLE_FROM { PART_OF_RATE } else { 1 };
+        self.due = now + wait(bytes, entries.len() as u64, self.bytes_per_second.saturating_mul(times), growth);
     }
 }
 
@@ -120,6 +129,8 @@ fn wait(bytes: u64, entries: u64, bytes_per_second: u64, growth: Growth) -> Dura
 
 #[cfg(test)]
 mod tests {
+    use quorate_core::log::EntryKind;
+
     use super::*;
 
     const MIB: u64 = 1 << 20;
@@ -137,6 +148,18 @@ mod tests {
         let growth = Growth { entries: 40_000, within: Duration::from_millis(200) };
         // 4 000 entries were written within 20 ms.
         assert_eq!(wait(MIB, 4_000, MIB, growth), Duration::from_millis(10));
+    }
+
+    #[test]
+    fn while_nobody_writes_the_log_is_read_at_the_rate_of_snapshots() {
+        let began = Instant::now();
+        let mut pace = Pace::new(MIB, 7, began);
+        let mut pause = |after: Duration, last_index| {
+            let entry = Entry { index: 1, term: 1, kind: EntryKind::Normal, data: vec![0; 1 << 20].into() };
+            pace.took(&Ok(vec![entry]), last_index, began + after);
+            (pace.due - began - after).as_millis()
+        };
+        assert_eq!([pause(IDLE_FROM / 2, 7), pause(IDLE_FROM, 7), pause(10 * IDLE_FROM, 8)], [1_000, 250, 1_000]);
     }
 
     #[test]

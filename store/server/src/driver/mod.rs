@@ -223,7 +223,6 @@ impl Loop {
                 self.events.push(Event::Tick);
                 // Missed ticks are not repeated: after a pause the leader must not seem to have been silent.
                 next_tick = (next_tick + self.driver.heartbeat).max(now);
-                self.driver.stall.tick(self.driver.node.status().commit, self.driver.node.last_index());
                 self.every_tick()?;
             }
             self.turn()?;

@@ -84,6 +84,7 @@ impl Loop {
     /// Periodic work, at every tick.
     pub(super) fn every_tick(&mut self) -> Result<(), Fatal> {
         let status = self.driver.node.status();
+        self.driver.stall.tick(status.commit, self.driver.node.last_index());
         self.driver.log.hint_commit(status.commit)?;
         self.watch_disk()?;
         self.rebuild_step();

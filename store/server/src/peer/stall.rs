@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use quorate_core::log::Index;
 
-/// For so many ticks entries wait while none is committed. A slow sync takes fewer.
+/// For so many ticks entries wait while none is committed. An ordinary sync takes far fewer.
 const TICKS_MIN: u32 = 5;
 
 /// Tells any thread whether commits have stalled.
