@@ -5,12 +5,14 @@ use std::time::{Duration, Instant};
 
 use quorate_core::backend::{Family, Write, WriteBatch};
 use quorate_core::mvcc::{self, Peak, Position};
+use quorate_core::node::Event;
 use tokio::sync::oneshot;
 
 use super::Storage;
-use crate::backend::WRITE_AGAIN;
+use crate::backend::{FLUSHED_FROM_DELETED_KEYS, WRITE_AGAIN};
 use crate::clock::unix_seconds;
 use crate::fatal::Fatal;
+use crate::inbox::Input;
 use crate::store::Store;
 
 /// Rows that one step looks at. No entry is applied meanwhile, so a step has to take well under a millisecond.
@@ -55,6 +57,8 @@ pub(super) struct Sweeper {
     refused_until: Option<Instant>,
     /// A compaction came since `begins_to_sweep` was called last.
     begins: bool,
+    /// Versions that were deleted since a sweep last asked for a flush.
+    deleted: usize,
 }
 
 impl Sweeper {
@@ -197,7 +201,9 @@ impl Storage {
             }
             fail::fail_point!("sweep::after_write");
             let is_version = |write: &&Write| matches!(write, Write::Delete { family: Family::Values, .. });
-            metrics.compaction.deleted_versions.inc_by(step.batch.writes().iter().filter(is_version).count() as u64);
+            let versions = step.batch.writes().iter().filter(is_version).count();
+            self.sweeper.deleted += versions;
+            metrics.compaction.deleted_versions.inc_by(versions as u64);
             metrics.compaction.paused(began);
         }
         metrics.swept_revision.set(step.position.swept);
@@ -205,6 +211,11 @@ impl Storage {
         if step.done {
             self.sweeper.swept = Some(state.compact_revision);
             self.sweeper.behind = false;
+            // As after a request that deletes so many keys: lists would pass all these rows until the next flush.
+            if i64::try_from(self.sweeper.deleted).is_ok_and(|deleted| deleted >= FLUSHED_FROM_DELETED_KEYS) {
+                self.sweeper.deleted = 0;
+                self.reports.push(Input::Event(Event::Flush));
+            }
             if let Some(since) = self.sweeper.since.take() {
                 metrics.compaction.done(since);
                 let (compact_revision, took) = (state.compact_revision, format!("{:?}", since.elapsed()));

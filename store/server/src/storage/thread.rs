@@ -107,7 +107,15 @@ fn run(shared: &Shared, work: &Receiver<Work>, inbox: &Inbox) -> Result<(), Fata
                     inbox.push(report);
                 }
             }
-            Err(RecvTimeoutError::Timeout) => shared.lock().sweep()?,
+            Err(RecvTimeoutError::Timeout) => {
+                let mut storage = shared.lock();
+                storage.sweep()?;
+                let reports = storage.take_reports();
+                drop(storage);
+                for report in reports {
+                    inbox.push(report);
+                }
+            }
             Err(RecvTimeoutError::Disconnected) => return Ok(()),
         }
     }

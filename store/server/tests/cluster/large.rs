@@ -92,8 +92,8 @@ async fn a_lease_and_a_range_of_any_number_of_keys_end_in_one_revision_and_in_bo
     assert!(member.peak_memory_bytes() < MEMORY_BYTES, "{} MiB for the restart", member.peak_memory_bytes() >> 20);
 }
 
-#[tokio::test]
-async fn many_deleted_keys_leave_the_memory_without_a_further_write() {
+/// Does something to a member with many keys in memory, which must then be flushed.
+async fn is_flushed_after(act: impl AsyncFnOnce(&Member)) {
     /// Far less than the age at which everything is flushed.
     const SOON: Duration = Duration::from_secs(60);
     /// The member may write a few rows by itself. The deleted keys take megabytes.
@@ -105,12 +105,30 @@ async fn many_deleted_keys_leave_the_memory_without_a_further_write() {
     fill(&member, 34_000, 0).await;
     let unflushed = || member.metric("quorate_rocksdb_unflushed_bytes");
     assert!(unflushed() > LEFT_BYTES_MAX, "the puts alone caused a flush");
-    member.kv().delete_range(all()).await.unwrap();
+    act(&member).await;
     let deadline = Instant::now() + SOON;
     while unflushed() > LEFT_BYTES_MAX {
         assert!(Instant::now() < deadline, "each list still passes over them\n{}", member.log());
         tokio::time::sleep(LOOK_AGAIN).await;
     }
+}
+
+#[tokio::test]
+async fn many_deleted_keys_leave_the_memory_without_a_further_write() {
+    is_flushed_after(async |member| drop(member.kv().delete_range(all()).await.unwrap())).await;
+}
+
+#[tokio::test]
+async fn many_compacted_versions_leave_the_memory_without_a_further_write() {
+    is_flushed_after(async |member| {
+        // Neither request deletes enough for a flush.
+        for range_end in ["registry/events/default/00017000", "registry0"] {
+            member.kv().delete_range(pb::DeleteRangeRequest { range_end: range_end.into(), ..all() }).await.unwrap();
+        }
+        let revision = count(member).await.unwrap().1;
+        member.kv().compact(pb::CompactionRequest { revision, physical: false }).await.unwrap();
+    })
+    .await;
 }
 
 #[tokio::test]
