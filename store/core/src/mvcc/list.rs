@@ -7,8 +7,7 @@ use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint, k
 use quorate_api::etcdserverpb::{self as pb, range_request::SortTarget};
 use quorate_api::mvccpb::KeyValue;
 
-use super::rows::decode_value;
-use super::walk::{walk_keys, walk_newest, walk_values};
+use super::walk::{walk_bare, walk_newest, walk_values};
 use super::{Error, Interval, State, keys, read};
 use crate::backend::View;
 
@@ -51,12 +50,8 @@ pub fn list(view: &dyn View, state: &State, request: &pb::RangeRequest) -> Resul
     match (revision == state.revision, request.keys_only) {
         (true, false) => walk_newest(view, &interval, &mut whole)?,
         (false, false) => walk_values(view, &interval, revision, &mut whole)?,
-        (true, true) => walk_keys(view, &interval, |key, row| {
-            taken.take(bare.encode(key, row.create_revision, row.modified.main, row.version), || Ok(key.to_vec()))
-        })?,
-        (false, true) => walk_values(view, &interval, revision, |row_key, row| {
-            let Some(kv) = decode_value(row_key, Bytes::copy_from_slice(row))? else { return Ok(true) };
-            taken.take(bare.encode(&kv.key, kv.create_revision, kv.mod_revision, kv.version), || Ok(kv.key.to_vec()))
+        (_, true) => walk_bare(view, state, &interval, revision, |key, kv| {
+            taken.take(bare.encode(key, &kv), || Ok(key.to_vec()))
         })?,
     }
     let Taken { pieces, keys, last, more, .. } = taken;
@@ -95,19 +90,19 @@ impl Taken<'_> {
     }
 }
 
-/// Memory in which one key after the other is encoded without value and lease. etcd answers from its index, which has neither.
+/// Memory in which one key after the other is encoded without value and lease.
 #[derive(Default)]
 struct Bare(Vec<u8>);
 
 impl Bare {
-    fn encode(&mut self, key: &[u8], create_revision: i64, mod_revision: i64, version: i64) -> &[u8] {
+    fn encode(&mut self, key: &[u8], rest: &KeyValue) -> &[u8] {
         /// The number of the field `key` in a KeyValue. It is written by hand, because the message would own a copy of it.
         const KEY: u32 = 1;
         self.0.clear();
         encode_key(KEY, WireType::LengthDelimited, &mut self.0);
         encode_varint(key.len() as u64, &mut self.0);
         self.0.extend_from_slice(key);
-        KeyValue { create_revision, mod_revision, version, ..Default::default() }.encode_raw(&mut self.0);
+        rest.encode_raw(&mut self.0);
         &self.0
     }
 }

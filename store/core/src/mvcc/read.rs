@@ -12,7 +12,7 @@ use quorate_api::mvccpb::KeyValue;
 
 use super::keys::{self, newest_at};
 use super::rows::{KeyRow, decode_value};
-use super::walk::{walk_changes, walk_keys, walk_newest, walk_values};
+use super::walk::{walk_bare, walk_changes, walk_keys, walk_newest, walk_values};
 use super::{Error, Interval, State};
 use crate::backend::{Family, View};
 
@@ -293,7 +293,7 @@ fn fetch(
     }
 }
 
-/// Like `fetch`, but without values and leases. etcd answers such requests from its index, which has neither.
+/// Like `fetch`, but without values and leases.
 fn fetch_without_values(
     view: &dyn View,
     state: &State,
@@ -302,24 +302,8 @@ fn fetch_without_values(
     keys_max: usize,
     picked: &mut Picked<'_>,
 ) -> Result<(), Error> {
-    if revision != state.revision {
-        return walk_values(view, interval, revision, |row_key, value| {
-            if let Some(kv) = decode_value(row_key, Bytes::copy_from_slice(value))? {
-                // The key is a slice of the whole row. It is copied, so that the memory of the value can be freed.
-                let key = Bytes::copy_from_slice(&kv.key);
-                picked.pass(KeyValue { key, lease: 0, value: Bytes::new(), ..kv })?;
-            }
-            Ok(picked.goes_on(keys_max))
-        });
-    }
-    walk_keys(view, interval, |key, row| {
-        picked.pass(KeyValue {
-            key: Bytes::copy_from_slice(key),
-            create_revision: row.create_revision,
-            mod_revision: row.modified.main,
-            version: row.version,
-            ..Default::default()
-        })?;
+    walk_bare(view, state, interval, revision, |key, kv| {
+        picked.pass(KeyValue { key: Bytes::copy_from_slice(key), ..kv })?;
         Ok(picked.goes_on(keys_max))
     })
 }

@@ -4,9 +4,12 @@
 //! existing key is, so deleted keys cost nothing, whether or not they are compacted, and neither do older versions of keys whose newest
 //! value is in memory.
 
+use bytes::Bytes;
+use quorate_api::mvccpb::KeyValue;
+
 use super::keys::{self, log_key, newest_at, read_log_key, split_values_key};
-use super::rows::{KeyRow, LogKind, LogRow};
-use super::{Error, Interval, Revision, read};
+use super::rows::{KeyRow, LogKind, LogRow, decode_value};
+use super::{Error, Interval, Revision, State, read};
 use crate::backend::{Cursor, Family, Row, View};
 
 /// After so many skipped rows of one key, a seek is cheaper than further single steps (a step costs about a tenth of a seek).
@@ -43,6 +46,32 @@ pub(crate) fn walk_keys(
         }
     }
     Ok(())
+}
+
+/// Visits the keys that exist at `revision`, until `visit` returns false. Each comes with its revisions and version, and without value and lease: etcd
+/// answers requests for keys from its index, which has neither.
+pub(super) fn walk_bare(
+    view: &dyn View,
+    state: &State,
+    interval: &Interval,
+    revision: i64,
+    mut visit: impl FnMut(&[u8], KeyValue) -> Result<bool, Error>,
+) -> Result<(), Error> {
+    let bare = |create_revision, mod_revision, version| KeyValue {
+        create_revision,
+        mod_revision,
+        version,
+        ..Default::default()
+    };
+    if revision == state.revision {
+        return walk_keys(view, interval, |key, row| {
+            visit(key, bare(row.create_revision, row.modified.main, row.version))
+        });
+    }
+    walk_values(view, interval, revision, |row_key, row| match decode_value(row_key, Bytes::copy_from_slice(row))? {
+        Some(kv) => visit(&kv.key, bare(kv.create_revision, kv.mod_revision, kv.version)),
+        None => Ok(true),
+    })
 }
 
 /// Visits (row key, row) of the keys that exist at the newest revision, until `visit` returns false.
