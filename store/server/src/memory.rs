@@ -32,11 +32,21 @@ pub enum Part {
     Counts,
     /// The newest versions of keys, for watchers that want previous values.
     Versions,
+    /// Stretches of the log, for watchers that are behind.
+    History,
 }
 
 impl Part {
-    pub const ALL: [Part; 7] =
-        [Part::Requests, Part::Answers, Part::Promised, Part::Watches, Part::Peers, Part::Counts, Part::Versions];
+    pub const ALL: [Part; 8] = [
+        Part::Requests,
+        Part::Answers,
+        Part::Promised,
+        Part::Watches,
+        Part::Peers,
+        Part::Counts,
+        Part::Versions,
+        Part::History,
+    ];
 
     /// Its label in metrics.
     pub fn label(self) -> &'static str {
@@ -48,6 +58,7 @@ impl Part {
             Part::Peers => "peers",
             Part::Counts => "counts",
             Part::Versions => "versions",
+            Part::History => "history",
         }
     }
 }
@@ -252,7 +263,7 @@ mod tests {
         assert!(budget.admits(), "99 of 100");
         drop(request);
         drop(answer);
-        assert_eq!(Part::ALL.map(|part| budget.charged(part)), [0; 7]);
+        assert_eq!(Part::ALL.map(|part| budget.charged(part)), [0; Part::ALL.len()]);
     }
 
     #[test]

@@ -3,6 +3,7 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 
 use prost::Message as _;
 use quorate_api::etcdserverpb as pb;
@@ -10,8 +11,8 @@ use quorate_core::apply::Machine;
 use quorate_core::memory::Memory;
 use quorate_core::mvcc::{self, State};
 use quorate_core::watch::{
-    Feed, IntervalIndex, KeyRange, Limits, Look, Message, Next, Port, Queue, Recent, Ring, Session, Wanted, Woken,
-    encode,
+    Feed, IntervalIndex, KeyRange, Limits, Look, Message, Next, Port, Queue, Recent, Ring, Session, Stretch, Stretches,
+    Wanted, Woken, encode,
 };
 
 use crate::chance::Chance;
@@ -25,6 +26,8 @@ use crate::tamper;
 const RING: Limits = Limits { events: 24, bytes: usize::MAX };
 /// Small, so that some previous values come from the rows.
 const RECENT_BYTES: usize = 2_000;
+/// Small, so that some stretches of the log are read again.
+const STRETCHES_BYTES: usize = 20_000;
 /// Small, so that fragments are made.
 const FRAGMENT_BYTES: usize = 200;
 
@@ -51,6 +54,7 @@ pub struct Served {
 pub struct Hub {
     feed: Feed,
     recent: Recent,
+    stretches: RefCell<Stretches>,
     ranges: RefCell<IntervalIndex<usize>>,
     pub streams: BTreeMap<usize, Served>,
     next_place: usize,
@@ -65,6 +69,7 @@ pub struct Hub {
 /// The member as one stream sees it.
 struct At<'a> {
     feed: &'a Feed,
+    stretches: &'a RefCell<Stretches>,
     ranges: &'a RefCell<IntervalIndex<usize>>,
     place: usize,
     published: i64,
@@ -107,6 +112,14 @@ impl Port for At<'_> {
         Ok((self.rows.clone(), self.state))
     }
 
+    fn stretch(&self, _view: &Memory, revision: mvcc::Revision) -> Option<Arc<Stretch>> {
+        self.stretches.borrow_mut().find(revision)
+    }
+
+    fn keep_stretch(&self, _view: &Memory, stretch: Arc<Stretch>) {
+        self.stretches.borrow_mut().keep(stretch);
+    }
+
     fn header(&self, revision: i64) -> pb::ResponseHeader {
         pb::ResponseHeader { revision, ..Default::default() }
     }
@@ -142,6 +155,7 @@ impl Hub {
         Hub {
             feed: Feed::new(revision, RING),
             recent: Recent::new(RECENT_BYTES),
+            stretches: RefCell::new(Stretches::new(STRETCHES_BYTES)),
             ranges: RefCell::default(),
             streams: BTreeMap::new(),
             next_place: 0,
@@ -209,6 +223,7 @@ impl Hub {
         self.compacted = compact_revision;
         self.feed.reset(revision);
         self.recent = Recent::new(RECENT_BYTES);
+        self.stretches = RefCell::new(Stretches::new(STRETCHES_BYTES));
         self.published = revision;
         // Further back only when the data before were wrong.
         self.dispatched = self.dispatched.min(revision);
@@ -234,6 +249,7 @@ impl Hub {
     fn at<'a>(&'a self, place: usize, rows: &'a Memory, state: State) -> At<'a> {
         At {
             feed: &self.feed,
+            stretches: &self.stretches,
             ranges: &self.ranges,
             place,
             published: self.published,

@@ -77,6 +77,16 @@ impl<'a> Change<'a> {
         Change { revision, kind, key: log.key, row_bytes: log.row_bytes, replaced: log.superseded }
     }
 
+    pub(crate) fn keyless(&self) -> Keyless {
+        let replaced = self.replaced.unwrap_or(Superseded { revision: Revision::default(), row_bytes: 0 });
+        Keyless {
+            mains: [self.revision.main, replaced.revision.main],
+            subs: [self.revision, replaced.revision].map(keys::sub_bits),
+            row_bytes: [self.row_bytes, replaced.row_bytes],
+            kind: self.kind,
+        }
+    }
+
     /// The approximate memory for its event.
     pub fn held_bytes(&self, interest: Interest) -> usize {
         match interest {
@@ -86,6 +96,27 @@ impl<'a> Change<'a> {
                 self.held_bytes(Interest::Event) + self.replaced.map_or(0, |replaced| replaced.row_bytes as usize)
             }
         }
+    }
+}
+
+/// A change without its key, in half the memory. The first of each pair is its own, the second that of the version it replaced, or 0.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Keyless {
+    mains: [i64; 2],
+    subs: [u32; 2],
+    row_bytes: [u32; 2],
+    kind: EventKind,
+}
+
+impl Keyless {
+    pub fn revision(&self) -> Revision {
+        Revision::new(self.mains[0], self.subs[0].into())
+    }
+
+    pub fn with_key<'k>(&self, key: &'k [u8]) -> Change<'k> {
+        let revision = Revision::new(self.mains[1], self.subs[1].into());
+        let replaced = (revision.main > 0).then_some(Superseded { revision, row_bytes: self.row_bytes[1] });
+        Change { revision: self.revision(), kind: self.kind, key, row_bytes: self.row_bytes[0], replaced }
     }
 }
 
@@ -105,15 +136,46 @@ pub struct Events {
     pub next_main: i64,
 }
 
-impl Events {
-    /// There is no memory for all events of revision `main`. Returns those before it, if any were read.
-    fn before(mut self, from: i64, main: i64) -> Result<Events, Error> {
-        if main <= from {
-            return Err(Error::NoRoom);
+/// Makes events of changes that come in the order of the log, until a limit is reached or memory is lacking.
+pub(crate) struct Collector<'v> {
+    view: &'v dyn View,
+    from: i64,
+    limits: EventLimits,
+    events: Vec<Event>,
+    bytes: usize,
+    /// The revision before which it has stopped.
+    stopped: Option<i64>,
+}
+
+impl<'v> Collector<'v> {
+    pub fn new(view: &'v dyn View, from: i64, limits: EventLimits) -> Collector<'v> {
+        Collector { view, from, limits, events: Vec::new(), bytes: 0, stopped: None }
+    }
+
+    /// Returns whether to go on. Fails with `NoRoom` if there is no memory for the events of the first revision.
+    pub fn take(&mut self, change: &Change<'_>, interest: Interest) -> Result<bool, Error> {
+        if interest == Interest::Nothing {
+            return Ok(true);
         }
-        self.events.retain(|event| event.revision.main < main);
-        self.next_main = main;
-        Ok(self)
+        let (main, held_bytes) = (change.revision.main, change.held_bytes(interest));
+        let full = self.events.len() >= self.limits.events_max.max(1) || self.bytes >= self.limits.bytes_max.max(1);
+        let ends = full && self.events.last().is_some_and(|last| last.revision.main < main);
+        if ends || !self.view.admits(held_bytes) {
+            if main <= self.from {
+                return Err(Error::NoRoom);
+            }
+            self.events.retain(|event| event.revision.main < main);
+            self.stopped = Some(main);
+            return Ok(false);
+        }
+        self.bytes += held_bytes;
+        self.events.push(event(self.view, change)?);
+        Ok(true)
+    }
+
+    /// All wanted changes below `next_main` were offered to it, unless it has stopped.
+    pub fn finish(self, next_main: i64) -> Events {
+        Events { events: self.events, next_main: self.stopped.unwrap_or(next_main) }
     }
 }
 
@@ -138,36 +200,30 @@ pub fn events_where(
     limits: EventLimits,
     wanted: &mut dyn FnMut(&Change<'_>) -> Interest,
 ) -> Result<Events, Error> {
-    let next_main = to_main.saturating_add(1);
-    let mut read = Events { events: Vec::new(), next_main };
+    let mut collector = Collector::new(view, from.main, limits);
+    walk_log(view, from, to_main, |change| collector.take(change, wanted(change)))?;
+    Ok(collector.finish(to_main.saturating_add(1)))
+}
+
+/// Visits the changes from `from` to the end of the main revision `to_main`. Returns false as soon as `visit` does.
+pub(crate) fn walk_log(
+    view: &dyn View,
+    from: Revision,
+    to_main: i64,
+    mut visit: impl FnMut(&Change<'_>) -> Result<bool, Error>,
+) -> Result<bool, Error> {
     if from.main > to_main {
-        return Ok(read);
+        return Ok(true);
     }
     let lower = keys::log_key(Revision { main: from.main.max(0), ..from });
-    let upper = keys::log_key(Revision::new(next_main, 0));
-    let mut bytes = 0;
+    let upper = keys::log_key(Revision::new(to_main.saturating_add(1), 0));
     let mut cursor = view.cursor(Family::Log, &lower, Some(&upper))?;
     while let Some(row) = cursor.next()? {
-        let revision = keys::read_log_key(row.key)?;
-        let log = LogRow::decode(row.key, row.value)?;
-        let change = Change::new(revision, &log);
-        let interest = wanted(&change);
-        if interest == Interest::Nothing {
-            continue;
+        if !visit(&Change::new(keys::read_log_key(row.key)?, &LogRow::decode(row.key, row.value)?))? {
+            return Ok(false);
         }
-        let full = read.events.len() >= limits.events_max.max(1) || bytes >= limits.bytes_max.max(1);
-        if full && read.events.last().is_some_and(|last| last.revision.main < revision.main) {
-            read.next_main = revision.main;
-            break;
-        }
-        let held_bytes = change.held_bytes(interest);
-        if !view.admits(held_bytes) {
-            return read.before(from.main, revision.main);
-        }
-        bytes += held_bytes;
-        read.events.push(event(view, &change)?);
     }
-    Ok(read)
+    Ok(true)
 }
 
 fn event(view: &dyn View, change: &Change<'_>) -> Result<Event, Error> {

@@ -20,7 +20,7 @@ const END: [u8; 2] = [0, 1];
 /// A key's escaped form with these bytes is after all rows of the key.
 const AFTER: [u8; 2] = [0, 2];
 
-fn sub_bits(revision: Revision) -> u32 {
+pub(super) fn sub_bits(revision: Revision) -> u32 {
     u32::try_from(revision.sub).expect("a command has fewer than 2^32 changes: its size is limited")
 }
 

@@ -30,6 +30,7 @@ pub use count_index::{Count, CountIndex, CountLimits};
 pub use events::{
     Change, Event, EventKind, EventLimits, Events, Interest, LeftOut, events, events_where, value_before,
 };
+pub(crate) use events::{Collector, Keyless, walk_log};
 pub use hash::{HashKv, hash_compaction, hash_kv};
 pub use hash_all::hash_all;
 pub use interval::Interval;

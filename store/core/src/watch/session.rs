@@ -5,13 +5,16 @@ mod chunk;
 #[cfg(test)]
 mod tests;
 
+use std::sync::Arc;
+
 use quorate_api::etcdserverpb::{self as pb, watch_request::RequestUnion};
 
-use self::chunk::{Chunk, LOG_REVISIONS_MAX, LOG_REVISIONS_MIN};
+use self::chunk::{Chunk, LOG_ROWS_MAX, LOG_ROWS_MIN};
 use super::message::Message;
 use super::range::KeyRange;
 use super::ring::Ring;
 use super::stream::{NO_WATCH_ID, Now, Progress, Removed, Stream};
+use super::stretch::Stretch;
 use crate::backend::View;
 use crate::mvcc;
 
@@ -45,6 +48,14 @@ pub trait Port {
     /// # Errors
     /// The database's.
     fn view(&self) -> Result<(Self::View, mvcc::State), Self::Error>;
+
+    /// A stretch with this revision that some stream has read from the database of this view.
+    fn stretch(&self, _view: &Self::View, _revision: mvcc::Revision) -> Option<Arc<Stretch>> {
+        None
+    }
+
+    /// Offers other streams a stretch that was read from this view.
+    fn keep_stretch(&self, _view: &Self::View, _stretch: Arc<Stretch>) {}
 
     /// A header of this member that shows exactly this revision.
     fn header(&self, revision: i64) -> pb::ResponseHeader;
@@ -93,9 +104,9 @@ pub struct Session {
     watchers: Stream,
     /// Live and lagging watchers take turns.
     lagging_next: bool,
-    /// Number of revisions that the next read of the log covers. After a request it is small, because the next one may follow soon and would
+    /// Number of rows that the next read of the log covers. After a request it is small, because the next one may follow soon and would
     /// wait for the end of the read. It doubles with each read.
-    log_revisions: i64,
+    log_rows: usize,
     /// Number of successive reads of the log that found no memory.
     room_tries: u32,
     /// The chunk that `look_up` has to finish, and whether lagging watchers need the log.
@@ -108,7 +119,7 @@ impl Session {
         Session {
             watchers: Stream::new(dispatched),
             lagging_next: false,
-            log_revisions: LOG_REVISIONS_MIN,
+            log_rows: LOG_ROWS_MIN,
             room_tries: 0,
             unfinished: None,
         }
@@ -171,9 +182,9 @@ impl Session {
     /// The port's.
     pub fn catch_up<P: Port>(&mut self, port: &P) -> Result<Vec<Message>, P::Error> {
         let may_wait = self.room_tries < ROOM_TRIES_MAX;
-        let caught_up = chunk::catch_up(port, &mut self.watchers, self.log_revisions, may_wait)?;
+        let caught_up = chunk::catch_up(port, &mut self.watchers, self.log_rows, may_wait)?;
         let chunk::CaughtUp { messages, removed, lacks_room } = caught_up;
-        self.log_revisions = LOG_REVISIONS_MAX.min(2 * self.log_revisions);
+        self.log_rows = LOG_ROWS_MAX.min(2 * self.log_rows);
         self.room_tries = if lacks_room { self.room_tries + 1 } else { 0 };
         let mut all: Vec<Message> =
             removed.into_iter().map(|(removed, from)| end_compacted(port, removed, from)).collect();
@@ -193,7 +204,7 @@ impl Session {
     }
 
     pub fn handle<P: Port>(&mut self, port: &P, request: pb::WatchRequest) -> Handled {
-        self.log_revisions = LOG_REVISIONS_MIN;
+        self.log_rows = LOG_ROWS_MIN;
         match request.request_union {
             Some(RequestUnion::CreateRequest(request)) => self.create(port, request),
             Some(RequestUnion::CancelRequest(request)) => self.cancel(port, request.watch_id),

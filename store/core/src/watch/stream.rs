@@ -244,6 +244,12 @@ impl Stream {
         most
     }
 
+    /// The ranges of the lagging watchers that take part in the present round.
+    pub fn lagging_ranges(&self) -> impl Iterator<Item = &KeyRange> {
+        let watchers = self.lagging_slots.iter().map(|slot| self.watchers.get(*slot));
+        watchers.filter(|watcher| self.round.serves(watcher.next)).map(|watcher| &watcher.range)
+    }
+
     /// Whether lagging watchers of the present round may need events that are left out of this block.
     pub fn lagging_lacks(&self, block: &Block) -> bool {
         let Some(keys) = &block.left_out else { return false };

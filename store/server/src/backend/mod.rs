@@ -60,6 +60,9 @@ const LOOK_BYTES: u64 = 4 << 20;
 /// The most that a batch of RocksDB has before each row, and once before all rows: kind, family and two lengths.
 const ROW_HEAD_BYTES: usize = 16;
 
+/// The number of databases that this process has opened.
+static OPENED: AtomicU64 = AtomicU64::new(0);
+
 /// Why a database cannot be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
@@ -146,6 +149,8 @@ pub(crate) struct Database {
     behind: merges::Behind,
     rocks: DB,
     path: PathBuf,
+    /// So many were opened before it.
+    serial: u64,
     /// Invariant: declared after `rocks`, so that the files go when the database is closed and not before.
     removal: Removal,
     /// The data directory that it is in, if a member runs on it. Invariant: declared after `rocks`, so that the directory stays locked until the
@@ -224,6 +229,7 @@ impl Database {
             behind: merges::Behind::default(),
             rocks,
             path,
+            serial: OPENED.fetch_add(1, Ordering::Relaxed),
             removal,
             directory: OnceLock::new(),
             write_options,

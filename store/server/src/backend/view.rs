@@ -133,6 +133,11 @@ impl Snapshot {
         self.seen.state(self)
     }
 
+    /// A number that no other database of this process has.
+    pub fn database_serial(&self) -> u64 {
+        self.database.serial
+    }
+
     /// Whether another database has taken the place of this one, whose files are removed with its last view.
     pub fn is_replaced(&self) -> bool {
         self.database.removal.wanted.load(Ordering::Relaxed)

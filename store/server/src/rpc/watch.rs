@@ -201,6 +201,10 @@ impl Source for Client {
         Ok((view, state))
     }
 
+    fn database(&self, view: &ReadView) -> Option<u64> {
+        Some(view.database_serial())
+    }
+
     fn header(&self, revision: i64) -> ResponseHeader {
         // A watch shows revision 0 where etcd does, which elsewhere stands for the current one.
         ResponseHeader { revision, ..self.store.header(revision) }

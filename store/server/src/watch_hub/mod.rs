@@ -9,6 +9,7 @@
 
 mod dispatch;
 mod guard;
+mod history;
 mod lull;
 mod notices;
 mod outbox;
@@ -34,6 +35,7 @@ pub use outbox::Responses;
 pub use source::Source;
 
 use dispatch::{Index, Wake};
+use history::History;
 
 /// Reads of the log by streams that catch up at one time: they share the disk with everybody else, and each takes milliseconds.
 const CATCH_UPS_MAX: usize = 2;
@@ -112,6 +114,7 @@ struct Hub {
     /// Where events find their previous values. Empty while nobody wants those. It has a lock of its own, because streams wait for that of `feed`.
     recent: Mutex<Recent>,
     recent_charge: Charge,
+    history: History,
     index: Mutex<Index>,
     /// The newest revision whose events are in the ring (or were, or nobody watched).
     published: AtomicI64,
@@ -154,6 +157,7 @@ impl WatchHub {
             feed: Mutex::new(Feed::new(revision, settings.ring)),
             recent: Mutex::new(Recent::new(settings.recent_bytes_max)),
             recent_charge: budget.charge(Part::Versions, 0),
+            history: History::new(Arc::clone(&budget)),
             index: Mutex::new(Index { ranges: IntervalIndex::default(), streams: Slab::new() }),
             published: AtomicI64::new(revision),
             compacted: AtomicI64::new(compact_revision),
@@ -169,6 +173,8 @@ impl WatchHub {
         };
         let hub = Arc::new(hub);
         tokio::spawn(dispatch::run(Arc::clone(&hub)));
+        let tended = Arc::clone(&hub);
+        tokio::spawn(async move { tended.stopped.run_until_cancelled(tended.history.tend()).await });
         WatchHub(hub)
     }
 

@@ -8,7 +8,7 @@ use quorate_api::Error;
 use quorate_api::etcdserverpb::ResponseHeader;
 use quorate_core::backend::View;
 use quorate_core::mvcc;
-use quorate_core::watch::{KeyRange, Port, Ring};
+use quorate_core::watch::{KeyRange, Port, Ring, Stretch};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -23,6 +23,11 @@ pub trait Source: Clone + Send + Sync + 'static {
     /// # Errors
     /// The database's.
     fn view(&self) -> Result<(Self::View, mvcc::State), Error>;
+
+    /// Tells the database of a view from those before and after it, whose logs may differ from its own. `None` = streams share no reads.
+    fn database(&self, _view: &Self::View) -> Option<u64> {
+        None
+    }
 
     /// A header of this member that shows exactly this revision.
     fn header(&self, revision: i64) -> ResponseHeader;
@@ -123,6 +128,16 @@ impl<S: Source> Port for Member<S> {
 
     fn view(&self) -> Result<(S::View, mvcc::State), Failed> {
         self.source.view().map_err(Failed::Told)
+    }
+
+    fn stretch(&self, view: &S::View, revision: mvcc::Revision) -> Option<Arc<Stretch>> {
+        self.hub.history.find(self.source.database(view)?, revision)
+    }
+
+    fn keep_stretch(&self, view: &S::View, stretch: Arc<Stretch>) {
+        if let Some(database) = self.source.database(view) {
+            self.hub.history.keep(database, stretch);
+        }
     }
 
     fn header(&self, revision: i64) -> ResponseHeader {

@@ -2,6 +2,7 @@
 //! that watchers asked for.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -14,7 +15,9 @@ use crate::mvcc::{self, Change, EventKind, EventLimits, Interest, Revision};
 use crate::watch::event::{Block, Encoded};
 use crate::watch::feed::encode;
 use crate::watch::message::{Message, Picked, fragments};
+use crate::watch::range::KeyRange;
 use crate::watch::stream::{Delivery, MESSAGE_REVISIONS_MAX, Removed, Stream};
+use crate::watch::stretch::Stretch;
 
 /// Revisions taken out of the ring at once for live watchers. A stream's requests are handled between two chunks.
 const RING_REVISIONS_MAX: usize = 256;
@@ -22,13 +25,15 @@ const RING_REVISIONS_MAX: usize = 256;
 /// A chunk ends after so many bytes of wanted events. This limits the size of one message for a client that is behind.
 const CHUNK_BYTES_MAX: usize = 1 << 20;
 
-/// Number of revisions of the log that are read at once, whether their events are needed or not. This takes some milliseconds, in which the
-/// stream's requests and live watchers wait.
-pub(super) const LOG_REVISIONS_MAX: i64 = 10_000;
+/// A read of the log ends with the stretch in which it has read or looked at so many rows, whether their events are needed or not. This takes some
+/// milliseconds, in which the stream's requests and live watchers wait.
+pub(super) const LOG_ROWS_MAX: usize = 16_000;
 
-/// The same for the first read after a request. It takes about half a millisecond. A client that creates many watchers one after the other
+/// The same for the first read after a request. It takes about a millisecond. A client that creates many watchers one after the other
 /// waits so long for each of them. It is not less, so that a message can carry as many revisions as one out of the ring.
-pub(super) const LOG_REVISIONS_MIN: i64 = MESSAGE_REVISIONS_MAX as i64;
+pub(super) const LOG_ROWS_MIN: usize = 2 * MESSAGE_REVISIONS_MAX;
+
+const LIMITS: EventLimits = EventLimits { events_max: MESSAGE_REVISIONS_MAX, bytes_max: CHUNK_BYTES_MAX };
 
 /// Events and their watchers, before they become messages.
 #[derive(Debug, Default)]
@@ -129,12 +134,12 @@ fn one_chunk(stream: &Stream, blocks: &[Arc<Block>]) -> usize {
     fits.count()
 }
 
-/// Reads the next chunk of the log for the lagging watchers, of so many revisions at most. If there is no memory for it and `may_wait` is
+/// Reads the next chunk of the log for the lagging watchers, of about so many rows at most. If there is no memory for it and `may_wait` is
 /// set, nothing changes, and the call can be repeated.
 pub(super) fn catch_up<P: Port>(
     port: &P,
     stream: &mut Stream,
-    revisions: i64,
+    rows_max: usize,
     may_wait: bool,
 ) -> Result<CaughtUp, P::Error> {
     let (view, state) = port.view()?;
@@ -145,9 +150,8 @@ pub(super) fn catch_up<P: Port>(
     let removed = stream.cancel_compacted(compacted).into_iter().map(|removed| (removed, compacted)).collect();
     let mut caught_up = CaughtUp { removed, ..CaughtUp::default() };
     let Some(from) = stream.lagging().filter(|from| *from <= published) else { return Ok(caught_up) };
-    let to = published.min(from + revisions - 1);
-    let wanted = |change: &Change<'_>| stream.lagging_wants(change.revision.main, change.key, is_delete(change));
-    let Some(Found { blocks, through }) = read(&view, from, to, wanted)? else {
+    let read = read_shared(port, (&view, &state), stream, from..=published, rows_max);
+    let Some(Found { blocks, through }) = Found::of(read)? else {
         // This also releases the memory that it has reserved.
         drop(view);
         one_by_one(port, stream, from, may_wait, &mut caught_up)?;
@@ -170,21 +174,75 @@ struct Found {
     through: i64,
 }
 
-/// Reads the wanted events of these revisions; `None` if there is no memory for all of the first revision.
-fn read(
+impl Found {
+    /// `None` if there was no memory for all of the first revision.
+    fn of(read: Result<mvcc::Events, mvcc::Error>) -> Result<Option<Found>, mvcc::Error> {
+        let read = match read {
+            Err(mvcc::Error::NoRoom) => return Ok(None),
+            read => read?,
+        };
+        let block = |(revision, events): (i64, Vec<Encoded>)| Arc::new(Block::new(revision, events));
+        let blocks = encode(read.events).into_iter().map(block).collect();
+        Ok(Some(Found { blocks, through: read.next_main - 1 }))
+    }
+}
+
+/// Reads the events that the lagging watchers want of the first of these revisions, out of stretches that all streams share.
+fn read_shared<P: Port>(
+    port: &P,
+    (view, state): (&P::View, &mvcc::State),
+    stream: &Stream,
+    revisions: RangeInclusive<i64>,
+    rows_max: usize,
+) -> Result<mvcc::Events, mvcc::Error> {
+    let (from, to) = revisions.into_inner();
+    let (mut next, end) = (Revision::new(from, 0), Revision::new(to + 1, 0));
+    let ranges: Vec<&KeyRange> = stream.lagging_ranges().collect();
+    let mut collector = mvcc::Collector::new(view, from, LIMITS);
+    // The rows that were read or looked at, and all that were passed.
+    let (mut work, mut passed) = (0, 0);
+    while next < end {
+        // The sweep deletes rows of the compact revision, too.
+        let is_shared = next.main > state.compact_revision;
+        let kept = is_shared.then(|| port.stretch(view, next)).flatten();
+        let serves = kept.as_ref().is_some_and(|stretch| stretch.serves(&ranges));
+        // Streams that have come up to what the first one has read stay together. If each read on, the last would be too far ahead to share.
+        if next.sub == 0 && (if serves { work } else { passed }) >= rows_max {
+            break;
+        }
+        let stretch = match kept {
+            Some(stretch) if serves => stretch,
+            _ => {
+                let stretch = Arc::new(Stretch::read(view, next, to)?);
+                if is_shared {
+                    port.keep_stretch(view, Arc::clone(&stretch));
+                }
+                work += stretch.rows();
+                stretch
+            }
+        };
+        let revisions = next..stretch.end().min(end);
+        let mut visited = 0;
+        for change in stretch.changes(revisions.clone(), &ranges) {
+            if !collector.take(&change, stream.lagging_wants(change.revision.main, change.key, is_delete(&change)))? {
+                return Ok(collector.finish(change.revision.main));
+            }
+            visited += 1;
+        }
+        work += ranges.len().max(visited);
+        passed += stretch.rows();
+        next = revisions.end;
+    }
+    Ok(collector.finish(next.main))
+}
+
+/// Reads the wanted events of one revision.
+fn read_one(
     view: &dyn View,
-    from: i64,
-    to: i64,
+    revision: i64,
     mut wanted: impl FnMut(&Change<'_>) -> Interest,
 ) -> Result<Option<Found>, mvcc::Error> {
-    let limits = EventLimits { events_max: MESSAGE_REVISIONS_MAX, bytes_max: CHUNK_BYTES_MAX };
-    let read = match mvcc::events_where(view, Revision::new(from, 0), to, limits, &mut wanted) {
-        Err(mvcc::Error::NoRoom) => return Ok(None),
-        read => read?,
-    };
-    let block = |(revision, events): (i64, Vec<Encoded>)| Arc::new(Block::new(revision, events));
-    let blocks = encode(read.events).into_iter().map(block).collect();
-    Ok(Some(Found { blocks, through: read.next_main - 1 }))
+    Found::of(mvcc::events_where(view, Revision::new(revision, 0), revision, LIMITS, &mut wanted))
 }
 
 /// Serves the watchers one by one, because there is no memory for all their events of a revision together, and a message must hold all
@@ -203,7 +261,7 @@ fn one_by_one<P: Port>(
         return Ok(());
     }
     let mut wanted_bytes: BTreeMap<u32, usize> = BTreeMap::new();
-    read(&view, revision, revision, |change| {
+    read_one(&view, revision, |change| {
         stream.each_lagging(revision, change.key, is_delete(change), |slot, interest| {
             *wanted_bytes.entry(slot).or_default() += change.held_bytes(interest);
         });
@@ -216,7 +274,7 @@ fn one_by_one<P: Port>(
     caught_up.removed.extend(too_many.iter().map(|slot| (stream.remove(*slot), revision + 1)));
     let Some(slot) = wanted_bytes.into_keys().find(|slot| !too_many.contains(slot)) else { return Ok(()) };
     let wanted = |change: &Change<'_>| stream.wants_alone(slot, revision, change.key, is_delete(change));
-    match read(&view, revision, revision, wanted)? {
+    match read_one(&view, revision, wanted)? {
         Some(Found { blocks, .. }) => {
             let delivery = stream.deliver_alone(slot, &blocks[0]);
             caught_up.messages = messages(port, stream, &blocks, vec![delivery])?;

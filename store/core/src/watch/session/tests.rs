@@ -1,6 +1,6 @@
 //! A session over a long history: newcomers at any revision while others catch up, and how much of the log is read for them.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
@@ -14,8 +14,8 @@ use crate::apply::{self, Machine};
 use crate::backend::{Cursor, Error, Family, Row};
 use crate::command::{BatchBuilder, Command, CommandId, Request};
 use crate::memory::Memory;
-use crate::watch::encode;
 use crate::watch::ring::Limits;
+use crate::watch::{Stretches, encode};
 
 /// Revision n puts the key of n modulo this.
 const KEYS: i64 = 7;
@@ -23,6 +23,8 @@ const KEYS: i64 = 7;
 const QUIET: i64 = -1;
 /// Puts that are applied together.
 const TOGETHER: i64 = 500;
+/// Room for some 4 000 revisions.
+const STRETCHES_BYTES: usize = 220_000;
 /// More than any stream here needs to catch up.
 const TURNS_MAX: usize = 10_000;
 
@@ -80,6 +82,7 @@ struct Member {
     rows: Memory,
     machine: Machine,
     ring: Ring,
+    stretches: RefCell<Stretches>,
     log_read: Rc<Cell<i64>>,
     is_ending: bool,
 }
@@ -112,6 +115,14 @@ impl Port for Member {
 
     fn view(&self) -> Result<(Rows, mvcc::State), mvcc::Error> {
         Ok((Rows { rows: self.rows.clone(), log_read: Rc::clone(&self.log_read) }, self.machine.state()))
+    }
+
+    fn stretch(&self, _view: &Rows, revision: mvcc::Revision) -> Option<Arc<Stretch>> {
+        self.stretches.borrow_mut().find(revision)
+    }
+
+    fn keep_stretch(&self, _view: &Rows, stretch: Arc<Stretch>) {
+        self.stretches.borrow_mut().keep(stretch);
     }
 
     fn header(&self, revision: i64) -> pb::ResponseHeader {
@@ -177,7 +188,8 @@ impl Client {
         let rows = Memory::default();
         let machine = Machine::open(&rows).unwrap();
         let ring = Ring::new(machine.revision(), Limits { events: 50, bytes: usize::MAX });
-        let mut member = Member { rows, machine, ring, log_read: Rc::default(), is_ending: false };
+        let stretches = RefCell::new(Stretches::new(STRETCHES_BYTES));
+        let mut member = Member { rows, machine, ring, stretches, log_read: Rc::default(), is_ending: false };
         (0..history / TOGETHER).for_each(|_| member.put(TOGETHER));
         let session = Session::new(member.dispatched());
         Client { member, session, wanted: None, watched: BTreeMap::new() }
@@ -248,9 +260,42 @@ fn newcomers_one_after_the_other_share_the_reads_of_the_log() {
     }
     client.catch_up();
     let read = client.member.log_read.get();
-    // While they come there is one small read for each. Then the present round ends, and the last one follows.
-    let read_max = NEWCOMERS * LOG_REVISIONS_MIN + 2 * HISTORY;
+    // While they come there is one small read for each. Then the present round ends, and the last one follows. Few stretches are kept here.
+    let read_max = NEWCOMERS * i64::try_from(LOG_ROWS_MIN).unwrap() + 2 * HISTORY;
     assert!((HISTORY / 2..=read_max).contains(&read), "{read} revisions were read, {read_max} are enough");
+}
+
+#[test]
+fn streams_that_resume_from_far_back_read_the_log_once_for_all() {
+    const HISTORY: i64 = 3_000;
+    let mut client = Client::open(HISTORY);
+    for stream in 0..20 {
+        (client.session, client.watched) = (Session::new(client.member.dispatched()), BTreeMap::new());
+        client.create(Some(stream % KEYS), 1 + stream * 100);
+        client.catch_up();
+        assert!(client.watched[&0].due() > client.member.published());
+    }
+    let read = client.member.log_read.get();
+    assert!(read < HISTORY + 10, "{read} rows were read");
+}
+
+#[test]
+fn streams_that_take_turns_share_a_history_that_is_longer_than_what_is_kept() {
+    const HISTORY: i64 = 40_000;
+    let mut client = Client::open(HISTORY);
+    client.member.stretches = RefCell::new(Stretches::new(5 * STRETCHES_BYTES));
+    let mut sessions = Vec::new();
+    for _ in 0..10 {
+        // Between the keys that are put, so that no outline serves it.
+        client.create(Some(10), 1);
+        sessions.push(std::mem::replace(&mut client.session, Session::new(client.member.dispatched())));
+    }
+    for _ in 0..TURNS_MAX {
+        sessions.retain(|session| session.watchers().lagging_len() > 0);
+        sessions.iter_mut().for_each(|session| assert!(session.catch_up(&client.member).unwrap().is_empty()));
+    }
+    let read = client.member.log_read.get();
+    assert!(sessions.is_empty() && read < HISTORY + HISTORY / 10, "{read} rows were read");
 }
 
 /// A client that watches again behind the header of what it got last misses nothing.

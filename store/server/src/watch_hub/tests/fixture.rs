@@ -71,6 +71,10 @@ impl Source for Store {
         Ok((rows, state.machine.state()))
     }
 
+    fn database(&self, _view: &Rows) -> Option<u64> {
+        Some(1)
+    }
+
     fn header(&self, revision: i64) -> pb::ResponseHeader {
         pb::ResponseHeader { cluster_id: 1, member_id: 2, revision, raft_term: 3 }
     }
