@@ -13,7 +13,7 @@ use crate::error::{Error, Result};
 use crate::job::Job;
 use crate::picture::Picture;
 use crate::sections::with_other_suites;
-use crate::suite::{Group, Suite, keys_of};
+use crate::suite::{CHOSEN, Group, Suite, keys_of};
 use crate::workload::{LIST_KEYS, Workload};
 
 /// Measures Quorate beside a real etcd on this machine.
@@ -246,7 +246,7 @@ impl Run {
         let (rounds, seconds) = self.suite.length();
         let rounds = if self.against.is_some() { ROUNDS_AGAINST } else { rounds };
         Ok(Plan {
-            title: self.suite.title().into(),
+            title: if self.workload.is_some() { CHOSEN } else { self.suite.title() }.into(),
             cells,
             rounds: self.rounds.unwrap_or(rounds),
             seconds: self.seconds.unwrap_or(seconds),
@@ -414,6 +414,11 @@ mod tests {
         assert_eq!(quick.command(), "quorate-bench run --suite quick");
         assert_eq!(quick.plan().unwrap(), run(&["--suite", "quick"]).plan().unwrap());
         assert_eq!(quick.plan().unwrap().cells.len(), 6);
+        assert_ne!(
+            run(&["--workload", "put"]).plan().unwrap().title,
+            Suite::Quick.title(),
+            "it would replace all rows"
+        );
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use clap::ValueEnum;
 
-use crate::suite::Suite;
+use crate::suite::{CHOSEN, Suite};
 
 /// What each section of a page begins with.
 const SECTION: &str = "\n## ";
@@ -16,7 +16,7 @@ pub fn with_other_suites(new: &str, old: &str) -> String {
     let Some(mut place) = sections.iter().position(|section| is_named(section, AFTER_RESULTS)) else {
         return new.into();
     };
-    for title in Suite::value_variants().iter().rev().map(|suite| suite.title()) {
+    for title in Suite::value_variants().iter().map(|suite| suite.title()).chain([CHOSEN]).rev() {
         if let Some(found) = sections.iter().position(|section| is_named(section, title)) {
             place = found;
         } else if let Some(kept) = old.split(SECTION).find(|section| is_named(section, title)) {

@@ -16,6 +16,9 @@ const GIGABYTE: u64 = 1_000_000_000;
 /// Members that a follower needs that comes back.
 const MEMBERS_OF_RETURN: u16 = 3;
 
+/// The heading of results whose workloads were chosen by hand. On a page they replace those of no suite.
+pub const CHOSEN: &str = "Chosen workloads";
+
 /// A named set of measurements.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Suite {

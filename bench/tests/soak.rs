@@ -129,7 +129,7 @@ fn a_run_shows_both_servers_and_its_file_can_be_compared_and_made_a_page() {
         let compared = bench().arg("compare").args([&json, &json]).output().unwrap();
         assert!(String::from_utf8_lossy(&compared.stdout).contains("+0.0 %"), "{compared:?}");
         assert!(bench().arg("page").arg(&json).arg("--output").arg(&page).status().unwrap().success());
-        let picture = fs::read_to_string(folder.path().join("page-requests-latency.svg")).unwrap();
+        let picture = fs::read_to_string(folder.path().join("page-chosen-workloads-latency.svg")).unwrap();
         assert!(fs::read_to_string(page).unwrap().contains("| quorate |") && picture.ends_with("</svg>\n"));
     }
 }
