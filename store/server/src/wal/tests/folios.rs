@@ -33,6 +33,12 @@ fn assert_small_groups_dirty_few_pages(wal: &mut Wal) {
 fn a_small_group_dirties_few_pages_after_a_start_and_after_a_follower_has_read_the_log() {
     let directory = TempDir::new().unwrap();
     append_large(&mut Wal::open(directory.path(), FOLIOS, 0).unwrap().0);
+    // The folios of a scan depend on how far the disk reads ahead. Those of a copy of the files are large anywhere.
+    for entry in std::fs::read_dir(directory.path()).unwrap() {
+        let path = entry.unwrap().path();
+        std::fs::write(&path, std::fs::read(&path).unwrap()).unwrap();
+        std::fs::File::open(&path).unwrap().sync_all().unwrap();
+    }
     let (mut wal, log_state) = Wal::open(directory.path(), FOLIOS, 0).unwrap();
     for index in 1..=log_state.last_index {
         wal.reader().entries(index, index + 1, u64::MAX).unwrap();
