@@ -8,7 +8,7 @@ use std::sync::Arc;
 use quorate_core::apply::Compaction;
 use quorate_core::mvcc::{CountIndex, CountLimits};
 
-use crate::backend::{Backend, Snapshot};
+use crate::backend::{Backend, Counts, Snapshot};
 use crate::memory::Budget;
 use crate::paced::Paced;
 use crate::store::Store;
@@ -41,6 +41,16 @@ pub fn renew_if_worth(store: &Store) {
     if missed >= cost(keys, newer) && counts.take() {
         start(store, &backend);
     }
+}
+
+/// The earlier revision that the index is to learn, because counts at it have visited as many keys as there are revisions to take back.
+fn worth_recalling(counts: &Counts, index: &CountIndex) -> Option<i64> {
+    let (revision, visited) = counts.unknown();
+    let back = index.revisions_back(revision).filter(|_| revision > 0)?;
+    (visited >= RENEWAL_ROWS.saturating_add(to_rows(back))).then(|| {
+        counts.unanswered(0);
+        revision
+    })
 }
 
 /// The number of rows to read for a new index of so many keys. An index that exists may also be continued by the newer changes.
@@ -92,7 +102,15 @@ fn run(store: &Store, backend: &Backend, rows: &Snapshot) {
 /// `None` if the index has to be given up.
 fn renew(store: &Store, backend: &Backend, rows: &Snapshot) -> Option<CountIndex> {
     let (view, known) = (Paced::new(rows, store, |_| REST), backend.counts().index());
-    match CountIndex::renew(known.as_deref(), &view, limits(store.budget())) {
+    let limits = limits(store.budget());
+    let renewed = CountIndex::renew(known.as_deref(), &view, limits).and_then(|index| {
+        let Some(index) = index else { return Ok(None) };
+        match worth_recalling(backend.counts(), &index) {
+            Some(revision) => index.recall(&view, revision, limits),
+            None => Ok(Some(index)),
+        }
+    });
+    match renewed {
         Ok(Some(index)) => Some(index),
         Ok(None) => {
             tracing::warn!(
@@ -114,7 +132,6 @@ mod tests {
     use quorate_core::mvcc::Count;
 
     use super::*;
-    use crate::backend::Counts;
 
     #[test]
     fn an_index_costs_what_has_to_be_read_for_it() {

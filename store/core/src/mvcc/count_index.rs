@@ -11,8 +11,8 @@ mod blocks;
 
 use std::sync::Arc;
 
-use super::walk::walk_changes;
-use super::{APPLIED_KEY, Error, Interval, KeyCount, Position, State, read};
+use super::walk::{walk_changes, walk_values};
+use super::{APPLIED_KEY, Error, Interval, KeyCount, Position, State, keys, read};
 use crate::backend::{Family, View};
 use blocks::{Blocks, Cutter};
 
@@ -144,6 +144,54 @@ impl CountIndex {
         }
         index.forget(state.compact_revision, limits);
         Ok(Some(index))
+    }
+
+    /// The first version that is known after a revision, unless one is known of that revision itself.
+    fn later(&self, revision: i64) -> Option<usize> {
+        let later = self.versions.partition_point(|version| version.to < revision);
+        self.versions.get(later).filter(|version| version.from > revision).map(|_| later)
+    }
+
+    /// The number of revisions whose changes [`CountIndex::recall`] takes back; `None` if it has nothing to do.
+    pub fn revisions_back(&self, revision: i64) -> Option<i64> {
+        self.later(revision).map(|later| self.versions[later].from - revision)
+    }
+
+    /// Adds the numbers at an earlier revision, by taking back the changes since, unless they are compacted. `view` is the snapshot with which the index was
+    /// renewed last. `None` as for [`CountIndex::renew`].
+    ///
+    /// # Errors
+    /// The store's own.
+    pub fn recall(mut self, view: &dyn View, revision: i64, limits: CountLimits) -> Result<Option<CountIndex>, Error> {
+        let compact_revision = State::load(view)?.compact_revision;
+        let Some(at) = self.later(revision).filter(|_| revision >= compact_revision) else { return Ok(Some(self)) };
+        let later = &self.versions[at];
+        let mut blocks = Blocks::clone(&later.blocks);
+        // Deletes first, so that no block has fewer than no keys in between.
+        for kind in [-1, 1] {
+            if !walk_changes(view, revision, later.from, |_, key, change| {
+                change != kind || blocks.change(key, -change)
+            })? {
+                return Ok(None);
+            }
+        }
+        let width = blocks.width();
+        let divide = |start: &[u8], end: Option<&[u8]>| {
+            let mut cutter = Cutter::new(start, width, usize::MAX);
+            let pushed = walk_values(view, &Interval::between(start, end), revision, |row_key, _| {
+                cutter.push(&keys::user_key(keys::split_values_key(row_key)?.0));
+                Ok(true)
+            });
+            pushed.map(|()| cutter.into_blocks())
+        };
+        if !blocks.settle(&later.blocks, divide)? {
+            return Ok(None);
+        }
+        self.versions.insert(at, Version { from: revision, to: revision, blocks: Arc::new(blocks), bytes: 0 });
+        self.measure(at);
+        self.measure(at + 1);
+        self.forget(compact_revision, limits);
+        Ok(Some(self))
     }
 
     fn newest(&self) -> &Version {

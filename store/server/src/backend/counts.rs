@@ -3,7 +3,7 @@
 //!
 //! Invariant: it goes with its database, so it is never used with the rows of another one, for example after a snapshot was installed.
 
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwapOption;
@@ -22,6 +22,9 @@ pub struct Counts {
     charge: OnceLock<Charge>,
     /// The number of rows that counts have read because there was no index, or because it was old, since somebody began to renew it.
     missed: AtomicUsize,
+    /// The revision at which the index last did not help, and the number of keys that were visited since it is that one. Counts on several threads may mix
+    /// them up, which only changes when the index learns it.
+    unknown: (AtomicI64, AtomicUsize),
     /// The number of keys that the index has counted since `take_spared`.
     spared: AtomicUsize,
     /// Somebody renews the index, or has given it up.
@@ -47,9 +50,23 @@ impl Counts {
         self.missed.fetch_add(missing, Ordering::Relaxed);
     }
 
+    /// Notes a count at a revision before that of the index, which did not help.
+    pub fn unanswered(&self, revision: i64) {
+        if self.unknown.0.swap(revision, Ordering::Relaxed) != revision {
+            self.unknown.1.store(0, Ordering::Relaxed);
+        }
+    }
+
     /// Notes a count that has visited so many keys.
     pub fn visited(&self, keys: usize) {
-        self.missed.fetch_add(keys.saturating_sub(VISITED_ANYWAY), Ordering::Relaxed);
+        for sum in [&self.missed, &self.unknown.1] {
+            sum.fetch_add(keys.saturating_sub(VISITED_ANYWAY), Ordering::Relaxed);
+        }
+    }
+
+    /// The earlier revision that was counted last without the index, and the number of keys that were visited for it; 0 if there is none.
+    pub fn unknown(&self) -> (i64, usize) {
+        (self.unknown.0.load(Ordering::Relaxed), self.unknown.1.load(Ordering::Relaxed))
     }
 
     /// The number of rows that a newer index would have spared.

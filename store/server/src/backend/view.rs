@@ -178,7 +178,12 @@ impl View for Snapshot {
     /// By the count index. An error is left to the caller, who visits the keys then.
     fn count(&self, lower: &[u8], upper: Option<&[u8]>, revision: i64) -> Option<usize> {
         let (index, state) = (self.database.counts.index()?, self.state().ok()?);
-        let count = index.count(self, &state, (lower, upper), revision).ok()??;
+        let Some(count) = index.count(self, &state, (lower, upper), revision).ok()? else {
+            if revision < index.revision() {
+                self.database.counts.unanswered(revision);
+            }
+            return None;
+        };
         self.database.counts.answered(count);
         Some(count.keys)
     }

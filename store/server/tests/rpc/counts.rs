@@ -107,3 +107,28 @@ async fn a_count_is_the_number_of_keys_that_are_listed_at_the_same_revision() {
     let newest = check(&mut client, 0).await;
     check(&mut client, newest - 1).await;
 }
+
+#[tokio::test]
+async fn the_index_learns_a_revision_from_before_it_that_is_counted_again_and_again() {
+    let server = Server::quorate(&[]);
+    let mut client = Client::connect(&server.address()).await;
+    for hundred in 0..20 {
+        put_hundred(&mut client, hundred * 100).await;
+    }
+    let earlier = client.kv.range(pb::RangeRequest { key: bytes("k"), ..Default::default() }).await.unwrap();
+    let earlier = earlier.into_inner().header.unwrap().revision;
+    // More changes than keys.
+    for hundred in 0..40 {
+        put_hundred(&mut client, hundred * 100).await;
+    }
+    count_until_indexed(&mut client, &server).await;
+    let before = index_bytes(&server).await;
+    for round in 0.. {
+        check(&mut client, earlier).await;
+        if index_bytes(&server).await > before {
+            break;
+        }
+        assert!(round < 1_000, "its keys are still visited");
+    }
+    check(&mut client, earlier).await;
+}

@@ -138,6 +138,8 @@ proptest! {
             }
             if *renews {
                 index = renew(Some(&index), &store.rows, SMALL);
+                let earlier = (store.machine.revision() - [0, 1, 4, 20][*sweeps]).max(1);
+                index = index.recall(&store.rows, earlier, SMALL).unwrap().expect("the changes fit");
             }
             check(&store.rows, &index, &ranges);
             check(&before, &index, &ranges);
@@ -188,6 +190,24 @@ fn a_count_visits_few_keys_also_at_an_old_revision() {
         let (found, visited) = count(&index, revision);
         assert!(found == expected && visited < few, "{found} at {revision}, {visited} rows for it");
     }
+}
+
+#[test]
+fn a_revision_from_before_the_index_is_added_to_it() {
+    let mut store = with_keys(2_000);
+    let before = store.machine.revision();
+    store.delete("k0", "k1");
+    store.turn(vec![(0..3_000).map(|number| put(&format!("k1-{number}"), "v")).collect()]);
+    store.delete("k1-1", "k1-2");
+    let limits = CountLimits::within(1 << 20);
+    let count = |index: &CountIndex| {
+        let counted = Counted::new(&store.rows, Some(index));
+        (counted.count((b"k0500", b"k1800"), before), counted.visited.get() < 5 * limits.block_keys)
+    };
+    let index = renew(None, &store.rows, limits);
+    assert_eq!((count(&index), index.revisions_back(before).is_some()), ((1_300, false), true));
+    let index = index.recall(&store.rows, before, limits).unwrap().unwrap();
+    assert_eq!((count(&index), index.revisions_back(before)), ((1_300, true), None));
 }
 
 #[test]
