@@ -102,6 +102,11 @@ impl Budget {
         self.left() == 0
     }
 
+    /// Whether half is used. Watch streams hold little from then on, so that clients who read nothing leave the rest to requests.
+    pub fn is_short(&self) -> bool {
+        self.left() <= self.bytes_max / 2
+    }
+
     /// Whether something new may begin; what is refused is counted.
     pub fn admits(&self) -> bool {
         let admits = !self.is_full();

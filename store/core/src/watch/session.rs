@@ -65,6 +65,11 @@ pub trait Port {
         usize::MAX
     }
 
+    /// Whether so much memory is in use that clients should be given little at a time.
+    fn is_memory_short(&self) -> bool {
+        false
+    }
+
     /// `deliver` leaves a chunk to `look_up` if it needs more previous values than this.
     fn previous_at_once(&self) -> usize {
         usize::MAX
@@ -104,8 +109,8 @@ pub struct Session {
     watchers: Stream,
     /// Live and lagging watchers take turns.
     lagging_next: bool,
-    /// Number of rows that the next read of the log covers. After a request it is small, because the next one may follow soon and would
-    /// wait for the end of the read. It doubles with each read.
+    /// Number of rows that the next read of the log covers. After a new watcher that needs the log it is small, because the next one may follow soon
+    /// and would wait for the end of the read. It doubles with each read.
     log_rows: usize,
     /// Number of successive reads of the log that found no memory.
     room_tries: u32,
@@ -144,8 +149,8 @@ impl Session {
         self.watchers.advance(wanted, dispatched);
         let lagging = self.watchers.lagging_len() > 0;
         self.lagging_next = lagging && (!self.lagging_next || !self.watchers.is_pending());
-        let for_lagging = if self.lagging_next { chunk::lagging(port, &mut self.watchers) } else { None };
-        let read_log = self.lagging_next && for_lagging.is_none();
+        let (for_lagging, read_log) =
+            if self.lagging_next { chunk::lagging(port, &mut self.watchers) } else { (None, false) };
         // Live watchers do not wait for the lagging ones, which need the log.
         let chunk = for_lagging.unwrap_or_else(|| chunk::live(port, &mut self.watchers));
         if chunk.lookups() > port.previous_at_once() {
@@ -198,13 +203,17 @@ impl Session {
         self.room_tries > 0
     }
 
+    /// Whether the client may be resuming its watches: the log was not read since one came that needs it.
+    pub fn is_resuming(&self) -> bool {
+        self.log_rows == LOG_ROWS_MIN && self.watchers.lagging_len() > 0
+    }
+
     /// Called at each tick of the progress timer. Resulting messages come with the next chunk.
     pub fn tick<P: Port>(&mut self, port: &P) {
         self.watchers.tick(port.published());
     }
 
     pub fn handle<P: Port>(&mut self, port: &P, request: pb::WatchRequest) -> Handled {
-        self.log_rows = LOG_ROWS_MIN;
         match request.request_union {
             Some(RequestUnion::CreateRequest(request)) => self.create(port, request),
             Some(RequestUnion::CancelRequest(request)) => self.cancel(port, request.watch_id),
@@ -241,6 +250,9 @@ impl Session {
         let dispatched = if admitted.unwatched { port.watch(&admitted.range) } else { port.dispatched() };
         let published = port.published();
         let compacted = port.compacted();
+        if start != 0 && start <= port.ring(Ring::tail) {
+            self.log_rows = LOG_ROWS_MIN;
+        }
         let created = self.watchers.create(admitted, Now { published, dispatched });
         let head = pb::WatchResponse { watch_id: created.watch_id, created: true, ..Default::default() };
         let mut messages = vec![self.answer(port, head, created.revision)];

@@ -17,7 +17,7 @@ pub(super) struct Lull {
 }
 
 impl Lull {
-    /// A request was answered while watchers are behind. Returns until when the log is not to be read, unless that has been delayed for long enough.
+    /// A request was answered while the client resumes its watches. Returns until when the log is not to be read, unless that has been delayed for long enough.
     pub fn after_request(&mut self, now: Instant) -> Option<Instant> {
         let latest = *self.since.get_or_insert(now) + DELAY_MAX;
         (now < latest).then(|| latest.min(now + LULL))

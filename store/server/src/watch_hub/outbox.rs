@@ -58,10 +58,10 @@ pub(super) fn outbox(counters: Arc<Counters>, budget: &Arc<Budget>) -> (Outbox, 
 }
 
 impl Shared {
-    /// With a full budget a stream gets its next events when its client has read what waits: until then it falls behind, and reads
+    /// While memory is short a stream gets its next events when its client has read what waits: until then it falls behind, and reads
     /// what it missed from the log.
     fn has_room(&self, ends: &Ends) -> bool {
-        ends.queue.has_room() && (ends.queue.is_empty() || !self.budget.is_full())
+        ends.queue.has_room() && (ends.queue.is_empty() || !self.budget.is_short())
     }
 
     fn count(&self, added: usize, removed: usize) {

@@ -148,6 +148,10 @@ impl<S: Source> Port for Member<S> {
         Room::bytes_max(&self.hub.budget)
     }
 
+    fn is_memory_short(&self) -> bool {
+        self.hub.budget.is_short()
+    }
+
     fn previous_at_once(&self) -> usize {
         self.hub.settings.previous_at_once
     }

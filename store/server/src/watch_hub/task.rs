@@ -396,7 +396,7 @@ impl<S: Source> Task<S> {
         };
         self.tell(handled);
         // One that waits for its turn keeps its place, and would keep others from theirs.
-        if self.turn.is_none() && self.session.watchers().lagging_len() > 0 {
+        if self.turn.is_none() && self.session.is_resuming() {
             self.read_due = self.read_due.max(self.lull.after_request(Instant::now()));
         }
         timer.observe_duration();

@@ -16,6 +16,7 @@ use crate::watch::event::{Block, Encoded};
 use crate::watch::feed::encode;
 use crate::watch::message::{Message, Picked, fragments};
 use crate::watch::range::KeyRange;
+use crate::watch::ring::Ring;
 use crate::watch::stream::{Delivery, MESSAGE_REVISIONS_MAX, Removed, Stream};
 use crate::watch::stretch::Stretch;
 
@@ -24,16 +25,20 @@ const RING_REVISIONS_MAX: usize = 256;
 
 /// A chunk ends after so many bytes of wanted events. This limits the size of one message for a client that is behind.
 const CHUNK_BYTES_MAX: usize = 1 << 20;
+/// The same while memory is short. A client that reads nothing holds about three chunks.
+const SHORT_CHUNK_BYTES_MAX: usize = 16 << 10;
 
 /// A read of the log ends with the stretch in which it has read or looked at so many rows, whether their events are needed or not. This takes some
 /// milliseconds, in which the stream's requests and live watchers wait.
 pub(super) const LOG_ROWS_MAX: usize = 16_000;
 
-/// The same for the first read after a request. It takes about a millisecond. A client that creates many watchers one after the other
+/// The same for the first read after a watcher came that needs the log. It takes about a millisecond. A client that creates many watchers one after the other
 /// waits so long for each of them. It is not less, so that a message can carry as many revisions as one out of the ring.
 pub(super) const LOG_ROWS_MIN: usize = 2 * MESSAGE_REVISIONS_MAX;
 
-const LIMITS: EventLimits = EventLimits { events_max: MESSAGE_REVISIONS_MAX, bytes_max: CHUNK_BYTES_MAX };
+fn chunk_bytes_max<P: Port>(port: &P) -> usize {
+    if port.is_memory_short() { SHORT_CHUNK_BYTES_MAX } else { CHUNK_BYTES_MAX }
+}
 
 /// Events and their watchers, before they become messages.
 #[derive(Debug, Default)]
@@ -82,7 +87,7 @@ pub(super) struct CaughtUp {
 /// Delivers the next chunk of the ring to the live watchers.
 pub(super) fn live<P: Port>(port: &P, stream: &mut Stream) -> Chunk {
     let Some((from, to)) = stream.live() else { return Chunk::default() };
-    let blocks = port.ring(|ring| ring.range(from, to, RING_REVISIONS_MAX, CHUNK_BYTES_MAX));
+    let blocks = port.ring(|ring| ring.range(from, to, RING_REVISIONS_MAX, chunk_bytes_max(port)));
     match blocks {
         Some(blocks) => {
             let was_published = !blocks.is_empty() || port.is_ending();
@@ -97,9 +102,19 @@ pub(super) fn live<P: Port>(port: &P, stream: &mut Stream) -> Chunk {
     }
 }
 
-/// Delivers the next chunk of the ring to the lagging watchers. `None` if they need events that are not in the ring.
-pub(super) fn lagging<P: Port>(port: &P, stream: &mut Stream) -> Option<Chunk> {
-    let Some(from) = stream.lagging() else { return Some(Chunk::default()) };
+/// Delivers the next chunk of the ring to lagging watchers, if it has something for any. Also tells whether the present round needs the log.
+pub(super) fn lagging<P: Port>(port: &P, stream: &mut Stream) -> (Option<Chunk>, bool) {
+    let Some(from) = stream.lagging() else { return (Some(Chunk::default()), false) };
+    if let Some(chunk) = from_ring(port, stream, from) {
+        return (Some(chunk), false);
+    }
+    // A watcher that is just behind, such as that of a lock, does not wait until the round has come through the log.
+    let near = from.max(port.ring(Ring::tail)) + 1;
+    (stream.ahead_of_round(near, |stream, first| from_ring(port, stream, first)), true)
+}
+
+/// `None` if the watchers of the round need events of this revision that are not in the ring.
+fn from_ring<P: Port>(port: &P, stream: &mut Stream, from: i64) -> Option<Chunk> {
     let (blocks, head) = port.ring(|ring| {
         let head = ring.head();
         (ring.range(from, head, MESSAGE_REVISIONS_MAX, usize::MAX), head)
@@ -110,7 +125,7 @@ pub(super) fn lagging<P: Port>(port: &P, stream: &mut Stream) -> Option<Chunk> {
         return None;
     }
     blocks.truncate(held);
-    blocks.truncate(one_chunk(stream, &blocks));
+    blocks.truncate(one_chunk(stream, &blocks, chunk_bytes_max(port)));
     let through = blocks.last().map_or(head, |block| block.revision);
     let deliveries = stream.deliver_lagging(&blocks, through).deliveries;
     Some(Chunk { blocks, deliveries })
@@ -118,7 +133,7 @@ pub(super) fn lagging<P: Port>(port: &P, stream: &mut Stream) -> Option<Chunk> {
 
 /// How many of the blocks form one chunk for the watchers that are behind. Events that no watcher wants do not count, so that other writes
 /// do not split a watcher's messages, and the last one shows the newest revision.
-fn one_chunk(stream: &Stream, blocks: &[Arc<Block>]) -> usize {
+fn one_chunk(stream: &Stream, blocks: &[Arc<Block>], bytes_max: usize) -> usize {
     let mut bytes = 0;
     let fits = blocks.iter().take_while(|block| {
         let wanted = |event: &Encoded| match stream.lagging_wants(block.revision, event.key(), event.is_delete()) {
@@ -127,7 +142,7 @@ fn one_chunk(stream: &Stream, blocks: &[Arc<Block>]) -> usize {
             Interest::WithPrevious => event.bytes(),
         };
         let wanted_bytes = block.events.iter().map(wanted).sum::<usize>();
-        let fits = wanted_bytes == 0 || bytes < CHUNK_BYTES_MAX;
+        let fits = wanted_bytes == 0 || bytes < bytes_max;
         bytes += wanted_bytes;
         fits
     });
@@ -198,7 +213,8 @@ fn read_shared<P: Port>(
     let (from, to) = revisions.into_inner();
     let (mut next, end) = (Revision::new(from, 0), Revision::new(to + 1, 0));
     let ranges: Vec<&KeyRange> = stream.lagging_ranges().collect();
-    let mut collector = mvcc::Collector::new(view, from, LIMITS);
+    let limits = EventLimits { events_max: MESSAGE_REVISIONS_MAX, bytes_max: chunk_bytes_max(port) };
+    let mut collector = mvcc::Collector::new(view, from, limits);
     // The rows that were read or looked at, and all that were passed.
     let (mut work, mut passed) = (0, 0);
     while next < end {
@@ -242,7 +258,8 @@ fn read_one(
     revision: i64,
     mut wanted: impl FnMut(&Change<'_>) -> Interest,
 ) -> Result<Option<Found>, mvcc::Error> {
-    Found::of(mvcc::events_where(view, Revision::new(revision, 0), revision, LIMITS, &mut wanted))
+    let whole = EventLimits { events_max: usize::MAX, bytes_max: usize::MAX };
+    Found::of(mvcc::events_where(view, Revision::new(revision, 0), revision, whole, &mut wanted))
 }
 
 /// Serves the watchers one by one, because there is no memory for all their events of a revision together, and a message must hold all

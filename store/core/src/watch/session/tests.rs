@@ -85,6 +85,7 @@ struct Member {
     stretches: RefCell<Stretches>,
     log_read: Rc<Cell<i64>>,
     is_ending: bool,
+    is_memory_short: bool,
 }
 
 impl Port for Member {
@@ -131,6 +132,10 @@ impl Port for Member {
 
     fn fragment_bytes(&self) -> usize {
         usize::MAX
+    }
+
+    fn is_memory_short(&self) -> bool {
+        self.is_memory_short
     }
 
     fn is_ending(&self) -> bool {
@@ -189,7 +194,15 @@ impl Client {
         let machine = Machine::open(&rows).unwrap();
         let ring = Ring::new(machine.revision(), Limits { events: 50, bytes: usize::MAX });
         let stretches = RefCell::new(Stretches::new(STRETCHES_BYTES));
-        let mut member = Member { rows, machine, ring, stretches, log_read: Rc::default(), is_ending: false };
+        let mut member = Member {
+            rows,
+            machine,
+            ring,
+            stretches,
+            log_read: Rc::default(),
+            is_ending: false,
+            is_memory_short: false,
+        };
         (0..history / TOGETHER).for_each(|_| member.put(TOGETHER));
         let session = Session::new(member.dispatched());
         Client { member, session, wanted: None, watched: BTreeMap::new() }
@@ -296,6 +309,37 @@ fn streams_that_take_turns_share_a_history_that_is_longer_than_what_is_kept() {
     }
     let read = client.member.log_read.get();
     assert!(sessions.is_empty() && read < HISTORY + HISTORY / 10, "{read} rows were read");
+}
+
+/// As the locks of a client do while one of its watches resumes.
+#[test]
+fn a_watcher_that_is_just_behind_neither_waits_for_one_that_reads_the_log_nor_slows_it_down() {
+    let mut client = Client::open(20_000);
+    client.create(Some(QUIET), 1);
+    assert!(client.session.is_resuming());
+    client.turn();
+    let head = client.member.published();
+    client.create(None, head - 3);
+    assert!(!client.session.is_resuming());
+    client.turn();
+    assert_eq!((client.watched[&1].next, client.session.watchers().lagging_len()), (head + 1, 1));
+    client.put(2);
+    client.catch_up();
+    assert_eq!(client.watched[&1].next, head + 3);
+}
+
+#[test]
+fn while_memory_is_short_a_client_is_given_little_at_a_time() {
+    let first_chunk = |is_memory_short| {
+        let mut client = Client::open(2_000);
+        client.member.is_memory_short = is_memory_short;
+        client.create(None, 1);
+        client.turn();
+        let next = client.watched[&0].next;
+        client.catch_up();
+        next
+    };
+    assert!(first_chunk(false) > 1_000 && (3..200).contains(&first_chunk(true)));
 }
 
 /// A client that watches again behind the header of what it got last misses nothing.

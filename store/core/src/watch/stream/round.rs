@@ -41,6 +41,20 @@ impl Stream {
         Some(first)
     }
 
+    /// Serves the lagging watchers that need nothing before this revision, apart from the present round, which has yet to reach it. `deliver` gets the first
+    /// revision that they need. `None` if there are no such watchers.
+    pub(in crate::watch) fn ahead_of_round<T>(
+        &mut self,
+        revision: i64,
+        deliver: impl FnOnce(&mut Stream, i64) -> Option<T>,
+    ) -> Option<T> {
+        let first = self.lowest_from(revision)?;
+        let round = std::mem::replace(&mut self.round, Round { next: first, last: first });
+        let delivered = deliver(self, first);
+        self.round = round;
+        delivered
+    }
+
     /// The lowest revision from this one on that a lagging watcher needs next.
     fn lowest_from(&self, revision: i64) -> Option<i64> {
         let needed = self.lagging_slots.iter().map(|slot| self.watchers.get(*slot).next);
