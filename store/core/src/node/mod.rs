@@ -109,6 +109,10 @@ pub enum Event {
     LeftBehind {
         left_behind: bool,
     },
+    /// The disk is full, but no majority has room and this member still stores entries, so a change of leader would help nobody; or that is over.
+    MayLead {
+        may_lead: bool,
+    },
     /// This member's data are damaged: ask the leader for a snapshot to replace them. Does nothing on a leader, without a leader, while a
     /// request is pending, or while a snapshot is being installed.
     RequestSnapshot,
@@ -369,6 +373,7 @@ impl Node {
             Event::Fence { fenced } => self.fence(fenced, effects),
             Event::DiskFull => self.disk_full(),
             Event::DiskBack => self.disk_back(),
+            Event::MayLead { may_lead } => self.space.may_lead = may_lead,
             Event::LeftBehind { left_behind } => self.space.left_behind = left_behind,
             Event::RequestSnapshot => self.replica.request_snapshot(),
             Event::Transfer { to } => self.replica.transfer_leader(to),

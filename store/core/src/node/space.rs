@@ -35,6 +35,8 @@ pub(super) struct Space {
     full: bool,
     /// The other members go on without this one, which has no room for their entries.
     pub left_behind: bool,
+    /// See `Event::MayLead`.
+    pub may_lead: bool,
     /// The last attempt to hand leadership over: its tick, and the chosen successor.
     handed_over: Option<(u64, MemberId)>,
 }
@@ -51,7 +53,7 @@ impl Node {
 
     /// Hands leadership over if this member cannot store entries. Called at every tick, because such a member can also become leader later.
     pub(super) fn leave_lead_without_disk(&mut self) {
-        let has_disk = !self.space.full && !self.is_stalled() && !self.apply.is_halted();
+        let has_disk = (!self.space.full || self.space.may_lead) && !self.is_stalled() && !self.apply.is_halted();
         if has_disk || self.replica.role() != Role::Leader || self.replica.transferring_to().is_some() {
             return;
         }

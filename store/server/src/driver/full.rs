@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 use quorate_core::log::Index;
 use quorate_core::node::Event;
 use tokio::runtime::Handle;
+use tokio::task::JoinHandle;
 
 use super::{Fatal, Loop};
 use crate::backend::{self, Trouble};
@@ -39,6 +40,10 @@ pub(super) struct Full {
     meaning: Option<DiskFull>,
     /// Committed entries wait for room on this disk.
     is_stuck: bool,
+    /// After it was left behind: ends when it has caught up. Until then clients are still sent to the others, or they would wait in vain.
+    catching_up: Option<JoinHandle<()>>,
+    /// No majority has room, and this member still stores entries, as the node was told last.
+    may_lead: bool,
     /// This member raised its NOSPACE alarm because of its disk, so it also disarms it. A file in the data directory (`mark`) keeps this
     /// over a restart.
     raised: bool,
@@ -88,6 +93,10 @@ impl Full {
         Full { raised: directory.is_marked_full(), ..Full::default() }
     }
 
+    pub fn catches_up(&self) -> bool {
+        self.catching_up.is_some()
+    }
+
     fn reason(&self) -> Option<&String> {
         self.log.as_ref().map(|log| &log.reason).or(self.database.as_ref())
     }
@@ -110,6 +119,15 @@ impl Loop {
         self.flush_for_log();
         let needs_alarm = self.needs_alarm();
         self.weigh_disk();
+        // Every new leader gives all leases their full time again, so none would expire if leadership went round among full members.
+        let may_lead = needs_alarm.unwrap_or(self.full.may_lead) && !self.full.is_stuck;
+        if std::mem::replace(&mut self.full.may_lead, may_lead) != may_lead {
+            self.events.push(Event::MayLead { may_lead });
+        }
+        if self.full.catching_up.take_if(|task| task.is_finished()).is_some() {
+            tracing::info!("this member has caught up with the others, and serves everything again");
+            self.changes += 1;
+        }
         match needs_alarm {
             Some(true) => {
                 self.claim_alarm(true);
@@ -221,6 +239,12 @@ impl Loop {
         if left_behind && !was_left {
             tracing::error!("the other members have room and go on without this one, until its disk has room too");
         }
+        if was_left && !left_behind {
+            let task = self.driver.inner.runtime.spawn(self.store().until_current());
+            if let Some(earlier) = self.full.catching_up.replace(task) {
+                earlier.abort();
+            }
+        }
         if left_behind != was_left {
             self.events.push(Event::LeftBehind { left_behind });
         }
@@ -258,7 +282,7 @@ impl Loop {
             }
             None => {
                 tracing::info!("the disk has room again");
-                self.full.others = Others::default();
+                (self.full.others, self.full.may_lead) = (Others::default(), false);
                 self.events.push(Event::DiskBack);
             }
         }

@@ -55,6 +55,7 @@ impl Loop {
             status.committed = now.commit.max(status.applied);
             status.leader_lost = self.leader_lost;
             status.disk_full.clone_from(&disk_full);
+            status.catches_up = self.full.catches_up();
         });
         self.tell_lessor(before, now);
         let moved = before.is_none_or(|before| {

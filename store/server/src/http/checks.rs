@@ -51,7 +51,8 @@ impl Check {
             Check::NonLearner if pages.probe.facts().is_learner => Err("not supported for learner".to_owned()),
             Check::DataCorruption | Check::NonLearner => Ok(()),
             Check::Current if pages.probe.facts().left_behind => {
-                Err("its disk is full, and the others go on without it".to_owned())
+                let disk = if pages.probe.facts().disk_full.is_some() { "is" } else { "was" };
+                Err(format!("its disk {disk} full, and the others go on without it"))
             }
             Check::Current => match pages.probe.lag(LAG_PATIENCE).await {
                 Ok(Some(lag)) if lag <= LAG_ENTRIES_MAX => Ok(()),

@@ -486,6 +486,7 @@ impl Status {
             leader_lost: None,
             removed: false,
             disk_full: None,
+            catches_up: false,
         }
     }
 }

@@ -97,6 +97,7 @@ mod tests {
             leader_lost: None,
             removed: false,
             disk_full: None,
+            catches_up: false,
         }
     }
 

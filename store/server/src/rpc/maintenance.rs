@@ -127,6 +127,11 @@ impl maintenance_server::Maintenance for Maintenance {
     type SnapshotStream = Pin<Box<dyn Stream<Item = Result<pb::SnapshotResponse, Status>> + Send>>;
 
     async fn snapshot(&self, _: Request<pb::SnapshotRequest>) -> Result<Response<Self::SnapshotStream>, Status> {
+        // A backup that is made each night would stay the same without anybody noticing. Without a leader it may be the best that is left.
+        let status = self.store.status();
+        if status.is_left_behind() && status.leader != 0 {
+            return Err(Status::unavailable(super::elsewhere::BEHIND));
+        }
         Ok(Response::new(Box::pin(self.snapshots.send(&self.store)?)))
     }
 

@@ -37,6 +37,19 @@ impl Store {
         self.confirmed_by_round(true).await.map(|_| ())
     }
 
+    /// Returns when this member is so close behind the others that it can serve a linearizable read within an election timeout, or when it stops.
+    pub(crate) async fn until_current(self) {
+        while !self.0.read_waiters.is_closed() {
+            let until = tokio::time::Instant::now() + self.election_timeout();
+            let (token, answer) = self.0.read_waiters.wait(true);
+            self.0.inbox.request_read(token);
+            match tokio::time::timeout_at(until, answer).await {
+                Ok(Ok(_)) => return,
+                Ok(Err(_)) | Err(_) => tokio::time::sleep_until(until).await,
+            }
+        }
+    }
+
     /// Whether a quorum has confirmed to this member, since it started, what is committed.
     pub fn has_heard(&self) -> bool {
         self.0.read_waiters.confirmed_alone().is_some() || self.0.read_waiters.heard().is_some()

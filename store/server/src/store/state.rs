@@ -102,6 +102,8 @@ pub struct Status {
     pub removed: bool,
     /// While this member cannot store more.
     pub disk_full: Option<DiskFull>,
+    /// It was left behind, and can store again, but has not got what it missed. That may take long, or more room for a snapshot.
+    pub catches_up: bool,
 }
 
 impl Status {
@@ -136,9 +138,9 @@ impl Status {
         feature::oldest_release(if is_prepared { self.feature_level } else { feature::KNOWN })
     }
 
-    /// Whether the others go on without this member, because its disk is full.
+    /// Whether the others go on without this member, because its disk is or was full.
     pub fn is_left_behind(&self) -> bool {
-        self.disk_full.as_ref().is_some_and(|full| full.left_behind)
+        self.catches_up || self.disk_full.as_ref().is_some_and(|full| full.left_behind)
     }
 }
 

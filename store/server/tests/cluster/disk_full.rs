@@ -393,6 +393,8 @@ async fn the_others_go_on_without_a_member(leads: bool) {
     let list = pb::RangeRequest { key: "full-".into(), range_end: "full.".into(), ..Default::default() };
     let refused = full.kv().range_stream(list).await.unwrap_err();
     assert_eq!(refused.code(), Code::Unimplemented, "clients in Go repeat no stream at another member: {refused}");
+    let refused = full.maintenance().snapshot(pb::SnapshotRequest {}).await.unwrap_err();
+    assert!(refused.message().ends_with("use another endpoint"), "a backup of it would be old: {refused}");
     let ended = watched.message().await.unwrap_err();
     assert!(!ends_clients(&ended), "a watch goes on at another member: {ended}");
     assert!(watch(full, "unchanged", 0).await.is_err_and(|refused| !ends_clients(&refused)), "and does not come back");
@@ -503,6 +505,30 @@ async fn a_member_that_was_left_behind_still_sends_clients_away_when_another_dis
     disks.iter().for_each(SmallDisk::free);
     until_alarms(other, &[]).await;
     let revision = first.put("after", "v").await.header.unwrap().revision;
+    all_agree(&members, revision).await;
+}
+
+#[tokio::test]
+async fn a_member_that_was_left_behind_sends_clients_away_until_it_has_caught_up() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut members = Member::static_cluster(folder.path(), 3);
+    let disk = SmallDisk::mount(&members[0].data_dir(), DISK_MEBIBYTES);
+    members.iter_mut().for_each(Member::start);
+    members[0].put("first", "v").await;
+    lead(&members, 2).await;
+    until_spares(&members[0]).await;
+    disk.fill(1 << 20);
+    put_until(&members[2], &members[0], 0, || members[0].log().contains(LEFT_BEHIND)).await;
+    // Nobody can send it what it has missed.
+    members[1..].iter_mut().for_each(Member::kill);
+    disk.free();
+    assert!(members[0].until(|state| state.disk_full.is_empty()).await.left_behind);
+    let refused = members[0].kv().put(pb::PutRequest { key: "k".into(), ..Default::default() }).await.unwrap_err();
+    assert_eq!((refused.code(), refused.message()), ASK_ANOTHER);
+
+    members[1..].iter_mut().for_each(Member::start);
+    members[0].until(|state| !state.left_behind).await;
+    let revision = members[0].put("after", "v").await.header.unwrap().revision;
     all_agree(&members, revision).await;
 }
 

@@ -26,6 +26,25 @@ fn a_leader_whose_disk_is_full_hands_over_and_leads_again_only_when_nobody_else_
     assert!((1..=3).map(|id| hand.status(id).term).max() <= term.map(|term| term + 1), "{:?}", hand.status(1));
 }
 
+/// Otherwise no lease would ever expire that lasts longer than a leader.
+#[test]
+fn a_leader_whose_disk_is_full_stays_for_as_long_as_no_majority_has_room() {
+    let mut hand = Hand::found(&[1, 2, 3], 3);
+    hand.elect(1);
+    for id in [1, 2, 3] {
+        hand.act(id, Some(Event::MayLead { may_lead: true }));
+        hand.act(id, Some(Event::DiskFull));
+    }
+    let term = hand.status(1).term;
+    hand.pass(25 * ELECTION_TICKS);
+    assert_eq!((hand.status(2).leader, hand.status(2).term), (1, term));
+    hand.act(2, Some(Event::DiskBack));
+    hand.act(3, Some(Event::DiskBack));
+    hand.act(1, Some(Event::MayLead { may_lead: false }));
+    hand.pass(ELECTION_TICKS);
+    assert_ne!(hand.status(2).leader, 1);
+}
+
 #[test]
 fn a_leader_tells_whom_it_hears() {
     let mut hand = Hand::found(&[1, 2, 3], 3);
