@@ -130,7 +130,8 @@ impl maintenance_server::Maintenance for Maintenance {
         // A backup that is made each night would stay the same without anybody noticing. Without a leader it may be the best that is left.
         let status = self.store.status();
         if status.is_left_behind() && status.leader != 0 {
-            return Err(Status::unavailable(super::elsewhere::BEHIND));
+            // After Unavailable `etcdctl snapshot save` would ask again for ever.
+            return Err(Status::failed_precondition(super::elsewhere::BEHIND));
         }
         Ok(Response::new(Box::pin(self.snapshots.send(&self.store)?)))
     }

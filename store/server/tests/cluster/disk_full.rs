@@ -394,7 +394,7 @@ async fn the_others_go_on_without_a_member(leads: bool) {
     let refused = full.kv().range_stream(list).await.unwrap_err();
     assert_eq!(refused.code(), Code::Unimplemented, "clients in Go repeat no stream at another member: {refused}");
     let refused = full.maintenance().snapshot(pb::SnapshotRequest {}).await.unwrap_err();
-    assert!(refused.message().ends_with("use another endpoint"), "a backup of it would be old: {refused}");
+    assert_eq!(refused.code(), Code::FailedPrecondition, "a backup of it would be old: {refused}");
     let ended = watched.message().await.unwrap_err();
     assert!(!ends_clients(&ended), "a watch goes on at another member: {ended}");
     assert!(watch(full, "unchanged", 0).await.is_err_and(|refused| !ends_clients(&refused)), "and does not come back");
