@@ -13,7 +13,7 @@
 //! - what the process may use: `memory` (one budget for what clients make a member hold), `native` (what glibc keeps), `resident`, `descriptors`,
 //!   `priority` and `slices` (which thread runs first)
 //! - what it tells: `metrics`, `logging`, `traces`, `manager` (systemd)
-//! - for all of them: `clock`
+//! - for all of them: `clock`, `places` (where each thread counts by itself)
 
 pub mod access;
 pub mod backend;
@@ -40,6 +40,7 @@ pub mod metrics;
 pub mod native;
 pub mod paced;
 pub mod peer;
+mod places;
 pub mod priority;
 pub mod reconfig;
 pub mod resident;

@@ -7,9 +7,14 @@
 //! What has a bound of its own and does not grow with clients is not counted: RocksDB and the recent values beside it, the log's tail, the ring of
 //! recent events. The index for counts and the versions for watchers have bounds, too, but they are counted, because they grow with the keys.
 
+mod accounts;
+
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
+
+pub(crate) use accounts::Account;
+use accounts::Accounts;
 
 /// The default is this part of the memory that the process may use: the rest is RocksDB's, the page cache's and everybody else's.
 const DEFAULT_PART: usize = 4;
@@ -67,7 +72,7 @@ impl Part {
 #[derive(Debug)]
 pub struct Budget {
     bytes_max: usize,
-    charged: [AtomicUsize; Part::ALL.len()],
+    accounts: Accounts,
     refused: AtomicU64,
 }
 
@@ -75,7 +80,7 @@ impl Budget {
     /// `bytes_max` 0 = the default of this machine.
     pub fn new(bytes_max: usize) -> Arc<Budget> {
         let bytes_max = if bytes_max == 0 { default_part_bytes() } else { bytes_max };
-        Arc::new(Budget { bytes_max, charged: Default::default(), refused: AtomicU64::new(0) })
+        Arc::new(Budget { bytes_max, accounts: Accounts::new(bytes_max), refused: AtomicU64::new(0) })
     }
 
     pub fn bytes_max(&self) -> usize {
@@ -84,7 +89,7 @@ impl Budget {
 
     /// Bytes that a part holds now.
     pub fn charged(&self, part: Part) -> usize {
-        self.charged[part as usize].load(Ordering::Relaxed)
+        self.accounts.charged(part)
     }
 
     /// Bytes that may be charged before it is full.
@@ -99,12 +104,17 @@ impl Budget {
     }
 
     pub fn is_full(&self) -> bool {
-        self.left() == 0
+        self.reaches(self.bytes_max)
     }
 
     /// Whether half is used. Watch streams hold little from then on, so that clients who read nothing leave the rest to requests.
     pub fn is_short(&self) -> bool {
-        self.left() <= self.bytes_max / 2
+        self.reaches(self.bytes_max.div_ceil(2))
+    }
+
+    /// Whether so much is charged. Far below that, it reads nothing that other threads write often.
+    fn reaches(&self, bytes: usize) -> bool {
+        self.accounts.charged_at_most() >= bytes && self.bytes_max - self.left() >= bytes
     }
 
     /// Whether something new may begin; what is refused is counted.
@@ -121,50 +131,51 @@ impl Budget {
         self.refused.load(Ordering::Relaxed)
     }
 
-    /// All calls share these counters. So each change is a single write, and without a change nothing is written.
-    fn change(&self, part: Part, before: usize, now: usize) {
-        if before != now {
-            // Adding a wrapped negative number subtracts.
-            self.charged[part as usize].fetch_add(now.wrapping_sub(before), Ordering::Relaxed);
-        }
-    }
-
     /// Counts these bytes until the charge is dropped.
     pub fn charge(self: &Arc<Self>, part: Part, bytes: usize) -> Charge {
-        self.change(part, 0, bytes);
-        Charge { budget: self.clone(), part, bytes: AtomicUsize::new(bytes) }
+        Charge::to(self.account(), part, bytes)
+    }
+
+    /// The account of the calling thread. Unlike the budget, it can be held without a write that all threads share.
+    pub(crate) fn account(&self) -> &Arc<Account> {
+        self.accounts.here()
     }
 }
 
 /// Bytes that are counted as long as this lives.
 #[derive(Debug)]
 pub struct Charge {
-    budget: Arc<Budget>,
+    account: Arc<Account>,
     part: Part,
     bytes: AtomicUsize,
 }
 
 impl Charge {
+    pub(crate) fn to(account: &Arc<Account>, part: Part, bytes: usize) -> Charge {
+        account.change(part, 0, bytes);
+        Charge { account: Arc::clone(account), part, bytes: AtomicUsize::new(bytes) }
+    }
+
     pub fn add(&self, bytes: usize) {
         self.bytes.fetch_add(bytes, Ordering::Relaxed);
-        self.budget.change(self.part, 0, bytes);
+        self.account.change(self.part, 0, bytes);
     }
 
     /// From now on so many.
     pub fn set(&self, bytes: usize) {
         let before = self.bytes.swap(bytes, Ordering::Relaxed);
-        self.budget.change(self.part, before, bytes);
+        self.account.change(self.part, before, bytes);
     }
 
     /// Counts what was promised to an answer as held by the answer from now on.
     pub fn kept(self) -> Charge {
-        self.budget.charge(Part::Answers, self.bytes.load(Ordering::Relaxed))
+        Charge::to(&self.account, Part::Answers, self.bytes.load(Ordering::Relaxed))
     }
 }
 
 impl Drop for Charge {
     fn drop(&mut self) {
-        self.set(0);
+        self.account.change(self.part, *self.bytes.get_mut(), 0);
     }
 }
 
@@ -268,6 +279,25 @@ mod tests {
         assert!(budget.admits(), "99 of 100");
         drop(request);
         drop(answer);
+        assert_eq!(Part::ALL.map(|part| budget.charged(part)), [0; Part::ALL.len()]);
+    }
+
+    #[test]
+    fn small_charges_of_many_threads_fill_the_budget_to_the_byte() {
+        const BYTES_MAX: usize = 64 << 20;
+        let budget = Budget::new(BYTES_MAX);
+        let on_a_thread = |part| std::thread::scope(|scope| scope.spawn(|| budget.charge(part, 1_000)).join().unwrap());
+        let small: Vec<Charge> = Part::ALL.into_iter().cycle().take(100).map(on_a_thread).collect();
+        assert_eq!(budget.left(), BYTES_MAX - 100_000);
+        let large = budget.charge(Part::Answers, BYTES_MAX / 2 - 100_001);
+        assert!(!budget.is_short());
+        large.add(1);
+        assert!(budget.is_short());
+        large.set(BYTES_MAX - 100_001);
+        assert!(!budget.is_full());
+        large.add(1);
+        assert!(budget.is_full());
+        drop((small, large));
         assert_eq!(Part::ALL.map(|part| budget.charged(part)), [0; Part::ALL.len()]);
     }
 

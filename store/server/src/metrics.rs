@@ -12,10 +12,10 @@ mod keys;
 mod lease;
 mod memory;
 mod never;
+mod noted;
 mod outcomes;
 mod parts;
 mod peers;
-mod places;
 mod process;
 mod rocksdb;
 mod streams;
@@ -104,6 +104,7 @@ impl Metrics {
         self.process.look();
         self.grpc.show();
         self.server.show();
+        self.watch.send_loop.show();
         let mut text = Vec::with_capacity(128 * 1024);
         TextEncoder::new()
             .encode(&self.registry.gather(), &mut text)

@@ -17,13 +17,18 @@ impl<T: Send + 'static> WakeUps<T> {
 
     /// `runtime` is the runtime of the task that is woken. If there is none, this happens at once.
     pub fn add(&mut self, runtime: Option<Handle>, thing: T) {
+        self.add_in(runtime.as_ref(), thing);
+    }
+
+    /// The same for a caller that keeps its handle.
+    pub fn add_in(&mut self, runtime: Option<&Handle>, thing: T) {
         let Some(runtime) = runtime else {
             (self.act)(thing);
             return;
         };
         match self.batches.iter_mut().find(|(known, _)| known.id() == runtime.id()) {
             Some((_, batch)) => batch.push(thing),
-            None => self.batches.push((runtime, vec![thing])),
+            None => self.batches.push((runtime.clone(), vec![thing])),
         }
     }
 

@@ -77,6 +77,15 @@ impl<'a> Change<'a> {
         Change { revision, kind, key: log.key, row_bytes: log.row_bytes, replaced: log.superseded }
     }
 
+    /// How the number of keys changes.
+    pub(super) fn keys_added(&self) -> i32 {
+        match self.kind {
+            EventKind::Put => i32::from(self.replaced.is_none()),
+            // The state of an etcd may have tombstones of keys whose versions are compacted. They replace nothing.
+            EventKind::Delete => -i32::from(self.replaced.is_some_and(|replaced| replaced.row_bytes > 0)),
+        }
+    }
+
     pub(crate) fn keyless(&self) -> Keyless {
         let replaced = self.replaced.unwrap_or(Superseded { revision: Revision::default(), row_bytes: 0 });
         Keyless {

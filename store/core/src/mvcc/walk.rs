@@ -7,9 +7,9 @@
 use bytes::Bytes;
 use quorate_api::mvccpb::KeyValue;
 
-use super::keys::{self, log_key, newest_at, read_log_key, split_values_key};
-use super::rows::{KeyRow, LogKind, LogRow, decode_value};
-use super::{Error, Interval, Revision, State, read};
+use super::keys::{self, newest_at, split_values_key};
+use super::rows::{KeyRow, decode_value};
+use super::{Error, Interval, Revision, State, read, walk_log};
 use crate::backend::{Cursor, Family, Row, View};
 
 /// After so many skipped rows of one key, a seek is cheaper than further single steps (a step costs about a tenth of a seek).
@@ -212,24 +212,9 @@ pub(super) fn walk_changes(
     until: i64,
     mut visit: impl FnMut(i64, &[u8], i32) -> bool,
 ) -> Result<bool, Error> {
-    if after >= until {
-        return Ok(true);
-    }
-    let (lower, upper) = (log_key(Revision::new(after + 1, 0)), log_key(Revision::new(until + 1, 0)));
-    let mut rows = view.cursor(Family::Log, &lower, Some(&upper))?;
-    while let Some(row) = rows.next()? {
-        let log = LogRow::decode(row.key, row.value)?;
-        let change = match log.kind {
-            LogKind::Create => 1,
-            LogKind::Update => 0,
-            // The state of an etcd may have tombstones of keys whose versions are compacted. They replace nothing.
-            LogKind::Delete => -i32::from(log.superseded.is_some_and(|replaced| replaced.row_bytes > 0)),
-        };
-        if !visit(read_log_key(row.key)?.main, log.key, change) {
-            return Ok(false);
-        }
-    }
-    Ok(true)
+    walk_log(view, Revision::new(after + 1, 0), until, |change| {
+        Ok(visit(change.revision.main, change.key, change.keys_added()))
+    })
 }
 
 /// Why a row does not count.

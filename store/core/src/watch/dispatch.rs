@@ -22,6 +22,10 @@ impl Wanted {
         was_idle
     }
 
+    pub fn is_empty(&self) -> bool {
+        self.0.is_none()
+    }
+
     pub fn take(&mut self) -> Option<(i64, i64)> {
         self.0.take()
     }

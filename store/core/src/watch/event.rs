@@ -32,6 +32,13 @@ impl Block {
         Block { revision, events: events.into(), left_out: None, bytes }
     }
 
+    /// The same in memory of its own, unless its events and their previous values may have more bytes than this.
+    pub fn copy_within(&self, bytes_max: usize) -> Option<Block> {
+        let Block { revision, events, left_out, bytes } = self;
+        let events = (*bytes <= bytes_max).then(|| events.iter().map(Encoded::copy).collect())?;
+        Some(Block { revision: *revision, events, left_out: left_out.clone(), bytes: *bytes })
+    }
+
     /// The same revision with its events left out.
     pub(super) fn outline(&self) -> Block {
         let keys = || self.events.iter().map(Encoded::key);
@@ -87,6 +94,12 @@ impl Encoded {
         let start = usize::from(delete) * 2 + 1 + varint_bytes(kv_bytes) + 1 + varint_bytes(key_bytes);
         let body = Bytes::from(event.encode_to_vec());
         Encoded { delete, create, body, key: start..start + key_bytes, replaced, previous: OnceLock::new() }
+    }
+
+    fn copy(&self) -> Encoded {
+        let previous = self.previous.get().map(|previous| previous.as_deref().map(Bytes::copy_from_slice));
+        let previous = previous.map_or_else(OnceLock::new, OnceLock::from);
+        Encoded { body: Bytes::copy_from_slice(&self.body), key: self.key.clone(), previous, ..*self }
     }
 
     pub fn is_delete(&self) -> bool {

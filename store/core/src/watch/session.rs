@@ -10,6 +10,7 @@ use std::sync::Arc;
 use quorate_api::etcdserverpb::{self as pb, watch_request::RequestUnion};
 
 use self::chunk::{Chunk, LOG_ROWS_MAX, LOG_ROWS_MIN};
+use super::event::Block;
 use super::message::Message;
 use super::range::KeyRange;
 use super::ring::Ring;
@@ -29,6 +30,11 @@ pub trait Port {
 
     /// Calls `look` with the ring of recent events.
     fn ring<T>(&self, look: impl FnOnce(&Ring) -> T) -> T;
+
+    /// A revision as it is or was in the ring, if it can be had more cheaply than from there.
+    fn copy(&self, _revision: i64) -> Option<Arc<Block>> {
+        None
+    }
 
     /// The newest published revision. Its events are or were in the ring, or there were no streams.
     fn published(&self) -> i64;

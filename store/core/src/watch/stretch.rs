@@ -12,7 +12,7 @@ use super::range::KeyRange;
 use crate::backend::View;
 use crate::mvcc::{self, Change, Keyless, Revision};
 
-/// A stretch ends with the revision in which it reaches this many changes, or inside it at twice as many. Reading them takes about half a millisecond.
+/// A stretch ends with the revision in which it reaches this many changes, or inside it at twice as many.
 const ROWS: usize = 1_000;
 /// The same for the bytes of their keys.
 const KEY_BYTES: usize = 128 << 10;

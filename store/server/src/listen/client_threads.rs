@@ -64,6 +64,8 @@ impl ClientThread {
         let runtime: Runtime = Builder::new_current_thread().enable_all().build()?;
         let handle = runtime.handle().clone();
         std::thread::Builder::new().name("clients".into()).spawn(move || {
+            // Taken now, so that no two of these threads share a place.
+            crate::places::place();
             runtime.block_on(async { while tokio::time::timeout(NEXT_TIMER, ended.cancelled()).await.is_err() {} });
             // This does not wait for reads that are still running, because nobody wants their answers.
             runtime.shutdown_background();

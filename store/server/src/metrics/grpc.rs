@@ -9,8 +9,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use prometheus::{Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, Opts, Registry};
 
-use super::places::{PLACES, place};
 use super::register;
+use crate::places::Places;
 
 /// How a method streams.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -96,9 +96,8 @@ const METHODS: &[(&str, Kind, &[&str])] = &[
     ("grpc.health.v1.Health", ServerStream, &["Watch"]),
 ];
 
-/// The counters in one place. They have a cache line of their own.
+/// The counters in one place.
 #[derive(Default)]
-#[repr(align(64))]
 struct Tally {
     started: AtomicU64,
     succeeded: AtomicU64,
@@ -117,7 +116,7 @@ pub struct Grpc {
 pub struct Method {
     path: String,
     kind: Kind,
-    tallies: [Tally; PLACES],
+    tallies: Places<Tally>,
     started: IntCounter,
     /// By the number of the code.
     handled: [IntCounter; CODES.len()],
@@ -189,7 +188,7 @@ impl Method {
     }
 
     fn tally(&self) -> &Tally {
-        &self.tallies[place()]
+        self.tallies.here()
     }
 
     fn show(&self) {
@@ -201,7 +200,7 @@ impl Method {
     }
 
     fn add_up(&self, shown: &IntCounter, of: impl Fn(&Tally) -> &AtomicU64) {
-        let sum: u64 = self.tallies.iter().map(|tally| of(tally).load(Ordering::Relaxed)).sum();
+        let sum: u64 = self.tallies.all().map(|tally| of(tally).load(Ordering::Relaxed)).sum();
         shown.inc_by(sum.saturating_sub(shown.get()));
     }
 

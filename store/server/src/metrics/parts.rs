@@ -1,5 +1,6 @@
 //! The metrics of each part, named and bucketed as etcd's.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use prometheus::{Gauge, Histogram, HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry};
@@ -8,6 +9,7 @@ use quorate_api::etcdserverpb::{self as pb, response_op::Response};
 use quorate_core::apply::{Outcome, Response as Applied};
 
 use super::clients::Clients;
+use super::noted::Noted;
 use super::outcomes::Outcomes;
 use super::{Keys, counter, counters, float_gauge, gauge, gauges, histogram, histograms, labelled_one, register};
 use crate::version;
@@ -474,8 +476,8 @@ pub struct SendLoop {
     /// Answers to what a client asks of its watchers.
     pub control: Histogram,
     pub progress: Histogram,
-    events: Histogram,
-    event: Histogram,
+    events: Arc<Noted>,
+    event: Arc<Noted>,
 }
 
 impl SendLoop {
@@ -483,11 +485,12 @@ impl SendLoop {
         let seconds = |name: &str, help: &str| {
             histogram(r, &format!("etcd_debugging_server_watch_send_loop_{name}_seconds"), help, DISK)
         };
+        let noted = |histogram| Arc::new(Noted::new(&histogram));
         SendLoop {
             control: seconds("control_stream_duration", "Seconds of answering what a client asks of its watchers."),
             progress: seconds("progress_duration", "Seconds of a stream's round of progress messages."),
-            events: seconds("watch_stream_duration", "Seconds of handing events to a stream."),
-            event: seconds("watch_stream_duration_per_event", "The same, for each event."),
+            events: noted(seconds("watch_stream_duration", "Seconds of handing events to a stream.")),
+            event: noted(seconds("watch_stream_duration_per_event", "The same, for each event.")),
         }
     }
 
@@ -497,6 +500,11 @@ impl SendLoop {
             self.events.observe(took.as_secs_f64());
             self.event.observe(took.as_secs_f64() / events as f64);
         }
+    }
+
+    pub(super) fn show(&self) {
+        self.events.show();
+        self.event.show();
     }
 }
 

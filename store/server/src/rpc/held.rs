@@ -7,7 +7,7 @@ use prost::Message;
 use tonic::Response;
 
 use super::begin::Begin;
-use crate::memory::{Budget, Charge, HELD_TIMES, Part};
+use crate::memory::{Account, Budget, Charge, HELD_TIMES, Part};
 
 /// Smaller answers are counted when they are encoded, and are built a moment before.
 const BUILT_BYTES_MIN: usize = 64 << 10;
@@ -16,7 +16,7 @@ const COMPRESSED_BYTES_MAX: usize = 256 << 10;
 
 /// The charges of one call.
 pub struct Held {
-    budget: Arc<Budget>,
+    account: Arc<Account>,
     /// `None` for a stream of requests, which are not held.
     received: Option<Arc<Received>>,
 }
@@ -79,12 +79,12 @@ impl Built {
 impl Held {
     pub fn new(budget: &Arc<Budget>) -> Held {
         let received = Received { charge: budget.charge(Part::Requests, 0), begin: OnceLock::new() };
-        Held { budget: budget.clone(), received: Some(Arc::new(received)) }
+        Held { received: Some(Arc::new(received)), ..Held::of_stream(budget) }
     }
 
     /// For a call with a stream of requests.
     pub fn of_stream(budget: &Arc<Budget>) -> Held {
-        Held { budget: budget.clone(), received: None }
+        Held { account: Arc::clone(budget.account()), received: None }
     }
 
     /// Counts what arrives of the request.
@@ -94,7 +94,7 @@ impl Held {
 
     /// A part of the answer, handed to the connection.
     pub fn sends(&self, bytes: Bytes) -> Sent {
-        Sent::charged(&self.budget, bytes)
+        Sent::charged_to(&self.account, bytes)
     }
 }
 
@@ -107,7 +107,11 @@ pub struct Sent {
 impl Sent {
     /// Counted until they are written.
     pub fn charged(budget: &Arc<Budget>, bytes: Bytes) -> Sent {
-        let charge = budget.charge(Part::Answers, bytes.len());
+        Sent::charged_to(budget.account(), bytes)
+    }
+
+    fn charged_to(account: &Arc<Account>, bytes: Bytes) -> Sent {
+        let charge = Charge::to(account, Part::Answers, bytes.len());
         Sent { bytes, _charge: Some(charge) }
     }
 }

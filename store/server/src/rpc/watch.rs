@@ -1,11 +1,15 @@
 //! The Watch service. Its answers are encoded by hand, because an event's bytes are made once and shared by all the streams
-//! that it goes to; everything else is as tonic generates it.
+//! that it goes to (`answers`); everything else is as tonic generates it.
+
+mod answers;
 
 use std::convert::Infallible;
 use std::task::{Context, Poll};
 
 use futures::TryStreamExt as _;
 use futures::future::BoxFuture;
+use http::HeaderValue;
+use http::header::CONTENT_TYPE;
 use hyper::body::Body as HttpBody;
 use prometheus::IntCounter;
 use prost::Message as _;
@@ -15,19 +19,18 @@ use quorate_core::mvcc;
 use quorate_core::watch::{KeyRange, Message};
 use tokio::sync::watch;
 use tonic::body::Body;
-use tonic::codec::{BufferSettings, Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
+use tonic::codec::{BufferSettings, Codec, DecodeBuf, Decoder};
 use tonic::server::{Grpc, NamedService, StreamingService};
 use tonic::{Request, Response, Status, Streaming};
 
+use self::answers::{Answers, MessageEncoder};
 use super::bounded::message_bytes_max;
 use super::{GZIP, leader_loss};
 use crate::access::Credentials;
 use crate::store::{ReadView, Store};
 use crate::watch_hub::{Responses, Source};
 
-/// The largest answer: clients in Go take no larger one, and etcd's server sends none.
-const ANSWER_BYTES_MAX: usize = i32::MAX as usize;
-/// A stream keeps a buffer for requests and one for answers as long as it lives. They grow with the messages.
+/// A stream keeps a buffer for requests as long as it lives, and one for answers if they are compressed. They grow with the messages.
 const BUFFER_BYTES: usize = 64;
 
 type StdError = Box<dyn std::error::Error + Send + Sync>;
@@ -76,7 +79,14 @@ where
         let watch = self.clone();
         Box::pin(async move {
             let max = message_bytes_max(&watch.store);
-            let codec = WatchCodec { send_failures: watch.store.metrics().streams.watch_send.clone() };
+            let mut codec = WatchCodec { send_failures: watch.store.metrics().streams.watch_send.clone() };
+            if !request.headers().contains_key("grpc-encoding") {
+                let request = request.map(|body| Streaming::new_request(codec.decoder(), body, None, Some(max)));
+                let answers = Answers::new(watch.open(Request::from_http(request)), codec.encoder());
+                let mut response = http::Response::new(Body::new(answers));
+                response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
+                return Ok(response);
+            }
             let grpc = Grpc::new(codec).accept_compressed(GZIP).send_compressed(GZIP);
             let mut grpc = grpc.apply_max_message_size_config(Some(max), None);
             Ok(grpc.streaming(Method(watch), request).await)
@@ -112,41 +122,6 @@ impl Codec for WatchCodec {
 
     fn decoder(&mut self) -> RequestDecoder {
         RequestDecoder
-    }
-}
-
-struct MessageEncoder {
-    failures: IntCounter,
-}
-
-impl MessageEncoder {
-    /// Refuses an answer of so many bytes if it is too large: a transaction's events, with what the keys held before, are one message
-    /// for a watcher that did not ask for fragments.
-    fn fits(&self, bytes: usize) -> Result<(), Status> {
-        if bytes <= ANSWER_BYTES_MAX {
-            return Ok(());
-        }
-        self.failures.inc();
-        let text = format!("trying to send message larger than max ({bytes} vs. {ANSWER_BYTES_MAX})");
-        tracing::warn!(error = text, "failed to send watch response to gRPC stream");
-        Err(Status::resource_exhausted(text))
-    }
-}
-
-impl Encoder for MessageEncoder {
-    type Item = Message;
-    type Error = Status;
-
-    fn encode(&mut self, message: Message, buffer: &mut EncodeBuf<'_>) -> Result<(), Status> {
-        let bytes = message.encoded_len();
-        self.fits(bytes)?;
-        buffer.reserve(bytes);
-        message.encode(buffer);
-        Ok(())
-    }
-
-    fn buffer_settings(&self) -> BufferSettings {
-        codec::settings_from(BUFFER_BYTES)
     }
 }
 
@@ -241,22 +216,5 @@ impl Source for Client {
 
     fn permissions(&self) -> Option<watch::Receiver<u64>> {
         Some(self.store.access().changes())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_answer_that_no_client_takes_is_refused_and_counted_as_a_failed_send() {
-        let failures = IntCounter::new("failures", "Of the test.").unwrap();
-        let encoder = WatchCodec { send_failures: failures.clone() }.encoder();
-        encoder.fits(2_147_483_647).unwrap();
-        assert_eq!(failures.get(), 0);
-        let refused = encoder.fits(2_147_483_648).unwrap_err();
-        assert_eq!(refused.code(), tonic::Code::ResourceExhausted);
-        assert_eq!(refused.message(), "trying to send message larger than max (2147483648 vs. 2147483647)");
-        assert_eq!(failures.get(), 1);
     }
 }

@@ -98,25 +98,22 @@ fn run(shared: &Shared, work: &Receiver<Work>, inbox: &Inbox) -> Result<(), Fata
             None => work.recv().map_err(|_| RecvTimeoutError::Disconnected),
             Some(at) => work.recv_timeout(at.saturating_duration_since(Instant::now())),
         };
-        match next {
+        let reports = match next {
             Ok(work) => {
                 let Some(reports) = perform(shared, work)? else { return Ok(()) };
                 // Count down before the driver gets the result, because then it may use the storage itself.
                 shared.waiting.fetch_sub(1, Ordering::AcqRel);
-                for report in reports {
-                    inbox.push(report);
-                }
+                reports
             }
             Err(RecvTimeoutError::Timeout) => {
                 let mut storage = shared.lock();
                 storage.sweep()?;
-                let reports = storage.take_reports();
-                drop(storage);
-                for report in reports {
-                    inbox.push(report);
-                }
+                storage.take_reports()
             }
             Err(RecvTimeoutError::Disconnected) => return Ok(()),
+        };
+        for report in reports {
+            inbox.push(report);
         }
     }
 }

@@ -2,11 +2,11 @@
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::task::{Context, Poll, Waker};
 
 use quorate_core::watch::{IntervalIndex, KeyRange, Look, Wanted, Woken};
 use slab::Slab;
 use tokio::runtime::Handle;
-use tokio::sync::Notify;
 
 use super::{Hub, lock};
 use crate::wake_ups::WakeUps;
@@ -20,20 +20,35 @@ pub(super) struct Index {
 
 /// How a stream's task learns that there is something for it.
 pub(super) struct Wake {
-    wanted: Mutex<Wanted>,
-    pub notify: Notify,
+    waiting: Mutex<Waiting>,
     /// The runtime of the task.
     runtime: Option<Handle>,
+}
+
+#[derive(Default)]
+struct Waiting {
+    wanted: Wanted,
+    task: Option<Waker>,
 }
 
 impl Wake {
     /// For a task of the present runtime.
     pub fn here() -> Wake {
-        Wake { wanted: Mutex::default(), notify: Notify::new(), runtime: Handle::try_current().ok() }
+        Wake { waiting: Mutex::default(), runtime: Handle::try_current().ok() }
     }
 
     pub fn take(&self) -> Option<(i64, i64)> {
-        lock(&self.wanted).take()
+        lock(&self.waiting).wanted.take()
+    }
+
+    /// Ready while there is something to `take`.
+    pub fn poll(&self, context: &Context<'_>) -> Poll<()> {
+        let mut waiting = lock(&self.waiting);
+        if !waiting.wanted.is_empty() {
+            return Poll::Ready(());
+        }
+        waiting.task.get_or_insert_with(|| context.waker().clone());
+        Poll::Pending
     }
 }
 
@@ -55,11 +70,13 @@ impl Hub {
     /// Looks at the next published revisions; whether there were any. The index is locked first, so that the store does not go back to an earlier
     /// revision meanwhile.
     pub(super) fn dispatch(&self, index: MutexGuard<'_, Index>) -> bool {
-        let mut woken: Vec<Arc<Wake>> = Vec::new();
+        let mut wake_ups = WakeUps::new(Waker::wake);
         let look = Look::after(self.dispatched.load(Ordering::Acquire), self.feed().ring());
-        let mut want = |wake: &Arc<Wake>, first, last| {
-            if lock(&wake.wanted).add(first, last) {
-                woken.push(Arc::clone(wake));
+        let mut want = |wake: &Wake, first, last| {
+            let mut waiting = lock(&wake.waiting);
+            waiting.wanted.add(first, last);
+            if let Some(task) = waiting.task.take() {
+                wake_ups.add_in(wake.runtime.as_ref(), task);
             }
         };
         let through = look.wake(&index.ranges, |who, first, last| match who {
@@ -69,8 +86,6 @@ impl Hub {
         let Some(through) = through else { return false };
         self.dispatched.fetch_max(through, Ordering::AcqRel);
         drop(index);
-        let mut wake_ups: WakeUps<Arc<Wake>> = WakeUps::new(|wake| wake.notify.notify_one());
-        woken.into_iter().for_each(|wake| wake_ups.add(wake.runtime.clone(), wake));
         wake_ups.run();
         true
     }

@@ -7,12 +7,14 @@
 //! Invariant: a revision is published before anybody who waits for it is answered, so a watcher made after an answer
 //! starts above it.
 
+mod copies;
 mod dispatch;
 mod guard;
 mod history;
 mod lull;
 mod notices;
 mod outbox;
+mod seldom;
 mod source;
 mod task;
 #[cfg(test)]
@@ -30,10 +32,12 @@ use tokio_util::sync::CancellationToken;
 
 use crate::memory::{Budget, Charge, Part};
 use crate::metrics::SendLoop;
+use crate::places::{Apart, Places};
 
 pub use outbox::Responses;
 pub use source::Source;
 
+use copies::Copies;
 use dispatch::{Index, Wake};
 use history::History;
 
@@ -110,10 +114,12 @@ pub struct WatchHub(Arc<Hub>);
 
 struct Hub {
     settings: Settings,
-    feed: Mutex<Feed>,
+    /// Streams lock it all the time, and only read the fields beside it.
+    feed: Apart<Mutex<Feed>>,
     /// Where events find their previous values. Empty while nobody wants those. It has a lock of its own, because streams wait for that of `feed`.
     recent: Mutex<Recent>,
     recent_charge: Charge,
+    copies: Copies,
     history: History,
     index: Mutex<Index>,
     /// The newest revision whose events are in the ring (or were, or nobody watched).
@@ -138,8 +144,15 @@ struct Counters {
     slow_watchers: AtomicI64,
     /// Watchers that want previous values.
     with_previous: AtomicI64,
-    pending_events: AtomicI64,
-    events_total: AtomicU64,
+    events: Places<Events>,
+}
+
+/// Events for clients, counted in one place.
+#[derive(Default)]
+struct Events {
+    queued: AtomicU64,
+    sent: AtomicU64,
+    dropped: AtomicU64,
 }
 
 impl WatchHub {
@@ -154,9 +167,10 @@ impl WatchHub {
         let stopped = CancellationToken::new();
         let hub = Hub {
             settings,
-            feed: Mutex::new(Feed::new(revision, settings.ring)),
+            feed: Apart(Mutex::new(Feed::new(revision, settings.ring))),
             recent: Mutex::new(Recent::new(settings.recent_bytes_max)),
             recent_charge: budget.charge(Part::Versions, 0),
+            copies: Copies::default(),
             history: History::new(Arc::clone(&budget)),
             index: Mutex::new(Index { ranges: IntervalIndex::default(), streams: Slab::new() }),
             published: AtomicI64::new(revision),
@@ -189,7 +203,7 @@ impl WatchHub {
         }
         // Encoding happens outside of the lock, and not at all when nobody watches.
         let watched = hub.feed().streams() > 0;
-        let watchers = usize::try_from(hub.counters.watchers.load(Ordering::Relaxed)).unwrap_or(0);
+        let watchers = gauge(&hub.counters.watchers);
         let is_quick = left_out.is_empty() && events.len().saturating_mul(watchers.max(1)) <= DISPATCHED_AT_ONCE_MAX;
         let encoded = watched.then(|| encode(events));
         if let Some(encoded) = &encoded {
@@ -244,6 +258,7 @@ impl WatchHub {
         drop(feed);
         drop(index);
         drop(before);
+        hub.copies.forget();
         hub.work.notify_one();
     }
 
@@ -253,21 +268,23 @@ impl WatchHub {
     }
 
     pub fn counts(&self) -> Counts {
-        let Counters { watchers, slow_watchers, pending_events, events_total, .. } = &*self.0.counters;
-        let gauge = |value: &AtomicI64| usize::try_from(value.load(Ordering::Relaxed)).unwrap_or(0);
+        let Counters { watchers, slow_watchers, events, .. } = &*self.0.counters;
+        let sum = |of: fn(&Events) -> &AtomicU64| events.all().map(|one| of(one).load(Ordering::Relaxed)).sum::<u64>();
+        let (sent, dropped) = (sum(|events| &events.sent), sum(|events| &events.dropped));
+        let pending = sum(|events| &events.queued).saturating_sub(sent + dropped);
         Counts {
             streams: self.0.feed().streams(),
             watchers: gauge(watchers),
             slow_watchers: gauge(slow_watchers),
-            pending_events: gauge(pending_events),
-            events_total: events_total.load(Ordering::Relaxed),
+            pending_events: usize::try_from(pending).unwrap_or(usize::MAX),
+            events_total: sent,
         }
     }
 }
 
 impl Hub {
     fn feed(&self) -> MutexGuard<'_, Feed> {
-        lock(&self.feed)
+        lock(&self.feed.0)
     }
 
     fn wants_previous(&self) -> bool {
@@ -312,6 +329,10 @@ impl Hub {
         drop(events);
         lock(&self.index).streams.remove(stream);
     }
+}
+
+fn gauge(count: &AtomicI64) -> usize {
+    usize::try_from(count.load(Ordering::Relaxed)).unwrap_or(0)
 }
 
 /// A panic ends the process; until then what the lock holds is as good as it was.

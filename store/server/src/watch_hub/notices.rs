@@ -1,6 +1,8 @@
 //! What a stream seldom hears of: that it must end, or that permissions have changed. Whoever waits for such a thing takes a lock that all
 //! streams share, each time that it looks. So here it is looked at only after a wake-up, and not for each event.
 
+use std::task::{Context, Poll, ready};
+
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
@@ -31,15 +33,19 @@ impl Notices {
         Notices(ends.into_iter().chain(permissions.map(changed)).collect())
     }
 
-    /// Completes when the stream must end, with the status for its client, or when permissions have changed, with `None`.
-    pub async fn next(&mut self) -> Option<Status> {
-        match self.0.next().await? {
+    /// Ready when the stream must end, with the status for its client, or when permissions have changed, with `None`.
+    pub fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Option<Status>> {
+        Poll::Ready(ready!(self.0.poll_next_unpin(context)).and_then(|notice| match notice {
             Notice::End(status) => Some(status),
             Notice::Permissions(permissions) => {
                 self.0.push(changed(permissions));
                 None
             }
-        }
+        }))
+    }
+
+    pub async fn next(&mut self) -> Option<Status> {
+        std::future::poll_fn(|context| self.poll_next(context)).await
     }
 }
 

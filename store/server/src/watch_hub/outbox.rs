@@ -1,16 +1,15 @@
 //! The queue between a stream's task and its client, where each side can wait for the other. Its content is `quorate_core::watch::Queue`.
 
 use std::pin::Pin;
-use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll, Waker};
 
 use quorate_core::watch::{Message, Queue};
-use tokio::sync::Notify;
 use tokio_stream::Stream;
 use tonic::Status;
 
-use super::{Counters, lock};
+use super::{Counters, Events, lock};
 use crate::memory::{Budget, Charge, Part};
 
 /// The task's end.
@@ -21,8 +20,6 @@ pub struct Responses(Arc<Shared>);
 
 struct Shared {
     ends: Mutex<Ends>,
-    /// Wakes the task: there is room, or the client is gone.
-    drained: Notify,
     counters: Arc<Counters>,
     budget: Arc<Budget>,
     /// What waits here.
@@ -38,6 +35,17 @@ struct Ends {
     reader: Option<Waker>,
     /// The task was told that there is no room, and waits to hear that there is.
     starved: bool,
+    /// The task has yet to hear that there is room, or that the client is gone.
+    is_drained: bool,
+    writer: Option<Waker>,
+}
+
+/// Wakes the task: there is room, or the client is gone.
+fn tell_drained(mut ends: MutexGuard<'_, Ends>) {
+    ends.is_drained = true;
+    let writer = ends.writer.take();
+    drop(ends);
+    writer.into_iter().for_each(Waker::wake);
 }
 
 /// What becomes of the task at the other end.
@@ -53,7 +61,7 @@ enum TaskState {
 
 pub(super) fn outbox(counters: Arc<Counters>, budget: &Arc<Budget>) -> (Outbox, Responses) {
     let (budget, charge) = (Arc::clone(budget), budget.charge(Part::Watches, 0));
-    let shared = Arc::new(Shared { ends: Mutex::default(), drained: Notify::new(), counters, budget, charge });
+    let shared = Arc::new(Shared { ends: Mutex::default(), counters, budget, charge });
     (Outbox(Arc::clone(&shared)), Responses(shared))
 }
 
@@ -64,9 +72,8 @@ impl Shared {
         ends.queue.has_room() && (ends.queue.is_empty() || !self.budget.is_short())
     }
 
-    fn count(&self, added: usize, removed: usize) {
-        let change = i64::try_from(added).unwrap_or(i64::MAX) - i64::try_from(removed).unwrap_or(i64::MAX);
-        self.counters.pending_events.fetch_add(change, Ordering::Relaxed);
+    fn count(&self, counter: fn(&Events) -> &AtomicU64, events: usize) {
+        counter(self.counters.events.here()).fetch_add(events as u64, Ordering::Relaxed);
     }
 }
 
@@ -80,7 +87,7 @@ impl Outbox {
         if ends.abandoned {
             return;
         }
-        self.0.count(messages.iter().map(|message| message.events.len()).sum(), 0);
+        self.0.count(|events| &events.queued, messages.iter().map(|message| message.events.len()).sum());
         messages.into_iter().for_each(|message| ends.queue.push(message));
         self.0.charge.set(ends.queue.bytes());
         if let Some(reader) = ends.reader.take() {
@@ -95,14 +102,15 @@ impl Outbox {
         let dropped = ends.queue.purge(watch_id);
         self.0.charge.set(ends.queue.bytes());
         drop(ends);
-        self.0.count(0, dropped);
+        self.0.count(|events| &events.dropped, dropped);
     }
 
-    pub fn has_room(&self) -> bool {
+    /// Whether it takes more events. `None` if the client is gone.
+    pub fn has_room(&self) -> Option<bool> {
         let mut ends = lock(&self.0.ends);
         let room = self.0.has_room(&ends);
         ends.starved = !room;
-        room
+        (!ends.abandoned).then_some(room)
     }
 
     pub fn takes_requests(&self) -> bool {
@@ -113,9 +121,14 @@ impl Outbox {
         lock(&self.0.ends).abandoned
     }
 
-    /// Returns when the client has read something since the last call, or is gone.
-    pub async fn drained(&self) {
-        self.0.drained.notified().await;
+    /// Ready if the client has made room since the last time, or is gone.
+    pub fn poll_drained(&self, context: &Context<'_>) -> Poll<()> {
+        let mut ends = lock(&self.0.ends);
+        if std::mem::take(&mut ends.is_drained) {
+            return Poll::Ready(());
+        }
+        ends.writer = Some(context.waker().clone());
+        Poll::Pending
     }
 
     /// The stream is over, for this reason.
@@ -152,16 +165,16 @@ impl Stream for Responses {
             let room = ends.starved && self.0.has_room(&ends);
             ends.starved &= !room;
             let requests = !took_requests && ends.queue.takes_requests();
-            drop(ends);
-            self.0.count(0, message.events.len());
-            self.0.counters.events_total.fetch_add(message.events.len() as u64, Ordering::Relaxed);
+            self.0.count(|events| &events.sent, message.events.len());
             if room || requests {
-                self.0.drained.notify_one();
+                tell_drained(ends);
             }
             return Poll::Ready(Some(Ok(message)));
         }
         if matches!(ends.task, TaskState::Runs) {
-            ends.reader = Some(context.waker().clone());
+            if !ends.reader.as_ref().is_some_and(|reader| reader.will_wake(context.waker())) {
+                ends.reader = Some(context.waker().clone());
+            }
             return Poll::Pending;
         }
         match std::mem::replace(&mut ends.task, TaskState::Ended) {
@@ -177,8 +190,7 @@ impl Drop for Responses {
         ends.abandoned = true;
         let dropped = ends.queue.clear();
         self.0.charge.set(0);
-        self.0.count(0, dropped);
-        drop(ends);
-        self.0.drained.notify_one();
+        self.0.count(|events| &events.dropped, dropped);
+        tell_drained(ends);
     }
 }

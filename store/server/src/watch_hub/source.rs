@@ -8,7 +8,7 @@ use quorate_api::Error;
 use quorate_api::etcdserverpb::ResponseHeader;
 use quorate_core::backend::View;
 use quorate_core::mvcc;
-use quorate_core::watch::{KeyRange, Port, Ring, Stretch};
+use quorate_core::watch::{Block, KeyRange, Port, Ring, Stretch};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -104,6 +104,10 @@ impl<S: Source> Port for Member<S> {
 
     fn ring<T>(&self, look: impl FnOnce(&Ring) -> T) -> T {
         look(self.hub.feed().ring())
+    }
+
+    fn copy(&self, revision: i64) -> Option<Arc<Block>> {
+        self.hub.copies.get(revision, || self.ring(|ring| ring.range(revision, revision, 1, usize::MAX)?.pop()))
     }
 
     fn published(&self) -> i64 {

@@ -1,11 +1,11 @@
 //! One client stream: reads its requests, and makes messages for as long as the client takes them. The decisions are those of
 //! `quorate_core::watch::Session`.
 
-use std::future;
+use std::future::{self, poll_fn};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::task::Poll;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use quorate_api::Error;
@@ -13,7 +13,7 @@ use quorate_api::etcdserverpb as pb;
 use quorate_core::watch::{Handled, Message, Next, Port, Session, take_back_parts};
 use tokio::sync::{AcquireError, OwnedSemaphorePermit};
 use tokio::time::{Instant, Sleep};
-use tokio_stream::{Stream, StreamExt};
+use tokio_stream::Stream;
 use tonic::Status;
 
 use super::dispatch::Wake;
@@ -21,6 +21,7 @@ use super::guard::{self, Guard};
 use super::lull::Lull;
 use super::notices::Notices;
 use super::outbox::{Outbox, Responses, outbox};
+use super::seldom::Seldom;
 use super::source::{Failed, Member};
 use super::{Hub, Source, WatchHub, lock};
 use crate::memory::Part;
@@ -53,9 +54,9 @@ impl WatchHub {
             outbox,
             session,
             guard,
-            notices,
+            others: Others { notices, progress: Box::pin(tokio::time::sleep_until(next_tick(&self.0))) },
+            seldom: Seldom::new(),
             counted: Counted::default(),
-            progress: Box::pin(tokio::time::sleep_until(next_tick(&self.0))),
             read_due: None,
             lull: Lull::default(),
             turn: None,
@@ -109,7 +110,7 @@ async fn turn_to_look_up(hub: &Hub, outbox: &Outbox, notices: &mut Notices) -> R
             }
             turn = &mut turn => return turn.map_err(|_| Error::Stopped.into()),
             // The client has read something, or is gone.
-            () = outbox.drained() => {}
+            () = poll_fn(|context| outbox.poll_drained(context)) => {}
         }
     }
     Err(End::ClientGone)
@@ -130,15 +131,56 @@ struct Task<S: Source> {
     outbox: Outbox,
     session: Session,
     guard: Guard,
-    notices: Notices,
+    others: Others,
+    /// Stands before `others`, the outbox and the requests.
+    seldom: Seldom,
     /// As it stands in the hub's counters.
     counted: Counted,
-    progress: Pin<Box<Sleep>>,
     /// The log is not read before it.
     read_due: Option<Instant>,
     lull: Lull,
     /// While it waits to read the log.
     turn: Option<Turn>,
+}
+
+/// What a stream waits for beside events and its client.
+struct Others {
+    notices: Notices,
+    progress: Pin<Box<Sleep>>,
+}
+
+/// What has happened, other than an event.
+enum Heard {
+    /// Permissions have changed, or the client has made room, or is gone.
+    Change,
+    Tick,
+    Request(Box<pb::WatchRequest>),
+    LastRequest,
+    End(Box<Status>),
+}
+
+impl Others {
+    /// Requests come last, because only of them there can be any number.
+    fn poll<R>(&mut self, context: &mut Context<'_>, outbox: &Outbox, requests: Option<&mut R>) -> Poll<Heard>
+    where
+        R: Stream<Item = Result<pb::WatchRequest, Status>> + Unpin,
+    {
+        if let Poll::Ready(status) = self.notices.poll_next(context) {
+            return Poll::Ready(status.map_or(Heard::Change, |status| Heard::End(status.into())));
+        }
+        if self.progress.as_mut().poll(context).is_ready() {
+            return Poll::Ready(Heard::Tick);
+        }
+        if outbox.poll_drained(context).is_ready() {
+            return Poll::Ready(Heard::Change);
+        }
+        let Some(requests) = requests.filter(|_| outbox.takes_requests()) else { return Poll::Pending };
+        Pin::new(requests).poll_next(context).map(|request| match request {
+            Some(Ok(request)) => Heard::Request(request.into()),
+            Some(Err(status)) => Heard::End(status.into()),
+            None => Heard::LastRequest,
+        })
+    }
 }
 
 /// Why a stream ends.
@@ -195,10 +237,7 @@ impl<S: Source> Task<S> {
         let mut half_closed = false;
         let mut needs_log = false;
         loop {
-            if self.outbox.is_abandoned() {
-                return End::ClientGone;
-            }
-            let room = self.outbox.has_room();
+            let Some(room) = self.outbox.has_room() else { return End::ClientGone };
             let next = if room {
                 match self.deliver().await {
                     Ok(next) => next,
@@ -217,19 +256,26 @@ impl<S: Source> Task<S> {
             }
             // Without live watchers, new events do not matter before the log was read.
             let only_reads = next.read_log && self.session.watchers().are_all_lagging();
+            let mut hear = |context: &mut Context<'_>| {
+                self.others.poll(context, &self.outbox, (!half_closed).then_some(&mut *requests))
+            };
             let done = tokio::select! {
-                // Changed permissions are looked at before the next messages are sent.
-                status = self.notices.next() => status.map_or(Ok(()), |status| Err(End::With(status))),
-                request = requests.next(), if !half_closed && self.outbox.takes_requests() => match request {
-                    Some(Ok(request)) => {
-                        Box::pin(self.handle(request)).await;
+                heard = poll_fn(|context| self.seldom.poll(context, &mut hear)) => match heard {
+                    // Changed permissions are looked at before the next messages are sent.
+                    Heard::Change => Ok(()),
+                    Heard::Tick => {
+                        self.tick();
                         Ok(())
                     }
-                    Some(Err(status)) => Err(End::With(status)),
-                    None => {
+                    Heard::Request(request) => {
+                        Box::pin(self.handle(*request)).await;
+                        Ok(())
+                    }
+                    Heard::LastRequest => {
                         half_closed = true;
                         Ok(())
                     }
+                    Heard::End(status) => Err(End::With(*status)),
                 },
                 // It stands behind the requests, and `select!` begins at a random branch. So a request that waits is mostly taken first, but many
                 // of them cannot keep the log from being read.
@@ -237,14 +283,7 @@ impl<S: Source> Task<S> {
                     Ok(turn) => Box::pin(self.catch_up(turn)).await,
                     Err(end) => Err(end),
                 },
-                () = self.wake.notify.notified(), if room && !next.more && !only_reads => Ok(()),
-                () = self.outbox.drained() => Ok(()),
-                () = self.progress.as_mut() => {
-                    let _timer = self.member.hub.send_loop.progress.start_timer();
-                    self.session.tick(&self.member);
-                    self.progress.as_mut().reset(next_tick(&self.member.hub));
-                    Ok(())
-                }
+                () = poll_fn(|context| self.wake.poll(context)), if room && !next.more && !only_reads => Ok(()),
                 () = future::ready(()), if next.more => {
                     tokio::task::consume_budget().await;
                     Ok(())
@@ -254,6 +293,12 @@ impl<S: Source> Task<S> {
                 return end;
             }
         }
+    }
+
+    fn tick(&mut self) {
+        let _timer = self.member.hub.send_loop.progress.start_timer();
+        self.session.tick(&self.member);
+        self.others.progress.as_mut().reset(next_tick(&self.member.hub));
     }
 
     /// Makes at most one chunk of messages.
@@ -275,7 +320,8 @@ impl<S: Source> Task<S> {
         self.turn = None;
         // The chunk may have left the ring before its turn comes, and is not in the outbox yet.
         let held = self.member.hub.budget.charge(Part::Watches, self.session.unfinished_bytes());
-        let turn = turn_to_look_up(&self.member.hub, &self.outbox, &mut self.notices).await?;
+        let turn = turn_to_look_up(&self.member.hub, &self.outbox, &mut self.others.notices).await?;
+        self.seldom.look_again();
         let began = Instant::now();
         let made = self.elsewhere(move |session, member| {
             let made = session.look_up(member);

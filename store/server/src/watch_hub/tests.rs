@@ -1,5 +1,6 @@
 //! The hub over a real state machine in memory, with clients that read when the test says so.
 
+mod crowd;
 mod fixture;
 mod install;
 mod model;
@@ -575,7 +576,7 @@ async fn the_first_stream_holds_up_nobody_who_publishes_and_the_next_one_begins_
     std::thread::scope(|threads| {
         threads.spawn(|| drop(hub.open()));
         let deadline = Instant::now() + Duration::from_secs(60);
-        while hub.feed.try_lock().map_or(0, |feed| feed.streams()) == 0 {
+        while hub.feed.0.try_lock().map_or(0, |feed| feed.streams()) == 0 {
             assert!(Instant::now() < deadline, "it waits for the index, and the others for it");
             std::thread::yield_now();
         }

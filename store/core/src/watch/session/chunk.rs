@@ -28,12 +28,12 @@ const CHUNK_BYTES_MAX: usize = 1 << 20;
 /// The same while memory is short. A client that reads nothing holds about three chunks.
 const SHORT_CHUNK_BYTES_MAX: usize = 16 << 10;
 
-/// A read of the log ends with the stretch in which it has read or looked at so many rows, whether their events are needed or not. This takes some
-/// milliseconds, in which the stream's requests and live watchers wait.
+/// A read of the log ends with the stretch in which it has read or looked at so many rows, whether their events are needed or not. The stream's
+/// requests and live watchers wait meanwhile.
 pub(super) const LOG_ROWS_MAX: usize = 16_000;
 
-/// The same for the first read after a watcher came that needs the log. It takes about a millisecond. A client that creates many watchers one after the other
-/// waits so long for each of them. It is not less, so that a message can carry as many revisions as one out of the ring.
+/// The same for the first read after a watcher came that needs the log. A client that creates many watchers one after the other
+/// waits for such a read each time. It is not less, so that a message can carry as many revisions as one out of the ring.
 pub(super) const LOG_ROWS_MIN: usize = 2 * MESSAGE_REVISIONS_MAX;
 
 fn chunk_bytes_max<P: Port>(port: &P) -> usize {
@@ -87,7 +87,11 @@ pub(super) struct CaughtUp {
 /// Delivers the next chunk of the ring to the live watchers.
 pub(super) fn live<P: Port>(port: &P, stream: &mut Stream) -> Chunk {
     let Some((from, to)) = stream.live() else { return Chunk::default() };
-    let blocks = port.ring(|ring| ring.range(from, to, RING_REVISIONS_MAX, chunk_bytes_max(port)));
+    let copy = (from == to).then(|| port.copy(from)).flatten();
+    let blocks = copy.map(|block| vec![block]).or_else(|| {
+        let bytes_max = chunk_bytes_max(port);
+        port.ring(|ring| ring.range(from, to, RING_REVISIONS_MAX, bytes_max))
+    });
     match blocks {
         Some(blocks) => {
             let was_published = !blocks.is_empty() || port.is_ending();
@@ -217,7 +221,7 @@ fn read_shared<P: Port>(
     let mut collector = mvcc::Collector::new(view, from, limits);
     // The rows that were read or looked at, and all that were passed.
     let (mut work, mut passed) = (0, 0);
-    while next < end {
+    'stretches: while next < end {
         // The sweep deletes rows of the compact revision, too.
         let is_shared = next.main > state.compact_revision;
         let kept = is_shared.then(|| port.stretch(view, next)).flatten();
@@ -241,11 +245,11 @@ fn read_shared<P: Port>(
         let mut visited = 0;
         for change in stretch.changes(revisions.clone(), &ranges) {
             if !collector.take(&change, stream.lagging_wants(change.revision.main, change.key, is_delete(&change)))? {
-                return Ok(collector.finish(change.revision.main));
+                break 'stretches;
             }
             visited += 1;
         }
-        work += ranges.len().max(visited);
+        work += ranges.len().min(stretch.rows()).max(visited);
         passed += stretch.rows();
         next = revisions.end;
     }
