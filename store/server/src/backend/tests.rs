@@ -267,8 +267,9 @@ fn a_later_write_of_a_batch_wins() {
 
 #[test]
 fn keys_are_the_same_from_memory_as_from_the_database() {
-    /// Twice as many as are kept.
+    /// Twice as many as are kept, of this length.
     const KEYS: u32 = 8_192;
+    let key_of = |number: u32| (number % KEYS).to_be_bytes().repeat(40);
     for seed in 0..3 {
         let directory = TempDir::new().unwrap();
         let backend = open(&directory);
@@ -277,7 +278,7 @@ fn keys_are_the_same_from_memory_as_from_the_database() {
         for index in 1..=200 {
             let mut change = batch(index, &[]);
             for _ in 0..100 {
-                let key = (random.next_u32() % KEYS).to_be_bytes().to_vec();
+                let key = key_of(random.next_u32());
                 match random.next_u32() % 4 {
                     0 => change.delete(Family::Keys, key),
                     _ => change.put(Family::Keys, key, random.next_u32().to_be_bytes().to_vec()),
@@ -287,7 +288,7 @@ fn keys_are_the_same_from_memory_as_from_the_database() {
             // A snapshot reads the database itself.
             let (live, snapshot) = (backend.live(), backend.snapshot());
             for _ in 0..100 {
-                let key = (random.next_u32() % KEYS).to_be_bytes();
+                let key = key_of(random.next_u32());
                 let (found, stored) =
                     (live.get(Family::Keys, &key).unwrap(), snapshot.get(Family::Keys, &key).unwrap());
                 assert_eq!(found, stored, "seed {seed}, batch {index}, key {key:?}");
