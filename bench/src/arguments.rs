@@ -10,6 +10,7 @@ use serde::Serialize;
 
 use crate::cell::{Cell, Load};
 use crate::error::{Error, Result};
+use crate::floor::{self, Floor};
 use crate::job::Job;
 use crate::picture::Picture;
 use crate::sections::with_other_suites;
@@ -38,6 +39,9 @@ pub enum Command {
     Soak(Soak),
     /// Let many clients write at once to three members of Quorate, then of etcd, that had nothing to do for a while
     Burst(Burst),
+    /// One member of the floor, as `run --floor` starts it
+    #[command(hide = true)]
+    Floor(Floor),
 }
 
 /// Which servers, and where they write.
@@ -161,6 +165,10 @@ pub struct Run {
     /// Let the servers write to memory and not to the disk
     #[arg(long)]
     pub in_memory: bool,
+    /// Also measure the floor, a server that does no more than speak HTTP/2, sync and write to RocksDB; `--suite full` always does. It serves put,
+    /// txn-put, get, get-serializable, churn, watch, keys-only and, alone, keep-alive: without TLS, with nothing beside and below 5 GB
+    #[arg(long)]
+    pub floor: bool,
     /// Keys that are there from the beginning
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(LIST_KEYS..=100_000_000))]
     pub keys: Option<u64>,
@@ -213,6 +221,8 @@ pub struct Plan {
     pub rounds: u16,
     /// Length of one measurement.
     pub seconds: u64,
+    /// Whether the floor is measured where it can be.
+    pub floor: bool,
 }
 
 impl Run {
@@ -243,6 +253,9 @@ impl Run {
         if let Some(cell) = cells.iter().find(|cell| cell.keys < LIST_KEYS) {
             return Err(Error::Options(format!("{} keys are too few for lists: there must be {LIST_KEYS}", cell.keys)));
         }
+        if self.floor && !cells.iter().any(floor::serves) {
+            return Err(Error::Options("the floor serves none of these rows: see --help, or leave out --floor".into()));
+        }
         let (rounds, seconds) = self.suite.length();
         let rounds = if self.against.is_some() { ROUNDS_AGAINST } else { rounds };
         Ok(Plan {
@@ -250,6 +263,7 @@ impl Run {
             cells,
             rounds: self.rounds.unwrap_or(rounds),
             seconds: self.seconds.unwrap_or(seconds),
+            floor: self.floor || self.suite == Suite::Full && self.workload.is_none(),
         })
     }
 
@@ -300,7 +314,7 @@ impl Run {
         let mut words = vec!["quorate-bench run".to_owned()];
         words.extend(options.into_iter().filter_map(|(name, value)| Some(format!("--{name} {}", value?))));
         words.extend(
-            [("tls", self.tls), ("in-memory", self.in_memory)]
+            [("tls", self.tls), ("in-memory", self.in_memory), ("floor", self.floor)]
                 .iter()
                 .filter(|(_, is_given)| *is_given)
                 .map(|(name, _)| format!("--{name}")),

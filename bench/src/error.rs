@@ -82,6 +82,9 @@ pub enum Error {
     /// HTTP/2 failed.
     #[error("the HTTP/2 stream failed: {0}")]
     Http2(#[from] h2::Error),
+    /// The database of the floor failed.
+    #[error("RocksDB failed: {0}")]
+    RocksDb(#[from] rocksdb::Error),
     /// The server answered with an error.
     #[error("the server refused a request: grpc-status {status}: {message}")]
     Refused {

@@ -19,12 +19,12 @@ use crate::error::{Error, Result};
 use crate::tls;
 
 /// Compression flag and length before each message.
-const PREFIX: usize = 5;
+pub(crate) const PREFIX: usize = 5;
 /// Flow-control windows in bytes, so large that no answer waits for one.
-const STREAM_WINDOW: u32 = 1 << 20;
-const CONNECTION_WINDOW: u32 = 1 << 24;
+pub(crate) const STREAM_WINDOW: u32 = 1 << 20;
+pub(crate) const CONNECTION_WINDOW: u32 = 1 << 24;
 /// The header that tells how a call ended.
-const STATUS: &str = "grpc-status";
+pub(crate) const STATUS: &str = "grpc-status";
 /// Before a request is sent again that was refused.
 pub const AFTER_REFUSAL: Duration = Duration::from_millis(10);
 /// For so long a request is sent again.
@@ -100,7 +100,7 @@ impl Channel {
         let (answer, mut body) = self.sender.send_request(request(method), false)?;
         body.send_data(framed, true)?;
         let (head, mut body) = answer.await?.into_parts();
-        let message = read(&mut body).await?;
+        let message = read_body(&mut body).await?;
         match body.trailers().await? {
             Some(trailers) => succeeded(&trailers)?,
             // An error without a message comes in the head alone.
@@ -210,7 +210,7 @@ fn request(method: &Uri) -> Request<()> {
 }
 
 /// All data of a body; one piece, as it is nearly always, is not copied.
-async fn read(body: &mut RecvStream) -> Result<Bytes> {
+pub(crate) async fn read_body(body: &mut RecvStream) -> Result<Bytes> {
     let (mut first, mut whole) = (Bytes::new(), BytesMut::new());
     while let Some(piece) = body.data().await {
         let piece = piece?;
@@ -243,7 +243,7 @@ fn passes(error: &Error) -> bool {
 }
 
 /// Takes the first message, if all of it is there.
-fn first_message(received: &mut BytesMut) -> Result<Option<Bytes>> {
+pub(crate) fn first_message(received: &mut BytesMut) -> Result<Option<Bytes>> {
     let Some(&[_, a, b, c, d]) = received.first_chunk::<PREFIX>() else { return Ok(None) };
     let length = usize::try_from(u32::from_be_bytes([a, b, c, d])).expect("32 bits fit");
     if received.len() < PREFIX + length {
@@ -252,7 +252,7 @@ fn first_message(received: &mut BytesMut) -> Result<Option<Bytes>> {
     unframe(received.split_to(PREFIX + length).freeze()).map(Some)
 }
 
-fn unframe(mut framed: Bytes) -> Result<Bytes> {
+pub(crate) fn unframe(mut framed: Bytes) -> Result<Bytes> {
     let broken = |found: String| Error::WrongAnswer { operation: "a call", found };
     if framed.len() < PREFIX {
         return Err(broken(format!("{} bytes, fewer than the prefix of a message", framed.len())));

@@ -6,7 +6,7 @@
 //! requests of [`workload`], in a closed loop or by [`open_loop`], [`fan_out`], [`renewals`] or [`expiry`], while it may do a [`job`] beside, such as
 //! a [`backup`]; [`process`] reads what it cost in the [`window`]. Each round gives a [`measurement`] of each, and all of them a [`report`]: [`summary`] makes medians and
 //! ratios with [`statistics`], [`change`] says what a change of Quorate is worth, and [`page`] with its [`sections`], [`picture`] and [`table`] show all that with the facts of
-//! [`machine`].
+//! [`machine`]. [`floor`] is a third server, which shows what no tuning can save.
 //! [`soak`] loads three members of each for long instead, and judges whether they keep their pace; [`burst`] loads them all at once.
 
 pub mod arguments;
@@ -18,6 +18,7 @@ pub mod comparison;
 pub mod error;
 pub mod expiry;
 pub mod fan_out;
+pub mod floor;
 pub mod folder;
 pub mod grpc;
 pub mod job;

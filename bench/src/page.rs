@@ -2,6 +2,7 @@
 
 use crate::cell::{CONNECTIONS, Load};
 use crate::change;
+use crate::floor::share;
 use crate::job::Job;
 use crate::measurement::Measurement;
 use crate::picture::{Bar, Picture, bars};
@@ -17,6 +18,15 @@ use crate::window::WARM_UP;
 use crate::workload::{DELETIONS, KEYS, KEYS_PER_TXN, LIST_KEYS, PAGE_KEYS, VALUE_BYTES};
 
 const MIB: f64 = 1_048_576.0;
+
+/// Stands above the table of the floor.
+const FLOOR: &str = "\
+### The floor
+
+The floor is a third server in the same rounds (`--floor`). It does only what any store must do that is made of Quorate's parts: it speaks HTTP/2 by the same
+library, syncs each batch of writes on a majority, and writes the three rows of a change to RocksDB. It has no elections, checks, metrics or leases, and
+looks up no single key. Its one thread also waits for the disk, and a single client asks its leader. So no tuning takes Quorate below it, and a store that
+stays responsive beside a slow disk cannot reach it.";
 
 /// A column of figures.
 struct Column {
@@ -99,7 +109,8 @@ fn seconds(of: Option<f64>) -> String {
     of.map_or_else(|| "-".into(), |seconds| format!("{seconds:.2}"))
 }
 
-fn ratio(of: Option<Spread>) -> String {
+/// With its spread, if it has one.
+pub fn ratio(of: Option<Spread>) -> String {
     match of {
         None => "-".into(),
         // A single round has no spread.
@@ -175,6 +186,7 @@ fn section(runs: &[Report], stem: &str) -> (String, Vec<Picture>) {
         parts.push(table::markdown(&change::within(&measurements)));
     }
     parts.extend(runs.iter().map(origin));
+    parts.extend(share::table(&summary).map(|floor| format!("{FLOOR}\n\n{}", table::markdown(&floor))));
     (parts.join("\n\n") + "\n\n", pictures)
 }
 
@@ -221,7 +233,7 @@ and with `--output docs/performance.md` replaces it here. With `--output FILE.js
 Each ratio is Quorate's figure over the other server's in the same round: the median, with the least and the most in brackets. For op/s more is better, for
 all others less is. In the pictures the thin line goes from the least to the most; a bar is grey if Quorate was better in some rounds and worse in others.
 Servers, loader and other programs share the processors, so CPU per operation says more than throughput does. [store/README.md](../store/README.md#what-a-request-costs)
-shows where that CPU goes, and how much of it no code of Quorate can save.
+says what Quorate does beyond [the floor](#the-floor).
 
 {sections}## {AFTER_RESULTS}
 

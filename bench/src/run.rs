@@ -21,11 +21,11 @@ use crate::server::{Kind, Server, client_beside};
 use crate::soak::cluster::{Cluster, Members};
 use crate::soak::reading::Disk;
 use crate::statistics::float;
-use crate::suite::{Step, steps};
+use crate::suite::{FLOOR, Step, steps, with_floor};
 use crate::summary::summarize;
 use crate::window::{Ended, Window};
 use crate::workload::{DELETIONS, Source, Workload};
-use crate::{change, loader, page, process, table};
+use crate::{change, floor, loader, page, process, table};
 
 /// Seed of all keys and values: every run asks for the same.
 const SEED: u64 = 1;
@@ -53,12 +53,15 @@ pub async fn run(arguments: &Run) -> Result<()> {
     allow_open_files(&plan.cells)?;
     let folders = [Some(&data), memory.as_ref()].map(|folder| folder.map(|folder| folder.0.clone()));
     let length = Duration::from_secs(plan.seconds);
-    let mut bench = Bench { kinds, programs, client, folders, length, kept: [None, None], most: Vec::new() };
+    let ([other, quorate], kinds) = (programs, [kinds[0], kinds[1], Kind::Floor]);
+    let programs = [other, quorate, data.hold(Kind::Floor.name(), &Kind::Floor.program(None)?)?];
+    let mut bench = Bench { kinds, programs, client, folders, length, kept: Default::default(), most: Vec::new() };
 
     let (summary, measurements, failures) = (Vec::new(), Vec::new(), Vec::new());
     let mut report = Report { title: plan.title, machine, versions, command, summary, measurements, failures };
     arguments.output.write_figures(&report)?;
-    let (steps, mut failed) = (steps(&plan.cells, plan.rounds), Vec::new());
+    let steps = steps(&plan.cells, plan.rounds);
+    let (steps, mut failed) = (if plan.floor { with_floor(&steps) } else { steps }, Vec::new());
     for (number, step) in (1..).zip(&steps) {
         if failed.contains(&step.cell) {
             continue;
@@ -83,6 +86,9 @@ pub async fn run(arguments: &Run) -> Result<()> {
     drop(bench);
 
     println!("{}", table::aligned(&page::results(&report.summary)));
+    if let Some(floor) = floor::share::table(&report.summary) {
+        println!("\n{}\n", table::aligned(&floor));
+    }
     if kinds[0] == Kind::Baseline {
         println!("\n{}\n", table::aligned(&change::within(&report.measurements)));
     }
@@ -92,9 +98,10 @@ pub async fn run(arguments: &Run) -> Result<()> {
 }
 
 /// Refuses what would fill the disk after an hour.
-fn check_room(Plan { cells, seconds, .. }: &Plan, in_memory: bool, folder: &Path) -> Result<()> {
+fn check_room(Plan { cells, seconds, floor, .. }: &Plan, in_memory: bool, folder: &Path) -> Result<()> {
     let written = cells.iter().filter(|cell| cell.in_memory == in_memory);
-    let needed = written.map(|cell| cell.needed_bytes(*seconds)).max().unwrap_or(0);
+    let of_floor = |cell: &Cell| u64::from(*floor && floor::serves(cell)) * u64::from(cell.members) * cell.payload();
+    let needed = written.map(|cell| cell.needed_bytes(*seconds) + of_floor(cell)).max().unwrap_or(0);
     let free = free_bytes(folder)?;
     if free < needed { Err(Error::NoRoom { path: folder.into(), free, needed }) } else { Ok(()) }
 }
@@ -126,8 +133,9 @@ fn allow_open_files(cells: &[Cell]) -> Result<()> {
 
 /// What lasts from one measurement to the next.
 struct Bench {
-    kinds: [Kind; 2],
-    programs: [PathBuf; 2],
+    /// By [`Step::side`].
+    kinds: [Kind; 3],
+    programs: [PathBuf; 3],
     /// `quoratectl`, if a cell needs it.
     client: Option<PathBuf>,
     /// On the disk, and in memory.
@@ -135,7 +143,7 @@ struct Bench {
     /// The shortest window.
     length: Duration,
     /// A cluster of each server with its data, which stands still while the other is measured.
-    kept: [Option<(Cell, Cluster)>; 2],
+    kept: [Option<(Cell, Cluster)>; 3],
     /// How many requests a second the other server answered at most.
     most: Vec<(Cell, f64)>,
 }
@@ -175,6 +183,7 @@ impl Bench {
         let Step { cell, side, .. } = step;
         if cell.is_alone() {
             self.kept[1 - side] = None;
+            self.kept[FLOOR] = None;
         }
         let source = Source::new(SEED).over(cell.keys, cell.value_bytes);
         let (mut cluster, start) = self.cluster(cell, side, &source).await?;
@@ -376,7 +385,7 @@ mod tests {
     fn what_would_fill_the_disk_is_refused_before_it_begins() {
         let folder = tempfile::tempdir().unwrap();
         let endless = Cell { keys: 1 << 50, value_bytes: 1, ..Cell::default() };
-        let plan = Plan { title: String::new(), cells: vec![endless], rounds: 1, seconds: 1 };
+        let plan = Plan { title: String::new(), cells: vec![endless], rounds: 1, seconds: 1, floor: false };
         let refusal = check_room(&plan, false, folder.path()).unwrap_err().to_string();
         assert!(refusal.contains("--gigabytes"), "{refusal}");
         check_room(&plan, true, folder.path()).unwrap();

@@ -35,6 +35,8 @@ pub enum Kind {
     Baseline,
     /// Ours.
     Quorate,
+    /// This program as the least that a server must do ([`crate::floor`]).
+    Floor,
 }
 
 impl Kind {
@@ -44,6 +46,7 @@ impl Kind {
             Self::Etcd => "etcd",
             Self::Baseline => "baseline",
             Self::Quorate => "quorate",
+            Self::Floor => "floor",
         }
     }
 
@@ -55,6 +58,9 @@ impl Kind {
             Self::Quorate => {
                 let remedy = "run `scripts/cargo build --release -p quorate` or pass --quorate PATH";
                 (target_folder().join("release/quorate"), remedy)
+            }
+            Self::Floor => {
+                (std::env::current_exe().map_err(Error::file("/proc/self/exe"))?, "start this program again")
             }
         };
         let path = given.cloned().unwrap_or(usual);
@@ -92,6 +98,7 @@ fn stated_version(kind: Kind, text: &str) -> Option<&str> {
     let label = match kind {
         Kind::Etcd => "etcd Version:",
         Kind::Baseline | Kind::Quorate => "Quorate Version:",
+        Kind::Floor => "quorate-bench",
     };
     text.lines().find_map(|line| line.strip_prefix(label)).map(str::trim)
 }

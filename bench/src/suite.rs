@@ -3,6 +3,7 @@
 use clap::ValueEnum;
 
 use crate::cell::{Cell, Load};
+use crate::floor;
 use crate::job::Job;
 use crate::workload::Workload;
 
@@ -24,7 +25,7 @@ pub const CHOSEN: &str = "Chosen workloads";
 pub enum Suite {
     /// Puts and gets with 1 and 256 clients on one member, six rounds of 3 s: under ten minutes
     Quick,
-    /// Every workload, on one member and some on three and five, with TLS, in memory and at fixed rates, six rounds of 3 s: an hour
+    /// Every workload, on one member and some on three and five, with TLS, in memory and at fixed rates, with the floor, six rounds of 3 s: 80 minutes
     Full,
     /// The latency of puts while lists, snapshots and other heavy work run, three rounds of at least 10 s: 40 minutes
     Contention,
@@ -204,8 +205,18 @@ pub struct Step {
     pub round: u16,
     /// What is measured.
     pub cell: Cell,
-    /// Which of the two servers.
+    /// Which of the two servers, or [`FLOOR`].
     pub side: usize,
+}
+
+/// The side of the floor.
+pub const FLOOR: usize = 2;
+
+/// The same steps, and one for the floor behind both servers wherever it can be measured.
+pub fn with_floor(steps: &[Step]) -> Vec<Step> {
+    let floor = |last: &Step| floor::serves(&last.cell).then_some(Step { side: FLOOR, ..*last });
+    let rounds = steps.chunk_by(|one, next| (one.round, one.cell) == (next.round, next.cell));
+    rounds.flat_map(|round| round.iter().copied().chain(round.last().and_then(floor))).collect()
 }
 
 /// All measurements in their order. The servers take turns, and in every other round the second is the first, so that what changes with time, and
@@ -280,6 +291,13 @@ mod tests {
             steps(&cells, 2).iter().map(|step| (step.round, step.cell.clients, step.side)).collect();
         let expected = [(1, 1, 0), (1, 1, 1), (1, 256, 0), (1, 256, 1), (2, 1, 1), (2, 1, 0), (2, 256, 1), (2, 256, 0)];
         assert_eq!(order, expected);
+    }
+
+    #[test]
+    fn the_floor_follows_both_servers_in_the_rows_that_it_serves() {
+        let cells = Group::of(&[Workload::Count, Workload::Churn]).cells();
+        let sides: Vec<usize> = with_floor(&steps(&cells, 2)).iter().map(|step| step.side).collect();
+        assert_eq!(sides, [0, 1, 0, 1, FLOOR, 1, 0, 1, 0, FLOOR]);
     }
 
     #[test]

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 
 use crate::cell::Cell;
+use crate::floor::share::Share;
 use crate::measurement::Measurement;
 use crate::server::Kind;
 use crate::statistics::{Spread, float};
@@ -20,6 +21,9 @@ pub struct Summary {
     pub servers: BTreeMap<Kind, Figures>,
     /// Quorate's over the other's.
     pub ratio: Ratios,
+    /// If it was measured, too.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub floor: Option<Share>,
 }
 
 /// Medians of one server's rounds; units as in [`Measurement`].
@@ -79,7 +83,7 @@ pub fn cells(measurements: &[Measurement]) -> Vec<Cell> {
 pub fn rounds<'a>(measurements: &'a [Measurement], cell: &Cell) -> Vec<[&'a Measurement; 2]> {
     let of = |is_quorate: bool| {
         let belongs = move |done: &&Measurement| done.cell == *cell && (done.server == Kind::Quorate) == is_quorate;
-        measurements.iter().filter(belongs)
+        measurements.iter().filter(|done| done.server != Kind::Floor).filter(belongs)
     };
     let pair = |quorate: &'a Measurement| Some([of(false).find(|other| other.round == quorate.round)?, quorate]);
     of(true).filter_map(pair).collect()
@@ -92,7 +96,7 @@ fn row(cell: Cell, measurements: &[Measurement]) -> Option<Summary> {
         let of: Vec<&Measurement> = rounds.iter().map(|round| round[side]).collect();
         servers.insert(of.first()?.server, figures(&of)?);
     }
-    Some(Summary { cell, servers, ratio: ratios(&rounds) })
+    Some(Summary { cell, servers, ratio: ratios(&rounds), floor: Share::of(measurements, &cell) })
 }
 
 fn figures(rounds: &[&Measurement]) -> Option<Figures> {

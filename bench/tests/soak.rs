@@ -9,8 +9,17 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::{Mutex, PoisonError};
 
+use clap::ValueEnum;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use quorate_bench::cell::Cell;
+use quorate_bench::grpc::Channel;
+use quorate_bench::job::newest_revision;
+use quorate_bench::server::Kind;
+use quorate_bench::soak::cluster::{Cluster, Members};
+use quorate_bench::window::Ended;
+use quorate_bench::workload::{LIST_KEYS, Source, VALUE_BYTES, Workload};
+use quorate_bench::{floor, loader};
 use serde_json::Value;
 
 /// Who is answered so late has met a machine that stood still. Servers refuse requests then, and should.
@@ -94,7 +103,7 @@ fn rows() -> Vec<&'static str> {
         "--workload put,txn-put,get,get-serializable,get-beside-lists,keep-alive,keep-alive-many,churn,watch,watch-one-stream,expiry --clients 8 --keys 20000",
         "--workload list,page,page-pinned,count,keys-only,list-deleted,put --load closed --clients 8 --in-memory --keys 20000",
         "--workload put --load 5% --beside list,defragmentation,return --keys 10000",
-        "--workload put --clients 8 --members 5 --keys 20000",
+        "--workload put --clients 8 --members 5 --keys 20000 --floor",
         "--workload get,count --clients 8 --keys 31000 --value-bytes 8192",
     ];
     if std::env::var_os("QUORATE_TEST_LONG").is_some() { long.to_vec() } else { vec![usual] }
@@ -134,6 +143,44 @@ fn a_run_shows_both_servers_and_its_file_can_be_compared_and_made_a_page() {
     }
 }
 
+/// The loader checks every answer, and waits for every event.
+#[test]
+fn the_floor_answers_its_workloads_alone_and_at_each_of_five_members() {
+    let _one = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let (folder, source) = (tempfile::tempdir().unwrap(), Source::new(1).over(LIST_KEYS, VALUE_BYTES));
+    let measure = async |members: u16| {
+        let cells = Workload::value_variants().iter().map(|workload| Cell {
+            workload: *workload,
+            clients: 5,
+            members,
+            ..Cell::default()
+        });
+        let cells: Vec<Cell> = cells.filter(floor::serves).collect();
+        let program = Path::new(env!("CARGO_BIN_EXE_quorate-bench"));
+        let data = folder.path().join(members.to_string());
+        let cluster = Cluster::of(cells[0].shape(), Kind::Floor, program, &data).await.unwrap();
+        let (endpoints, pids) = cluster.members.iter().map(|member| (member.endpoint(), member.pid())).unzip();
+        let members = Members { endpoints, pids };
+        loader::prepare(members.endpoints[0], &source).await.unwrap();
+        for cell in &cells {
+            // The window is empty: the load is that of the warm-up, and all of it has to be answered.
+            let window = loader::drive(&members, (cell, None), &source, async { Ok(Ended::default()) }).await;
+            window.unwrap_or_else(|error| panic!("{}: {error}", cell.name()));
+        }
+        let mut revisions = Vec::new();
+        for endpoint in &members.endpoints {
+            revisions.push(newest_revision(&mut Channel::open(*endpoint).await.unwrap()).await.unwrap());
+        }
+        let prepared = i64::try_from(LIST_KEYS).unwrap() + 1;
+        assert!(revisions.iter().all(|revision| *revision == revisions[0] && *revision > prepared), "{revisions:?}");
+    };
+    tokio::task::LocalSet::new().block_on(&runtime, async {
+        measure(1).await;
+        measure(5).await;
+    });
+}
+
 #[test]
 fn a_row_that_fails_is_named_and_the_others_are_measured() {
     let _one = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
@@ -146,7 +193,7 @@ fn a_row_that_fails_is_named_and_the_others_are_measured() {
     fs::write(&broken, script).unwrap();
     fs::set_permissions(&broken, Permissions::from_mode(0o755)).unwrap();
     let mut command = Command::new(env!("CARGO_BIN_EXE_quorate-bench"));
-    command.args("run --workload get --clients 1 --members 3,1 --keys 10000 --seconds 1 --rounds 1".split(' '));
+    command.args("run --workload get --clients 1 --members 3,1 --keys 10000 --seconds 1 --rounds 1 --floor".split(' '));
     command.arg("--quorate").arg(quorate()).arg("--against").arg(&broken);
     let output = command.arg("--data").arg(folder.path().join("data")).arg("--output").arg(&json).output().unwrap();
     assert_eq!(output.status.code(), Some(1), "{output:?}");
@@ -156,6 +203,7 @@ fn a_row_that_fails_is_named_and_the_others_are_measured() {
         panic!("{report}")
     };
     assert_eq!(row["members"], 1);
+    assert!(row["floor"]["of_quorate"]["median"].as_f64() > Some(0.0), "{row}");
     let failure = failure.as_str().unwrap();
     assert!(failure.starts_with("get, 1 client, 3 members") && failure.contains("only alone"), "{failure}");
 }

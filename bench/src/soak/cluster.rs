@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 
 use crate::error::Result;
+use crate::floor;
 use crate::grpc::{Channel, Endpoint};
 use crate::server::{Kind, Server, data_of, free_addresses, member_flags};
 
@@ -71,11 +72,14 @@ impl Cluster {
         let url = |address: &SocketAddr| format!("{}://{address}", shape.scheme());
         let all: Vec<String> = names.iter().zip(peers).map(|(name, peer)| format!("{name}={}", url(peer))).collect();
         let mut members = Vec::new();
-        for ((name, client), peer) in names.iter().zip(clients).zip(peers) {
+        for (number, ((name, client), peer)) in names.iter().zip(clients).zip(peers).enumerate() {
             let folder = folder.join(name);
             let data = data_of(&folder).display().to_string();
-            let mut flags = member_flags(name, &data, (&url(client), &url(peer)), &all.join(","));
-            flags.extend(own_flags(kind, shape));
+            let flags = match kind {
+                Kind::Floor => floor::flags(&data, *client, peers[0], (number, shape.members)),
+                _ => [member_flags(name, &data, (&url(client), &url(peer)), &all.join(",")), own_flags(kind, shape)]
+                    .concat(),
+            };
             let endpoint = Endpoint { address: *client, is_secure: shape.is_secure };
             members.push(Server::spawn(kind, program, &folder, endpoint, flags)?);
         }

@@ -97,7 +97,7 @@ pub async fn run(arguments: &Soak) -> Result<()> {
 /// For how long the load on a server counts, in seconds.
 fn seconds_of(kind: Kind, arguments: &Soak) -> u64 {
     match kind {
-        Kind::Quorate | Kind::Baseline => arguments.seconds,
+        Kind::Quorate | Kind::Baseline | Kind::Floor => arguments.seconds,
         Kind::Etcd => arguments.etcd_seconds.unwrap_or(arguments.seconds).min(arguments.seconds),
     }
 }
