@@ -33,6 +33,7 @@ pub struct FullDisk {
     others: OthersRoom,
     asked_ms: Option<u64>,
     left_behind: bool,
+    may_lead: bool,
 }
 
 fn knows_alarm(process: &Process, member: MemberId) -> bool {
@@ -76,6 +77,10 @@ impl Cluster {
         };
         let log_waits = !process.jobs.is_empty() && process.syncing.is_none();
         let is_stuck = log_waits || (database_is_full && process.held.is_some());
+        let may_lead = go_on.map_or(process.disk.may_lead, |go_on| !go_on) && !is_stuck;
+        if std::mem::replace(&mut process.disk.may_lead, may_lead) != may_lead {
+            process.events.push(Event::MayLead { may_lead });
+        }
         let left_behind = is_stuck && (process.disk.left_behind || go_on == Some(true));
         if std::mem::replace(&mut process.disk.left_behind, left_behind) != left_behind {
             process.events.push(Event::LeftBehind { left_behind });
