@@ -108,6 +108,18 @@ impl Output {
         named.chain(if end == PAGE { &self.write_page } else { &self.json }).map(PathBuf::as_path)
     }
 
+    /// Refuses at once what would fail when everything is measured.
+    ///
+    /// # Errors
+    /// The folder of a file does not exist.
+    pub fn check(&self) -> Result<()> {
+        let lacks_folder = |file: &&Path| !file.with_file_name(".").is_dir();
+        match self.files(PAGE).chain(self.files(FIGURES)).find(lacks_folder) {
+            Some(file) => Err(Error::Options(format!("there is no folder for {}: make it first", file.display()))),
+            None => Ok(()),
+        }
+    }
+
     /// Writes what was asked for.
     ///
     /// # Errors
@@ -411,6 +423,13 @@ impl Soak {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_file_without_a_folder_is_refused_before_anything_is_measured() {
+        let checked = |file: &str| Output { files: vec![file.into()], ..Output::default() }.check();
+        assert!(checked("page.md").is_ok() && checked("/tmp/figures.json").is_ok());
+        assert!(checked("/nowhere/page.md").unwrap_err().to_string().contains("/nowhere/page.md"));
+    }
 
     fn run(arguments: &[&str]) -> Run {
         let all = ["quorate-bench", "run"].iter().chain(arguments);

@@ -176,10 +176,9 @@ impl Cell {
         }
         if self.payload() >= GIGABYTE {
             parts.push(format!("{} GB", self.payload() / GIGABYTE));
-        } else if self.keys != usual.keys {
-            parts.push(format!("{} keys", self.keys));
-        } else if self.value_bytes != usual.value_bytes {
-            parts.push(format!("values of {} B", self.value_bytes));
+        } else {
+            parts.extend((self.keys != usual.keys).then(|| format!("{} keys", self.keys)));
+            parts.extend((self.value_bytes != usual.value_bytes).then(|| format!("values of {} B", self.value_bytes)));
         }
         let name = parts.join(", ");
         if self.beside == Job::Nothing { name } else { format!("{name}, beside {}", self.beside.text()) }
@@ -208,6 +207,7 @@ mod tests {
             (Cell { clients: 256, members: 3, tls: true, ..usual }, "put, 256 clients, 3 members, TLS"),
             (Cell { load: Load::Part(70), in_memory: true, ..usual }, "put, 70 % load, in memory"),
             (Cell { keys: 1_000_000, ..usual }, "put, 1 client, 1000000 keys"),
+            (Cell { keys: 10_000, value_bytes: 9, ..usual }, "put, 1 client, 10000 keys, values of 9 B"),
             (Cell { workload: Workload::Watch, clients: 1000, ..usual }, "watch, 1000 streams"),
             (
                 Cell { load: Load::Rate(500), keys: 1_000_000, value_bytes: 1024, beside: Job::Snapshot, ..usual },

@@ -17,6 +17,10 @@ impl Folder {
         if let Some(parent) = path.parent() {
             fs::create_dir_all(parent).map_err(Error::file(parent))?;
         }
+        if path.exists() {
+            let remedy = "remove it if a run that was killed has left it, or name one that is not there yet";
+            return Err(Error::Options(format!("the folder {} exists already: {remedy}", path.display())));
+        }
         fs::create_dir(&path).map_err(Error::file(&path))?;
         Ok(Self(path))
     }

@@ -39,7 +39,7 @@ fn measure(command: Command) -> Result<()> {
             Command::Run(arguments) => run::run(arguments).await,
             Command::Compare(arguments) => change::compare(arguments),
             Command::Page(arguments) => {
-                let reports = arguments.files.iter().map(|file| Report::read(file)).collect::<Result<Vec<_>>>()?;
+                let reports = Report::read_all(&arguments.files)?;
                 write_page(&arguments.output, |stem| page::render(&reports, stem))
             }
             Command::Soak(arguments) => soak::run(arguments).await,

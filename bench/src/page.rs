@@ -2,7 +2,6 @@
 
 use crate::cell::{CONNECTIONS, Load};
 use crate::change;
-use crate::floor::share;
 use crate::job::Job;
 use crate::measurement::Measurement;
 use crate::picture::{Bar, Picture, bars};
@@ -25,8 +24,8 @@ const FLOOR: &str = "\
 
 The floor is a third server in the same rounds (`--floor`). It does only what any store must do that is made of Quorate's parts: it speaks HTTP/2 by the same
 library, syncs each batch of writes on a majority, and writes the three rows of a change to RocksDB. It has no elections, checks, metrics or leases, and
-looks up no single key. Its one thread also waits for the disk, and a single client asks its leader. So no tuning takes Quorate below it, and a store that
-stays responsive beside a slow disk cannot reach it.";
+looks up no single key. Its one thread also waits for the disk. So it shows what tuning could reach at best; a store that stays responsive
+beside a slow disk needs more threads, and takes more.";
 
 /// A column of figures.
 struct Column {
@@ -105,12 +104,28 @@ pub fn results(summary: &[Summary]) -> Table {
     Table { heading: heading.map(String::from).collect(), rows }
 }
 
+/// A line for each row that has a floor; none if no row has.
+pub fn floor(summary: &[Summary]) -> Option<Table> {
+    let other = summary.first()?.servers.keys().next()?.name();
+    let line = |row: &Summary| {
+        let floor = row.floor?;
+        let cpu = |of: &Figures| of.user_us_per_operation + of.system_us_per_operation;
+        let each = row.servers.values().map(cpu).chain([floor.cpu_us_per_operation]).map(|us| format!("{us:.1}"));
+        let ratios = [row.ratio.cpu_per_operation, floor.of_other, floor.of_quorate].map(ratio);
+        Some([row.cell.name()].into_iter().chain(each).chain(ratios).collect())
+    };
+    let heading = format!(
+        "CPU for an operation|{other} µs|quorate µs|floor µs|quorate / {other}|floor / {other}|floor / quorate"
+    );
+    let rows: Vec<Vec<String>> = summary.iter().filter_map(line).collect();
+    (!rows.is_empty()).then(|| Table { heading: heading.split('|').map(String::from).collect(), rows })
+}
+
 fn seconds(of: Option<f64>) -> String {
     of.map_or_else(|| "-".into(), |seconds| format!("{seconds:.2}"))
 }
 
-/// With its spread, if it has one.
-pub fn ratio(of: Option<Spread>) -> String {
+fn ratio(of: Option<Spread>) -> String {
     match of {
         None => "-".into(),
         // A single round has no spread.
@@ -186,7 +201,7 @@ fn section(runs: &[Report], stem: &str) -> (String, Vec<Picture>) {
         parts.push(table::markdown(&change::within(&measurements)));
     }
     parts.extend(runs.iter().map(origin));
-    parts.extend(share::table(&summary).map(|floor| format!("{FLOOR}\n\n{}", table::markdown(&floor))));
+    parts.extend(floor(&summary).map(|floor| format!("{FLOOR}\n\n{}", table::markdown(&floor))));
     (parts.join("\n\n") + "\n\n", pictures)
 }
 
@@ -233,7 +248,7 @@ and with `--output docs/performance.md` replaces it here. With `--output FILE.js
 Each ratio is Quorate's figure over the other server's in the same round: the median, with the least and the most in brackets. For op/s more is better, for
 all others less is. In the pictures the thin line goes from the least to the most; a bar is grey if Quorate was better in some rounds and worse in others.
 Servers, loader and other programs share the processors, so CPU per operation says more than throughput does. [store/README.md](../store/README.md#what-a-request-costs)
-says what Quorate does beyond [the floor](#the-floor).
+says what Quorate does beyond the floor, which `--floor` measures.
 
 {sections}## {AFTER_RESULTS}
 
@@ -248,7 +263,7 @@ says what Quorate does beyond [the floor](#the-floor).
 - Each measurement has a new process with new data: {keys} keys of 16 B with random values of {value} B, where a row says nothing else, written in transactions of {txn}. From 250 MB on the data are
   written once, and a round starts the server on them and waits until it has tidied up, unless the last one deleted keys or left many old revisions; from 5 GB on one server has all its rounds before the other, and from 20 GB on it is not restarted.
   When all that was written is on the disk, the load begins, and after {warm_up} s of it the window.
-- Clients ask for random ones of these keys over at most {connections} connections, each when it has the answer to its last request. Every answer is checked. A request that is refused as one of too many, or as unavailable, is sent again after 10 ms.
+- Clients ask for random ones of these keys over at most {connections} connections, each when it has the answer to its last request. They use all members in turn, beginning with the leader. Every answer is checked. A request that is refused as one of too many, or as unavailable, is sent again after 10 ms.
 - `50 % load` is half of the rate that etcd answers to 256 clients. Then requests are sent when they are due, whether or not others were answered, and latency counts from that time.
 - `put` overwrites a key, and `txn-put` does it in a transaction; `get` is linearizable, and `get-serializable` is served by the member alone; `get-beside-lists` is `get` while one more client reads lists; `keep-alive` renews a lease on an open stream, and `keep-alive-many` {LEASES} leases in turn, each client {BATCH} at a time.
 - `list` reads {list} keys, `page` {page} with the number of all behind them, `page-pinned` the same at an earlier revision, `keys-only` all without their values, and `count` counts them (from some million keys on, Quorate's [index for counts](../store/README.md#counts) is still being built when the window begins); `1 GB` is a million keys of 1 KiB. `list-deleted` lists all keys after they were created and deleted {DELETIONS} times.
@@ -257,7 +272,7 @@ says what Quorate does beyond [the floor](#the-floor).
 - `expiry` lets leases end within one second, each with a key; an operation is a lease, and its latency is the time from its end until a watcher hears that the key is deleted.
 - Beside heavy work the window lasts until that is done, and at least as long as the command says. `a late watcher` catches up with {late} revisions, `a compaction` removes a million at full speed (`physical`), and `a follower's return` lasts until one that missed all writes of the keys serves again.
 - `a continuous backup` is `quoratectl backup follow`, which writes every change into a folder on the same disk during the whole window, after a `backup create`. etcd has none, and is measured without.
-- CPU is the time of the servers' processes in `/proc/PID/stat`, bytes written are `write_bytes` in `/proc/PID/io`, peak RSS is `VmHWM` since the process started, and `start s` is the time until a linearizable read is answered (without data, where they are written only then).
+- CPU is the time of the servers' processes in `/proc/PID/stat`, which has steps of 10 ms, bytes written are `write_bytes` in `/proc/PID/io`, peak RSS is `VmHWM` since the process started, and `start s` is the time until a linearizable read is answered (without data, where they are written only then).
 - The bytes written include the zeros with which Quorate fills new segments of its log, 64 MiB at a time, until it has enough of them to recycle.
 - Where the page cache has large folios (seen with ext4 on Linux 6.18), `write_bytes` counts a whole folio of up to 2 MiB for a small write, although the disk gets only the blocks that changed.
 ",
@@ -351,6 +366,18 @@ mod tests {
             page.contains("| refused |") && !render(&[report()], "performance").0.contains("| refused |"),
             "{page}"
         );
+    }
+
+    #[test]
+    fn the_floor_is_compared_with_both_servers_and_taken_for_neither() {
+        assert!(super::floor(&summarize(&three_rounds())).is_none());
+        let floor = |round, system_us_per_operation| Measurement {
+            system_us_per_operation,
+            ..crate::summary::tests::measured(Kind::Floor, round, 1.0)
+        };
+        let measurements = [vec![floor(1, 0.0), floor(3, 6.0)], three_rounds()].concat();
+        let line = super::floor(&summarize(&measurements)).unwrap().rows.concat().join("|");
+        assert_eq!(line, "put, 1 client|40.0|20.0|13.0|0.50×|0.33× (0.25–0.40)|0.65× (0.50–0.80)");
     }
 
     #[test]

@@ -1,13 +1,14 @@
 //! The results of a run as a file, which can be read again.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Error, Result};
 use crate::machine::Machine;
 use crate::measurement::Measurement;
+use crate::server::Kind;
 use crate::summary::{Summary, summarize};
 
 /// Everything about a run.
@@ -45,6 +46,25 @@ impl Report {
         report.summary = summarize(&report.measurements);
         Ok(report)
     }
+
+    /// Reads the files of one page.
+    ///
+    /// # Errors
+    /// As [`Report::read`], or one table would have ratios to etcd and to another build.
+    pub fn read_all(files: &[PathBuf]) -> Result<Vec<Self>> {
+        let reports = files.iter().map(|file| Self::read(file)).collect::<Result<Vec<_>>>()?;
+        let has_baseline = |report: &Self| report.measurements.iter().any(|done| done.server == Kind::Baseline);
+        let is_mixed =
+            |pair: &[Self]| pair[0].title == pair[1].title && has_baseline(&pair[0]) != has_baseline(&pair[1]);
+        match reports.windows(2).position(is_mixed) {
+            Some(at) => Err(Error::Options(format!(
+                "of {} and {} only one was measured beside etcd: give each a page of its own",
+                files[at].display(),
+                files[at + 1].display()
+            ))),
+            None => Ok(reports),
+        }
+    }
 }
 
 #[cfg(test)]
@@ -73,6 +93,10 @@ pub(crate) mod tests {
         let written = serde_json::to_string(&report())?;
         fs::write(&file, &written)?;
         assert_eq!(serde_json::to_string(&Report::read(&file)?)?, written);
+        let against = folder.path().join("against.json");
+        fs::write(&against, written.replace(r#""server":"etcd""#, r#""server":"baseline""#))?;
+        assert_eq!(Report::read_all(&[file.clone(), file.clone()])?.len(), 2);
+        assert!(Report::read_all(&[file.clone(), against]).unwrap_err().to_string().contains("only one was measured"));
         fs::write(&file, "{}")?;
         assert!(Report::read(&file).unwrap_err().to_string().contains("holds no results"));
         Ok(())

@@ -37,6 +37,7 @@ const TIDY_UP_MAX: Duration = Duration::from_secs(600);
 /// Runs the plan, prints its results and writes what the arguments ask for.
 pub async fn run(arguments: &Run) -> Result<()> {
     let (plan, command) = (arguments.plan()?, arguments.command());
+    arguments.output.check()?;
     let kinds = [if arguments.against.is_some() { Kind::Baseline } else { Kind::Etcd }, Kind::Quorate];
     let other = arguments.against.as_ref().or(arguments.servers.etcd.as_ref());
     let programs = [kinds[0].program(other)?, kinds[1].program(arguments.servers.quorate.as_ref())?];
@@ -86,7 +87,7 @@ pub async fn run(arguments: &Run) -> Result<()> {
     drop(bench);
 
     println!("{}", table::aligned(&page::results(&report.summary)));
-    if let Some(floor) = floor::share::table(&report.summary) {
+    if let Some(floor) = page::floor(&report.summary) {
         println!("\n{}\n", table::aligned(&floor));
     }
     if kinds[0] == Kind::Baseline {
@@ -203,10 +204,14 @@ impl Bench {
             cluster.wait_until_serving().await?;
             loader::prepare(endpoint, &source).await?;
         }
-        let members = Members {
+        let mut members = Members {
             endpoints: cluster.members.iter().map(Server::endpoint).collect(),
             pids: cluster.members.iter().map(Server::pid).collect(),
         };
+        // The first member of the floor leads.
+        if side != FLOOR {
+            members.put_leader_first().await?;
+        }
         let since = newest_revision(&mut Channel::open(endpoint).await?).await?;
         if cell.beside.revisions() > 0 {
             loader::overwrite(&members, cell.beside.revisions(), &source).await?;

@@ -118,6 +118,17 @@ pub fn member_flags(name: &str, data: &str, (client, peer): (&str, &str), cluste
     pairs.into_iter().map(|(name, value)| format!("--{name}={value}")).collect()
 }
 
+/// The words that start a member of the floor, after the name of this program.
+pub fn floor_flags(
+    data: &str,
+    client: SocketAddr,
+    leader: SocketAddr,
+    (number, members): (usize, usize),
+) -> Vec<String> {
+    let options = format!("floor --client={client} --leader={leader} --members={members} --number={number}");
+    options.split(' ').map(String::from).chain([format!("--data={data}")]).collect()
+}
+
 /// A running server. Dropping it kills it and removes its data; it also ends with the thread that started it, which is the loader's only one.
 #[derive(Debug)]
 pub struct Server {

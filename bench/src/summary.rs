@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 
 use crate::cell::Cell;
-use crate::floor::share::Share;
 use crate::measurement::Measurement;
 use crate::server::Kind;
 use crate::statistics::{Spread, float};
@@ -61,6 +60,34 @@ pub struct Ratios {
     pub start: Option<Spread>,
     pub disk: Option<Spread>,
     pub job: Option<Spread>,
+}
+
+/// The floor in one cell.
+#[derive(Debug, Clone, Copy, Serialize)]
+pub struct Share {
+    /// The median of its rounds.
+    pub cpu_us_per_operation: f64,
+    /// Its CPU over that of the other server.
+    pub of_other: Option<Spread>,
+    /// Its CPU over Quorate's.
+    pub of_quorate: Option<Spread>,
+}
+
+impl Share {
+    /// Of the rounds that all three have; none if there is no such round.
+    fn of(measurements: &[Measurement], cell: &Cell) -> Option<Self> {
+        let with_floor = |[other, quorate]: [&Measurement; 2]| {
+            let is_floor =
+                |done: &&Measurement| (done.server, done.cell, done.round) == (Kind::Floor, *cell, quorate.round);
+            Some([measurements.iter().find(is_floor)?, other, quorate].map(Measurement::cpu_us_per_operation))
+        };
+        let all: Vec<[f64; 3]> = rounds(measurements, cell).into_iter().filter_map(with_floor).collect();
+        Some(Self {
+            cpu_us_per_operation: Spread::of(all.iter().map(|[floor, ..]| *floor))?.median,
+            of_other: Spread::of_ratios(all.iter().map(|[floor, other, _]| (*floor, *other))),
+            of_quorate: Spread::of_ratios(all.iter().map(|[floor, _, quorate]| (*floor, *quorate))),
+        })
+    }
 }
 
 /// A row for each cell that was measured on both, in the order of the measurements.

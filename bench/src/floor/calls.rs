@@ -9,15 +9,16 @@ use std::task::{Context, Poll};
 use bytes::{Bytes, BytesMut};
 use h2::server::SendResponse;
 use h2::{RecvStream, SendStream};
-use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, header};
+use http::Request;
 use quorate_api::etcdserverpb as pb;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 
+use super::answer::{answer, begin};
 use super::command::Kind;
 use super::member::Member;
 use crate::error::Result;
-use crate::grpc::{CONNECTION_WINDOW, STATUS, STREAM_WINDOW, first_message, frame, read_body, unframe};
+use crate::grpc::{CONNECTION_WINDOW, STREAM_WINDOW, first_message, frame, read_body, unframe};
 use crate::soak::connection::read;
 
 /// Of every lease, for ever.
@@ -89,20 +90,6 @@ async fn renew(mut requests: RecvStream, mut answers: SendStream<Bytes>) -> Resu
         }
     }
     Ok(())
-}
-
-fn begin(respond: &mut SendResponse<Bytes>) -> Result<SendStream<Bytes>> {
-    let mut head = Response::new(());
-    head.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
-    Ok(respond.send_response(head, false)?)
-}
-
-/// Ends a call with its one message, unless the client is gone.
-pub fn answer(mut respond: SendResponse<Bytes>, framed: Bytes) {
-    let success = HeaderMap::from_iter([(HeaderName::from_static(STATUS), HeaderValue::from_static("0"))]);
-    if let Ok(mut body) = begin(&mut respond) {
-        drop(body.send_data(framed, false).and_then(|()| body.send_trailers(success)));
-    }
 }
 
 /// Has HTTP/2 collect frames of up to 1 KiB for one system call, as Quorate does (`store/server/src/listen/stream.rs`).

@@ -11,7 +11,7 @@ use h2::server::SendResponse;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
-use super::calls::answer;
+use super::answer::answer;
 use super::command::{Command, Kind, commands};
 use super::link::{Frame, Incoming, Outgoing};
 use super::log::Log;

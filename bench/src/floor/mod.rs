@@ -4,16 +4,16 @@
 //! It is no store. It has one thread, which also waits for the disk. Its first member always leads. It checks no request, keeps no metrics and no leases,
 //! never reads its log, and answers a read of any key with the value that was written last.
 //!
-//! [`calls`] takes the requests, [`member`] brings them into one order over its [`link`]s and into its [`log`], and [`rows`] carries them out. [`share`]
-//! compares its CPU with that of the others.
+//! [`calls`] takes the requests, [`member`] brings them into one order over its [`link`]s and into its [`log`], and [`rows`] carries them out for
+//! their [`answer`].
 
+pub mod answer;
 pub mod calls;
 pub mod command;
 pub mod link;
 pub mod log;
 pub mod member;
 pub mod rows;
-pub mod share;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -44,12 +44,6 @@ pub struct Floor {
     /// Which one this is, from 0
     #[arg(long, value_name = "N")]
     pub number: u8,
-}
-
-/// The words that start a member, after the name of this program.
-pub fn flags(data: &str, client: SocketAddr, leader: SocketAddr, (number, members): (usize, usize)) -> Vec<String> {
-    let options = format!("floor --client={client} --leader={leader} --members={members} --number={number}");
-    options.split(' ').map(String::from).chain([format!("--data={data}")]).collect()
 }
 
 /// Whether it can be measured in this row.

@@ -8,7 +8,10 @@ use quorate_api::etcdserverpb::request_op::Request;
 use quorate_api::etcdserverpb::response_op::Response;
 use quorate_api::etcdserverpb::{self as pb, ResponseHeader};
 use quorate_api::mvccpb::{Event, KeyValue};
-use rocksdb::{BlockBasedOptions, ColumnFamily, DB, DBCompressionType, Options, ReadOptions, WriteBatch, WriteOptions};
+use rocksdb::{
+    BlockBasedOptions, ColumnFamily, DB, DBCompressionType, IteratorMode, Options, ReadOptions, WriteBatch,
+    WriteOptions,
+};
 
 use super::command::{Command, Kind};
 use crate::error::Result;
@@ -33,7 +36,7 @@ pub struct Rows {
     without_log: WriteOptions,
     /// Counts every change, not only every request.
     revision: i64,
-    /// The last put.
+    /// The last put, or after a start any stored one.
     last: KeyValue,
     /// For one row at a time.
     scratch: Vec<u8>,
@@ -59,7 +62,9 @@ impl Rows {
         let rocks = DB::open_cf_with_opts(&options, folder, [KEYS, VALUES, LOG].map(|name| (name, options.clone())))?;
         let mut without_log = WriteOptions::default();
         without_log.disable_wal(true);
-        let (unwritten, last, scratch) = Default::default();
+        let stored = rocks.iterator_cf(family(&rocks, VALUES), IteratorMode::End).next().transpose()?;
+        let last = read(stored.map(|(_, row)| row.into()).unwrap_or_default())?;
+        let (unwritten, scratch) = Default::default();
         Ok(Self { rocks, unwritten, without_log, revision: 1, last, scratch })
     }
 
@@ -194,8 +199,20 @@ mod tests {
             let answer = rows.carry_out(&Command { origin: 0, kind: Kind::Txn, request }, true)?.unwrap();
             Workload::Churn.check(answer.slice(PREFIX..), &source)?;
         }
-        let count = |name| rows.rocks.iterator_cf(family(&rows.rocks, name), rocksdb::IteratorMode::Start).count();
+        let count = |name| rows.rocks.iterator_cf(family(&rows.rocks, name), IteratorMode::Start).count();
         assert_eq!([KEYS, VALUES, LOG].map(count), [100, 500, 500]);
+        Ok(())
+    }
+
+    #[test]
+    fn a_read_finds_a_value_also_after_a_start_on_earlier_rows() -> Result<()> {
+        let (folder, mut source) = (tempfile::tempdir()?, Source::new(1));
+        for (workload, kind) in [(Workload::Put, Kind::Put), (Workload::Get, Kind::Range)] {
+            let (mut rows, request) = (Rows::open(folder.path())?, workload.request(&mut source, 0).slice(PREFIX..));
+            let answer = rows.carry_out(&Command { origin: 0, kind, request }, true)?.unwrap();
+            workload.check(answer.slice(PREFIX..), &source)?;
+            rows.write()?;
+        }
         Ok(())
     }
 }

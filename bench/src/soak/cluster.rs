@@ -3,10 +3,12 @@
 use std::net::SocketAddr;
 use std::path::Path;
 
+use prost::Message as _;
+use quorate_api::etcdserverpb::{StatusRequest, StatusResponse};
+
 use crate::error::Result;
-use crate::floor;
-use crate::grpc::{Channel, Endpoint};
-use crate::server::{Kind, Server, data_of, free_addresses, member_flags};
+use crate::grpc::{Channel, Endpoint, frame};
+use crate::server::{Kind, Server, data_of, floor_flags, free_addresses, member_flags};
 
 /// As most clusters have.
 pub const MEMBERS: usize = 3;
@@ -42,6 +44,20 @@ pub struct Members {
 }
 
 impl Members {
+    /// Otherwise it would be chance whether the requests of a single client are forwarded.
+    pub async fn put_leader_first(&mut self) -> Result<()> {
+        for place in 1..self.endpoints.len() {
+            let mut channel = Channel::open(self.endpoints[place]).await?;
+            let method = channel.method("/etcdserverpb.Maintenance/Status");
+            let status =
+                StatusResponse::decode(channel.call_until_taken(&method, frame(&StatusRequest {}), || ()).await?);
+            if status.is_ok_and(|status| status.header.is_some_and(|header| header.member_id == status.leader)) {
+                self.endpoints.swap(0, place);
+            }
+        }
+        Ok(())
+    }
+
     /// So many connections, to all members in turn.
     pub async fn connect(&self, count: u16) -> Result<Vec<Channel>> {
         let mut channels = Vec::new();
@@ -76,7 +92,7 @@ impl Cluster {
             let folder = folder.join(name);
             let data = data_of(&folder).display().to_string();
             let flags = match kind {
-                Kind::Floor => floor::flags(&data, *client, peers[0], (number, shape.members)),
+                Kind::Floor => floor_flags(&data, *client, peers[0], (number, shape.members)),
                 _ => [member_flags(name, &data, (&url(client), &url(peer)), &all.join(",")), own_flags(kind, shape)]
                     .concat(),
             };
