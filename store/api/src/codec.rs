@@ -13,7 +13,7 @@ use tonic_prost::ProstDecoder;
 /// Most requests and answers fit into this. A longer one gets the memory that it needs, in one step.
 const BUFFER_BYTES: usize = 512;
 /// Messages of a stream that are ready at the same time are sent together, up to about this size, as in tonic.
-pub const TOGETHER_BYTES: usize = 32 << 10;
+const TOGETHER_BYTES: usize = 32 << 10;
 
 /// The buffer sizes of a call.
 pub fn settings() -> BufferSettings {

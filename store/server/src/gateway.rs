@@ -99,7 +99,10 @@ impl Gateway {
         call.headers_mut().insert(TE, HeaderValue::from_static("trailers"));
         let response = self.router.call(call).await;
         match route.server_streams {
-            true => Ok(answer::stream(response, route.output.clone(), budget.clone()).await),
+            true => {
+                Ok(answer::stream(response, route.output.clone(), (budget.clone(), crate::rpc::part_of(route.method)))
+                    .await)
+            }
             false => answer::single(response, route.output.clone(), budget).await,
         }
     }

@@ -3,7 +3,8 @@
 //!
 //! What is under way is only counted, never cut off half-way; when the budget is full, new requests are refused (`rpc/router`) and
 //! streams take no more events (`watch_hub`): they read them from the log later. So it is passed by what was admitted before, at most. A list is
-//! refused while it is read, when it does not fit (`Room`).
+//! refused while it is read, when it does not fit (`Room`). Requests always have a quarter of it, however much is held for watchers: to refuse them
+//! would free none of that.
 //! What has a bound of its own and does not grow with clients is not counted: RocksDB and the recent values beside it, the log's tail, the ring of
 //! recent events. The index for counts and the versions for watchers have bounds, too, but they are counted, because they grow with the keys.
 
@@ -23,6 +24,9 @@ const DEFAULT_BYTES_MIN: usize = 64 << 20;
 
 /// What a turn reads for its answers may take this part, also when the budget is full: their calls were admitted before.
 const ANSWERS_PART: usize = 4;
+
+/// What is held for watchers leaves this part to others.
+const KEPT_FROM_WATCHERS_PART: usize = 4;
 
 /// Who holds memory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -52,6 +56,10 @@ impl Part {
         Part::Versions,
         Part::History,
     ];
+
+    fn is_for_watchers(self) -> bool {
+        matches!(self, Part::Watches | Part::Versions | Part::History)
+    }
 
     /// Its label in metrics.
     pub fn label(self) -> &'static str {
@@ -94,7 +102,17 @@ impl Budget {
 
     /// Bytes that may be charged before it is full.
     pub fn left(&self) -> usize {
-        self.bytes_max.saturating_sub(Part::ALL.into_iter().map(|part| self.charged(part)).sum::<usize>())
+        let watchers = self.charged_for(true).min(self.bytes_max - self.bytes_max / KEPT_FROM_WATCHERS_PART);
+        (self.bytes_max - watchers).saturating_sub(self.charged_for(false))
+    }
+
+    fn charged_for(&self, watchers: bool) -> usize {
+        Part::ALL.into_iter().filter(|part| part.is_for_watchers() == watchers).map(|part| self.charged(part)).sum()
+    }
+
+    /// As `is_full`, but for watchers everything counts that is held for them.
+    fn is_full_for(&self, part: Part) -> bool {
+        self.is_full() || part.is_for_watchers() && self.charged_for(true) + self.charged_for(false) >= self.bytes_max
     }
 
     /// Bytes that a turn may read for its answers: what was promised to them is theirs, whatever others hold.
@@ -161,6 +179,12 @@ impl Charge {
         self.account.change(self.part, 0, bytes);
     }
 
+    /// Takes back bytes that were added.
+    pub fn take(&self, bytes: usize) {
+        self.bytes.fetch_sub(bytes, Ordering::Relaxed);
+        self.account.change(self.part, bytes, 0);
+    }
+
     /// From now on so many.
     pub fn set(&self, bytes: usize) {
         let before = self.bytes.swap(bytes, Ordering::Relaxed);
@@ -189,6 +213,7 @@ pub struct Room {
     held: AtomicUsize,
     /// Begins with the second step.
     charge: OnceLock<Charge>,
+    part: Part,
 }
 
 /// More than a single key takes, by default.
@@ -203,7 +228,12 @@ pub const HELD_TIMES: usize = 2;
 
 impl Room {
     pub fn new(budget: &Arc<Budget>) -> Room {
-        Room { budget: budget.clone(), held: AtomicUsize::new(0), charge: OnceLock::new() }
+        Room { budget: budget.clone(), held: AtomicUsize::new(0), charge: OnceLock::new(), part: Part::Answers }
+    }
+
+    /// The same without the part of the budget that is kept for requests.
+    pub fn for_watchers(self) -> Room {
+        Room { part: Part::Watches, ..self }
     }
 
     /// What one reader may hold when nobody else holds anything.
@@ -219,8 +249,8 @@ impl Room {
         if held / ROOM_STEP_BYTES == before / ROOM_STEP_BYTES {
             return true;
         }
-        self.charge.get_or_init(|| self.budget.charge(Part::Answers, 0)).set(held);
-        held <= ROOM_BYTES_MIN || !self.budget.is_full()
+        self.charge.get_or_init(|| self.budget.charge(self.part, 0)).set(held);
+        held <= ROOM_BYTES_MIN || !self.budget.is_full_for(self.part)
     }
 
     /// After a refusal: how many bytes of the budget must be left before the read is repeated, so that it gets further. `None` if the budget is
@@ -299,6 +329,18 @@ mod tests {
         assert!(budget.is_full());
         drop((small, large));
         assert_eq!(Part::ALL.map(|part| budget.charged(part)), [0; Part::ALL.len()]);
+    }
+
+    #[test]
+    fn watchers_leave_a_quarter_to_requests_and_get_nothing_of_it() {
+        let mib = 1 << 20;
+        let budget = Budget::new(64 * mib);
+        let _watchers = [Part::Watches, Part::Versions].map(|part| budget.charge(part, 50 * mib));
+        assert!(budget.is_short() && budget.admits());
+        let read = |room: Room| (0..100).take_while(|_| room.admits(mib)).count();
+        assert_eq!([read(Room::new(&budget)), read(Room::new(&budget).for_watchers())], [7, 2]);
+        let _requests = budget.charge(Part::Requests, 16 * mib);
+        assert!(!budget.admits());
     }
 
     #[test]

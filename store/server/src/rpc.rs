@@ -50,6 +50,7 @@ pub use admin::{AdminService, parse_limits};
 pub use bounded::message_bytes_max;
 pub use health::Health;
 pub use held::Sent;
+pub(crate) use held::part_of;
 pub use observe::{Call, Inbound, Outbound, Requests};
 pub use router::{Gate, Router, patience};
 

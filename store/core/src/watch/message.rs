@@ -39,8 +39,32 @@ impl Picked {
     }
 
     /// The size of the event in a message, with tag and length.
-    fn wire_bytes(&self) -> usize {
+    pub fn wire_bytes(&self) -> usize {
         delimited_bytes(self.event_bytes())
+    }
+
+    /// Each of the shared bytes, behind a tag and a length.
+    fn fields(&self) -> impl Iterator<Item = (u8, usize, &Bytes)> {
+        let previous = self.previous.as_ref().map(|previous| (TAG_PREVIOUS, previous.len(), previous));
+        [(TAG_EVENTS, self.event_bytes(), &self.body)].into_iter().chain(previous)
+    }
+
+    /// Appends the event as it stands in a message.
+    pub fn encode(&self, to: &mut impl BufMut) {
+        for (tag, length, shared) in self.fields() {
+            to.put_u8(tag);
+            encode_varint(length as u64, to);
+            to.put_slice(shared);
+        }
+    }
+
+    /// The same bytes in several parts, without a copy of those that are shared.
+    pub fn parts(&self) -> impl Iterator<Item = Bytes> {
+        self.fields().flat_map(|(tag, length, shared)| {
+            let mut head = vec![tag];
+            encode_varint(length as u64, &mut head);
+            [head.into(), shared.clone()]
+        })
     }
 }
 
@@ -59,16 +83,7 @@ impl Message {
     pub fn encode(&self, to: &mut impl BufMut) {
         assert!(self.head.events.is_empty(), "events travel as shared bytes");
         self.head.encode_raw(to);
-        for event in &self.events {
-            to.put_u8(TAG_EVENTS);
-            encode_varint(event.event_bytes() as u64, to);
-            to.put_slice(&event.body);
-            if let Some(previous) = &event.previous {
-                to.put_u8(TAG_PREVIOUS);
-                encode_varint(previous.len() as u64, to);
-                to.put_slice(previous);
-            }
-        }
+        self.events.iter().for_each(|event| event.encode(to));
     }
 }
 

@@ -54,12 +54,18 @@ impl Queue {
     /// Drops the waiting events of a watcher that has ended, except for the rest of a message of which the client has taken a part. etcd's client
     /// in Go joins the parts, and until the last one comes it drops what is for other watchers. Returns the number of dropped events.
     pub fn purge(&mut self, watch_id: i64) -> usize {
+        self.purge_each(watch_id, |_| ())
+    }
+
+    /// As `purge`, and shows each message that is dropped.
+    pub fn purge_each(&mut self, watch_id: i64, mut see: impl FnMut(&Message)) -> usize {
         let mut dropped = 0;
         let mut is_rest = self.is_within_message;
         self.messages.retain(|message| {
             let keep = is_rest || is_answer(message) || message.head.watch_id != watch_id;
             is_rest &= message.head.fragment;
             if !keep {
+                see(message);
                 self.bytes -= message.charge();
                 dropped += message.events.len();
             }
@@ -78,6 +84,11 @@ impl Queue {
     /// Size of the waiting messages.
     pub fn bytes(&self) -> usize {
         self.bytes
+    }
+
+    /// In the order in which they leave.
+    pub fn messages(&self) -> impl Iterator<Item = &Message> {
+        self.messages.iter()
     }
 
     pub fn is_empty(&self) -> bool {

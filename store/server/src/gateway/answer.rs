@@ -103,7 +103,11 @@ pub async fn single(
 }
 
 /// The answer of a call that streams: it begins with the first message, and the status of HTTP tells what became of that.
-pub async fn stream(answer: Response<Outbound>, output: MessageDescriptor, budget: Arc<Budget>) -> Response<Json> {
+pub async fn stream(
+    answer: Response<Outbound>,
+    output: MessageDescriptor,
+    (budget, part): (Arc<Budget>, Part),
+) -> Response<Json> {
     let refused = ended(answer.headers()).err();
     let mut lines = Lines { messages: answer.into_body(), received: BytesMut::new(), output, refused, is_over: false };
     let Some(first) = lines.next().await else { return Response::new(Json::Whole(None)) };
@@ -114,7 +118,7 @@ pub async fn stream(answer: Response<Outbound>, output: MessageDescriptor, budge
     let rest = futures::stream::unfold(lines, |mut lines| async { Some((lines.next().await?, lines)) });
     let all = futures::stream::once(std::future::ready(first)).chain(rest).map(move |line| {
         let line = line.unwrap_or_else(|status| format!("{{\"error\":{}}}\n", error(&status)).into());
-        Sent::charged(&budget, line.into())
+        Sent::charged_to(budget.account(), part, line.into())
     });
     let mut response = response(status, Json::Lines(all.boxed()));
     if is_begun {

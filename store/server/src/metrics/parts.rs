@@ -462,7 +462,11 @@ impl Watch {
         Watch {
             streams: gauge(r, "etcd_debugging_mvcc_watch_stream_total", "Open watch streams."),
             watchers: gauge(r, "etcd_debugging_mvcc_watcher_total", "Watchers."),
-            slow_watchers: gauge(r, "etcd_debugging_mvcc_slow_watcher_total", "Watchers that are catching up."),
+            slow_watchers: gauge(
+                r,
+                "etcd_debugging_mvcc_slow_watcher_total",
+                "Watchers that catch up, or wait for their client to read.",
+            ),
             pending_events: gauge(r, "etcd_debugging_mvcc_pending_events_total", "Events queued for clients."),
             events: counter(r, "etcd_debugging_mvcc_events_total", "Events sent by this member."),
             send_loop: SendLoop::new(r),
@@ -489,7 +493,10 @@ impl SendLoop {
         SendLoop {
             control: seconds("control_stream_duration", "Seconds of answering what a client asks of its watchers."),
             progress: seconds("progress_duration", "Seconds of a stream's round of progress messages."),
-            events: noted(seconds("watch_stream_duration", "Seconds of handing events to a stream.")),
+            events: noted(seconds(
+                "watch_stream_duration",
+                "Seconds of queueing events for a stream, for all its watchers together; no client is waited for.",
+            )),
             event: noted(seconds("watch_stream_duration_per_event", "The same, for each event.")),
         }
     }

@@ -12,11 +12,21 @@ use crate::memory::{Account, Budget, Charge, HELD_TIMES, Part};
 /// Smaller answers are counted when they are encoded, and are built a moment before.
 const BUILT_BYTES_MIN: usize = 64 << 10;
 /// Longer answers are never compressed. That would take 10 ms or more, during which the connection's thread could serve nobody else.
-const COMPRESSED_BYTES_MAX: usize = 256 << 10;
+pub(super) const COMPRESSED_BYTES_MAX: usize = 256 << 10;
+
+/// What the answers of the method with this path count as.
+pub(crate) fn part_of(path: &str) -> Part {
+    match path {
+        "/etcdserverpb.Watch/Watch" | "/v3electionpb.Election/Observe" => Part::Watches,
+        _ => Part::Answers,
+    }
+}
 
 /// The charges of one call.
 pub struct Held {
     account: Arc<Account>,
+    /// What its answers count as.
+    part: Part,
     /// `None` for a stream of requests, which are not held.
     received: Option<Arc<Received>>,
 }
@@ -84,7 +94,12 @@ impl Held {
 
     /// For a call with a stream of requests.
     pub fn of_stream(budget: &Arc<Budget>) -> Held {
-        Held { account: Arc::clone(budget.account()), received: None }
+        Held { account: Arc::clone(budget.account()), part: Part::Answers, received: None }
+    }
+
+    /// The same for a call of the method with this path.
+    pub fn of_method(self, path: &str) -> Held {
+        Held { part: part_of(path), ..self }
     }
 
     /// Counts what arrives of the request.
@@ -94,7 +109,7 @@ impl Held {
 
     /// A part of the answer, handed to the connection.
     pub fn sends(&self, bytes: Bytes) -> Sent {
-        Sent::charged_to(&self.account, bytes)
+        Sent::charged_to(&self.account, self.part, bytes)
     }
 }
 
@@ -107,11 +122,11 @@ pub struct Sent {
 impl Sent {
     /// Counted until they are written.
     pub fn charged(budget: &Arc<Budget>, bytes: Bytes) -> Sent {
-        Sent::charged_to(budget.account(), bytes)
+        Sent::charged_to(budget.account(), Part::Answers, bytes)
     }
 
-    fn charged_to(account: &Arc<Account>, bytes: Bytes) -> Sent {
-        let charge = Charge::to(account, Part::Answers, bytes.len());
+    pub(crate) fn charged_to(account: &Arc<Account>, part: Part, bytes: Bytes) -> Sent {
+        let charge = Charge::to(account, part, bytes.len());
         Sent { bytes, _charge: Some(charge) }
     }
 }

@@ -28,6 +28,8 @@ pub struct Observation {
     /// The client's address and its request, for the log.
     remote: Option<Arc<str>>,
     received: Option<Arc<Received>>,
+    /// Of a stream.
+    sent: Messages,
     ended: bool,
 }
 
@@ -35,7 +37,16 @@ impl Observation {
     pub fn start(method: Arc<Method>, warning_unary: Duration, span: Option<Span>) -> Observation {
         method.started();
         let at = Instant::now();
-        Observation { method, at, warning: warning_unary, span, remote: None, received: None, ended: false }
+        Observation {
+            method,
+            at,
+            warning: warning_unary,
+            span,
+            remote: None,
+            received: None,
+            sent: Messages::default(),
+            ended: false,
+        }
     }
 
     /// Adds the client's address and its request, which are logged if the call takes long.
@@ -221,7 +232,7 @@ impl Body for Outbound {
                     } else if observation.method.kind() != Kind::Unary
                         && let Some(data) = frame.data_ref()
                     {
-                        observation.method.sent(Messages::default().count(data));
+                        observation.method.sent(observation.sent.count(data));
                     }
                 }
                 Some(Err(status)) => observation.end(status.code() as i32),

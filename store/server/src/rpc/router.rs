@@ -159,7 +159,7 @@ impl Router {
             parts.extensions.insert(Remote(remote.clone()));
         }
         let held = if has_one_request { Held::new } else { Held::of_stream };
-        let held = self.budget.as_ref().map(held);
+        let held = self.budget.as_ref().map(|budget| held(budget).of_method(path));
         let observation = observation.map(|observation| observation.of(remote, held.as_ref()));
         let mut inbound = Inbound::new(body.into(), observation.as_ref(), held.as_ref());
         if is_compressed {

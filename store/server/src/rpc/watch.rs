@@ -1,5 +1,5 @@
 //! The Watch service. Its answers are encoded by hand, because an event's bytes are made once and shared by all the streams
-//! that it goes to (`answers`); everything else is as tonic generates it.
+//! that it goes to (`answers`); tonic decodes its requests.
 
 mod answers;
 
@@ -8,30 +8,30 @@ use std::task::{Context, Poll};
 
 use futures::TryStreamExt as _;
 use futures::future::BoxFuture;
-use http::HeaderValue;
 use http::header::CONTENT_TYPE;
+use http::{HeaderMap, HeaderValue};
 use hyper::body::Body as HttpBody;
-use prometheus::IntCounter;
 use prost::Message as _;
 use quorate_api::etcdserverpb::{ResponseHeader, WatchRequest};
 use quorate_api::{Error, codec};
 use quorate_core::mvcc;
-use quorate_core::watch::{KeyRange, Message};
+use quorate_core::watch::KeyRange;
 use tokio::sync::watch;
 use tonic::body::Body;
-use tonic::codec::{BufferSettings, Codec, DecodeBuf, Decoder};
-use tonic::server::{Grpc, NamedService, StreamingService};
-use tonic::{Request, Response, Status, Streaming};
+use tonic::codec::{BufferSettings, CompressionEncoding, DecodeBuf, Decoder};
+use tonic::server::NamedService;
+use tonic::{Request, Status, Streaming};
 
-use self::answers::{Answers, MessageEncoder};
+use self::answers::Answers;
 use super::bounded::message_bytes_max;
 use super::{GZIP, leader_loss};
 use crate::access::Credentials;
 use crate::store::{ReadView, Store};
 use crate::watch_hub::{Responses, Source};
 
-/// A stream keeps a buffer for requests as long as it lives, and one for answers if they are compressed. They grow with the messages.
+/// A stream keeps a buffer for requests as long as it lives. It grows with them.
 const BUFFER_BYTES: usize = 64;
+const ENCODING: &str = "grpc-encoding";
 
 type StdError = Box<dyn std::error::Error + Send + Sync>;
 
@@ -45,6 +45,24 @@ impl Watch {
     /// Takes requests as large as the limits say when a stream begins.
     pub fn new(store: Store) -> Watch {
         Watch { store }
+    }
+
+    fn answer<B>(&self, request: http::Request<B>) -> Result<http::Response<Body>, Status>
+    where
+        B: HttpBody + Send + 'static,
+        B::Error: Into<StdError> + Send + 'static,
+    {
+        let (encoding, max) = (encoding(request.headers())?, message_bytes_max(&self.store));
+        let compresses = encoding.is_some() && accepts_gzip(request.headers());
+        let request = request.map(|body| Streaming::new_request(RequestDecoder, body, encoding, Some(max)));
+        let failures = self.store.metrics().streams.watch_send.clone();
+        let answers = Answers::new(self.open(Request::from_http(request)), compresses, failures);
+        let mut response = http::Response::new(Body::new(answers));
+        response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
+        if compresses {
+            response.headers_mut().insert(ENCODING, HeaderValue::from_static("gzip"));
+        }
+        Ok(response)
     }
 
     fn open(&self, request: Request<Streaming<WatchRequest>>) -> Responses {
@@ -77,52 +95,25 @@ where
 
     fn call(&mut self, request: http::Request<B>) -> Self::Future {
         let watch = self.clone();
-        Box::pin(async move {
-            let max = message_bytes_max(&watch.store);
-            let mut codec = WatchCodec { send_failures: watch.store.metrics().streams.watch_send.clone() };
-            if !request.headers().contains_key("grpc-encoding") {
-                let request = request.map(|body| Streaming::new_request(codec.decoder(), body, None, Some(max)));
-                let answers = Answers::new(watch.open(Request::from_http(request)), codec.encoder());
-                let mut response = http::Response::new(Body::new(answers));
-                response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
-                return Ok(response);
-            }
-            let grpc = Grpc::new(codec).accept_compressed(GZIP).send_compressed(GZIP);
-            let mut grpc = grpc.apply_max_message_size_config(Some(max), None);
-            Ok(grpc.streaming(Method(watch), request).await)
-        })
+        // Not before it is polled: only then the credentials of the call are at hand.
+        Box::pin(async move { Ok(watch.answer(request).unwrap_or_else(|status| status.into_http())) })
     }
 }
 
-struct Method(Watch);
-
-impl StreamingService<WatchRequest> for Method {
-    type Response = Message;
-    type ResponseStream = Responses;
-    type Future = std::future::Ready<Result<Response<Responses>, Status>>;
-
-    fn call(&mut self, request: Request<Streaming<WatchRequest>>) -> Self::Future {
-        std::future::ready(Ok(Response::new(self.0.open(request))))
+/// How the requests of a call are compressed. The error has the words of Go's gRPC.
+fn encoding(headers: &HeaderMap) -> Result<Option<CompressionEncoding>, Status> {
+    match headers.get(ENCODING) {
+        Some(name) if name == "gzip" => Ok(Some(GZIP)),
+        Some(name) if name != "identity" => {
+            Err(Status::unimplemented(format!("grpc: Decompressor is not installed for grpc-encoding {name:?}")))
+        }
+        _ => Ok(None),
     }
 }
 
-struct WatchCodec {
-    send_failures: IntCounter,
-}
-
-impl Codec for WatchCodec {
-    type Encode = Message;
-    type Decode = WatchRequest;
-    type Encoder = MessageEncoder;
-    type Decoder = RequestDecoder;
-
-    fn encoder(&mut self) -> MessageEncoder {
-        MessageEncoder { failures: self.send_failures.clone() }
-    }
-
-    fn decoder(&mut self) -> RequestDecoder {
-        RequestDecoder
-    }
+fn accepts_gzip(headers: &HeaderMap) -> bool {
+    let accepted = headers.get("grpc-accept-encoding").and_then(|names| names.to_str().ok());
+    accepted.is_some_and(|names| names.split(',').any(|name| name.trim() == "gzip"))
 }
 
 struct RequestDecoder;
@@ -171,7 +162,7 @@ impl Source for Client {
     type View = ReadView;
 
     fn view(&self) -> Result<(ReadView, mvcc::State), Error> {
-        let view = self.store.view()?;
+        let view = self.store.view()?.for_watchers();
         let state = view.state;
         Ok((view, state))
     }

@@ -157,6 +157,11 @@ impl ReadView {
         ReadView { snapshot: self.snapshot.past_the_cache(), ..self }
     }
 
+    /// As it is, with the room that watchers have.
+    pub fn for_watchers(self) -> ReadView {
+        ReadView { room: self.room.for_watchers(), ..self }
+    }
+
     /// The memory budget counts what was read through this view as long as the view exists.
     pub fn room(&self) -> &Room {
         &self.room

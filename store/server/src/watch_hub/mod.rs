@@ -15,6 +15,7 @@ mod lull;
 mod notices;
 mod outbox;
 mod seldom;
+mod shares;
 mod source;
 mod task;
 #[cfg(test)]
@@ -35,11 +36,13 @@ use crate::metrics::SendLoop;
 use crate::places::{Apart, Places};
 
 pub use outbox::Responses;
+pub use shares::Held;
 pub use source::Source;
 
 use copies::Copies;
 use dispatch::{Index, Wake};
 use history::History;
+use shares::Shares;
 
 /// Reads of the log by streams that catch up at one time: they share the disk with everybody else, and each takes milliseconds.
 const CATCH_UPS_MAX: usize = 2;
@@ -100,7 +103,7 @@ impl Settings {
 pub struct Counts {
     pub streams: usize,
     pub watchers: usize,
-    /// Watchers that do not follow the ring.
+    /// Watchers that do not follow the ring, or whose client has to read before they get more.
     pub slow_watchers: usize,
     /// Events queued for clients.
     pub pending_events: usize,
@@ -134,6 +137,7 @@ struct Hub {
     /// Ends the streams that are open now.
     streams: Mutex<CancellationToken>,
     counters: Arc<Counters>,
+    shares: Arc<Shares>,
     send_loop: SendLoop,
     budget: Arc<Budget>,
 }
@@ -182,6 +186,7 @@ impl WatchHub {
             streams: Mutex::new(stopped.child_token()),
             stopped,
             counters: Arc::default(),
+            shares: Arc::new(Shares::new(&budget)),
             send_loop,
             budget,
         };

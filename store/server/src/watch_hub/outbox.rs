@@ -9,6 +9,7 @@ use quorate_core::watch::{Message, Queue};
 use tokio_stream::Stream;
 use tonic::Status;
 
+use super::shares::{Held, Shares};
 use super::{Counters, Events, lock};
 use crate::memory::{Budget, Charge, Part};
 
@@ -22,13 +23,16 @@ struct Shared {
     ends: Mutex<Ends>,
     counters: Arc<Counters>,
     budget: Arc<Budget>,
-    /// What waits here.
+    shares: Arc<Shares>,
+    /// What waits here, but for what `shares` charges.
     charge: Charge,
 }
 
 #[derive(Default)]
 struct Ends {
     queue: Queue,
+    /// The part of the queue's bytes that `shares` charges.
+    shared_bytes: usize,
     /// The client is gone.
     abandoned: bool,
     task: TaskState,
@@ -59,9 +63,9 @@ enum TaskState {
     Failed(Status),
 }
 
-pub(super) fn outbox(counters: Arc<Counters>, budget: &Arc<Budget>) -> (Outbox, Responses) {
+pub(super) fn outbox(counters: Arc<Counters>, shares: Arc<Shares>, budget: &Arc<Budget>) -> (Outbox, Responses) {
     let (budget, charge) = (Arc::clone(budget), budget.charge(Part::Watches, 0));
-    let shared = Arc::new(Shared { ends: Mutex::default(), counters, budget, charge });
+    let shared = Arc::new(Shared { ends: Mutex::default(), counters, budget, shares, charge });
     (Outbox(Arc::clone(&shared)), Responses(shared))
 }
 
@@ -88,8 +92,11 @@ impl Outbox {
             return;
         }
         self.0.count(|events| &events.queued, messages.iter().map(|message| message.events.len()).sum());
-        messages.into_iter().for_each(|message| ends.queue.push(message));
-        self.0.charge.set(ends.queue.bytes());
+        for message in messages {
+            ends.shared_bytes += self.0.shares.add(&message);
+            ends.queue.push(message);
+        }
+        self.0.charge.set(ends.queue.bytes() - ends.shared_bytes);
         if let Some(reader) = ends.reader.take() {
             drop(ends);
             reader.wake();
@@ -99,8 +106,9 @@ impl Outbox {
     /// Drops the events that wait for a watcher that is no more.
     pub fn purge(&self, watch_id: i64) {
         let mut ends = lock(&self.0.ends);
-        let dropped = ends.queue.purge(watch_id);
-        self.0.charge.set(ends.queue.bytes());
+        let Ends { queue, shared_bytes, .. } = &mut *ends;
+        let dropped = queue.purge_each(watch_id, |message| *shared_bytes -= self.0.shares.remove(message));
+        self.0.charge.set(ends.queue.bytes() - ends.shared_bytes);
         drop(ends);
         self.0.count(|events| &events.dropped, dropped);
     }
@@ -154,6 +162,22 @@ impl Drop for Outbox {
     }
 }
 
+impl Responses {
+    /// Goes on charging a message that was taken from here, for whoever sends it slowly.
+    pub fn hold(&self, message: Message) -> Held {
+        self.0.shares.hold(message)
+    }
+
+    /// Those of a stream that has ended.
+    #[cfg(test)]
+    pub(crate) fn of(messages: Vec<Message>, end: Status, budget: &Arc<Budget>) -> Responses {
+        let (outbox, responses) = outbox(Arc::default(), Arc::new(Shares::new(budget)), budget);
+        outbox.push(messages);
+        outbox.fail(end);
+        responses
+    }
+}
+
 impl Stream for Responses {
     type Item = Result<Message, Status>;
 
@@ -161,7 +185,8 @@ impl Stream for Responses {
         let mut ends = lock(&self.0.ends);
         let took_requests = ends.queue.takes_requests();
         if let Some(message) = ends.queue.pop() {
-            self.0.charge.set(ends.queue.bytes());
+            ends.shared_bytes -= self.0.shares.remove(&message);
+            self.0.charge.set(ends.queue.bytes() - ends.shared_bytes);
             let room = ends.starved && self.0.has_room(&ends);
             ends.starved &= !room;
             let requests = !took_requests && ends.queue.takes_requests();
@@ -188,6 +213,7 @@ impl Drop for Responses {
     fn drop(&mut self) {
         let mut ends = lock(&self.0.ends);
         ends.abandoned = true;
+        ends.shared_bytes -= ends.queue.messages().map(|message| self.0.shares.remove(message)).sum::<usize>();
         let dropped = ends.queue.clear();
         self.0.charge.set(0);
         self.0.count(|events| &events.dropped, dropped);

@@ -40,7 +40,7 @@ impl WatchHub {
         R: Stream<Item = Result<pb::WatchRequest, Status>> + Send + Unpin + 'static,
         L: Future<Output = Status> + Send + 'static,
     {
-        let (outbox, responses) = outbox(Arc::clone(&self.0.counters), &self.0.budget);
+        let (outbox, responses) = outbox(Arc::clone(&self.0.counters), Arc::clone(&self.0.shares), &self.0.budget);
         // Before it can be woken: else it could be woken for revisions that the store then goes back behind, and would not end.
         let ends = lock(&self.0.streams).clone();
         let (place, wake) = self.0.open();
@@ -199,15 +199,16 @@ impl<S: Source> Drop for Task<S> {
     fn drop(&mut self) {
         self.session.close(&self.member);
         self.member.hub.close(self.member.place);
-        self.count();
+        self.count(true);
     }
 }
 
 impl<S: Source> Task<S> {
-    /// Tells the hub's counters what changed since the last call.
-    fn count(&mut self) {
+    /// Tells the hub's counters what changed since the last call. Without room in the outbox all watchers are slow, as in etcd.
+    fn count(&mut self, has_room: bool) {
         let stream = self.session.watchers();
-        let (watchers, slow, with_previous) = (stream.len(), stream.lagging_len(), stream.with_previous_len());
+        let (watchers, with_previous) = (stream.len(), stream.with_previous_len());
+        let slow = if has_room { stream.lagging_len() } else { watchers };
         let now = Counted { watchers, slow, with_previous };
         let before = std::mem::replace(&mut self.counted, now);
         let change = |counter: &AtomicI64, before: usize, now: usize| {
@@ -248,7 +249,7 @@ impl<S: Source> Task<S> {
                 self.send(Vec::new());
                 Next::default()
             };
-            self.count();
+            self.count(room);
             // Every other time only the live watchers are looked at. If the others do not need the log any more, the turn is for another stream.
             let needed_log = std::mem::replace(&mut needs_log, next.read_log);
             if !(next.read_log || needed_log && next.more) {

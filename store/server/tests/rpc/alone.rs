@@ -289,7 +289,7 @@ async fn many_calls_run_at_once_on_one_connection() {
 }
 
 /// The value of a metric without labels.
-async fn metric(server: &Server, name: &str) -> i64 {
+pub async fn metric(server: &Server, name: &str) -> i64 {
     let text = page(&server.address(), "/metrics").await;
     let line = text.lines().find(|line| line.strip_prefix(name).is_some_and(|rest| rest.starts_with(' ')));
     line.and_then(|line| line.rsplit(' ').next()?.parse().ok()).unwrap_or_else(|| panic!("no {name} in {text}"))

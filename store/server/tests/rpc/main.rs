@@ -21,5 +21,6 @@ mod tls;
 #[path = "../common/tools.rs"]
 mod tools;
 mod users;
+mod watch_memory;
 mod watchers;
 mod websocket;

@@ -1,113 +1,163 @@
-//! The answers of a watch stream as bytes. Those that are not compressed get a buffer of their own length, and the stream keeps none; tonic's would stay
-//! as large as the largest answer for as long as the stream lives.
+//! The answers of a watch stream as bytes. A long one is encoded piece by piece, as its client reads. Otherwise each stream would hold a copy of events
+//! that all of them share.
 
+use std::collections::VecDeque;
+use std::io::Write as _;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use bytes::{BufMut, Bytes};
+use flate2::Compression;
+use flate2::write::GzEncoder;
 use futures::StreamExt as _;
 use http::HeaderMap;
 use hyper::body::{Body, Frame};
 use prometheus::IntCounter;
-use quorate_api::codec;
+use prost::Message as _;
 use quorate_core::watch::Message;
 use tonic::Status;
-use tonic::codec::{BufferSettings, EncodeBuf, Encoder};
 
-use super::BUFFER_BYTES;
 use crate::rpc::direct::{PREFIX_BYTES, prefix};
-use crate::watch_hub::Responses;
+use crate::rpc::held::COMPRESSED_BYTES_MAX;
+use crate::watch_hub::{Held, Responses};
 
 /// The largest answer: clients in Go take no larger one, and etcd's server sends none.
 const ANSWER_BYTES_MAX: usize = i32::MAX as usize;
+/// What is handed to the connection at once ends when it has so many bytes, a frame of HTTP/2. A client that reads nothing holds two such pieces.
+const PIECE_BYTES: usize = 16 << 10;
 
-pub(super) struct MessageEncoder {
-    pub failures: IntCounter,
-}
-
-impl MessageEncoder {
-    /// Refuses an answer of so many bytes if it is too large: a transaction's events, with what the keys held before, are one message
-    /// for a watcher that did not ask for fragments.
-    fn fits(&self, bytes: usize) -> Result<(), Status> {
-        if bytes <= ANSWER_BYTES_MAX {
-            return Ok(());
-        }
-        self.failures.inc();
-        let text = format!("trying to send message larger than max ({bytes} vs. {ANSWER_BYTES_MAX})");
-        tracing::warn!(error = text, "failed to send watch response to gRPC stream");
-        Err(Status::resource_exhausted(text))
-    }
-
-    /// Adds a message with its prefix.
-    fn append(&self, message: &Message, data: &mut Vec<u8>) -> Result<(), Status> {
-        let bytes = message.encoded_len();
-        self.fits(bytes)?;
-        data.reserve(PREFIX_BYTES + bytes);
-        data.put_slice(&prefix(bytes)?);
-        message.encode(data);
-        Ok(())
-    }
-}
-
-impl Encoder for MessageEncoder {
-    type Item = Message;
-    type Error = Status;
-
-    fn encode(&mut self, message: Message, buffer: &mut EncodeBuf<'_>) -> Result<(), Status> {
-        let bytes = message.encoded_len();
-        self.fits(bytes)?;
-        buffer.reserve(bytes);
-        message.encode(buffer);
-        Ok(())
-    }
-
-    fn buffer_settings(&self) -> BufferSettings {
-        codec::settings_from(BUFFER_BYTES)
-    }
-}
-
-/// The body of a stream whose answers are not compressed.
-pub(super) struct Answers<R = Responses> {
-    responses: R,
-    encoder: MessageEncoder,
+/// The body of a stream.
+pub(super) struct Answers {
+    responses: Responses,
+    /// Whether its client takes gzip.
+    compresses: bool,
+    /// Counts answers that cannot be sent.
+    failures: IntCounter,
     state: State,
 }
 
 enum State {
-    Open,
+    BetweenMessages,
+    Within(Box<Long>),
     /// This follows the messages.
-    Ending(Status),
+    Ending(Box<Status>),
     Ended,
 }
 
-impl<R> Answers<R> {
-    pub fn new(responses: R, encoder: MessageEncoder) -> Answers<R> {
-        Answers { responses, encoder, state: State::Open }
+/// A message of which the beginning is encoded.
+struct Long {
+    message: Held,
+    /// The first event that is not begun.
+    next: usize,
+    /// What is left of the event before it.
+    rest: VecDeque<Bytes>,
+}
+
+impl Long {
+    /// Adds what comes next, until the data are a piece. Returns whether anything may be left.
+    fn fill(&mut self, data: &mut Vec<u8>) -> bool {
+        while let Some(room) = PIECE_BYTES.checked_sub(data.len()).filter(|room| *room > 0) {
+            if let Some(mut part) = self.rest.pop_front() {
+                if part.len() > room {
+                    self.rest.push_front(part.split_off(room));
+                }
+                data.put_slice(&part);
+                continue;
+            }
+            let Some(event) = self.message.events.get(self.next) else { return false };
+            self.next += 1;
+            match event.wire_bytes() <= room {
+                true => event.encode(data),
+                false => self.rest.extend(event.parts()),
+            }
+        }
+        true
     }
 }
 
-impl<R: futures::Stream<Item = Result<Message, Status>> + Unpin> Body for Answers<R> {
+/// Refuses an answer of so many bytes if it is too large: a transaction's events, with what the keys held before, are one message for a watcher that did
+/// not ask for fragments.
+fn fits(bytes: usize, failures: &IntCounter) -> Result<(), Status> {
+    if bytes <= ANSWER_BYTES_MAX {
+        return Ok(());
+    }
+    failures.inc();
+    let text = format!("trying to send message larger than max ({bytes} vs. {ANSWER_BYTES_MAX})");
+    tracing::warn!(error = text, "failed to send watch response to gRPC stream");
+    Err(Status::resource_exhausted(text))
+}
+
+/// Adds a message of so many bytes, with its prefix.
+fn compress(message: &Message, bytes: usize, data: &mut Vec<u8>) -> Result<(), Status> {
+    let mut plain = Vec::with_capacity(bytes);
+    message.encode(&mut plain);
+    let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
+    let compressed = encoder.write_all(&plain).and_then(|()| encoder.finish())?;
+    let [_, length @ ..] = prefix(compressed.len())?;
+    data.extend([&[1][..], &length, &compressed].concat());
+    Ok(())
+}
+
+impl Answers {
+    pub fn new(responses: Responses, compresses: bool, failures: IntCounter) -> Answers {
+        Answers { responses, compresses, failures, state: State::BetweenMessages }
+    }
+
+    /// Adds a message with its prefix, or the beginning of a long one.
+    fn begin(&self, message: Message, data: &mut Vec<u8>) -> Result<State, Status> {
+        let bytes = message.encoded_len();
+        fits(bytes, &self.failures)?;
+        if self.compresses && bytes <= COMPRESSED_BYTES_MAX {
+            return compress(&message, bytes, data).map(|()| State::BetweenMessages);
+        }
+        data.reserve(PREFIX_BYTES + bytes.min(PIECE_BYTES));
+        data.put_slice(&prefix(bytes)?);
+        if bytes <= PIECE_BYTES {
+            message.encode(data);
+            return Ok(State::BetweenMessages);
+        }
+        message.head.encode_raw(data);
+        Ok(State::Within(Box::new(Long { message: self.responses.hold(message), next: 0, rest: VecDeque::new() })))
+    }
+
+    /// The next piece; empty if nothing is ready.
+    fn piece(&mut self, context: &mut Context<'_>) -> Vec<u8> {
+        let mut data = Vec::new();
+        while data.len() < PIECE_BYTES {
+            self.state = match &mut self.state {
+                State::BetweenMessages => {
+                    let Poll::Ready(next) = self.responses.poll_next_unpin(context) else { break };
+                    let next = next.unwrap_or_else(|| Err(Status::ok("")));
+                    next.and_then(|message| self.begin(message, &mut data))
+                        .unwrap_or_else(|end| State::Ending(end.into()))
+                }
+                State::Within(long) => {
+                    data.reserve(PIECE_BYTES - data.len());
+                    if long.fill(&mut data) {
+                        break;
+                    }
+                    State::BetweenMessages
+                }
+                State::Ending(_) | State::Ended => break,
+            };
+        }
+        data
+    }
+}
+
+impl Body for Answers {
     type Data = Bytes;
     type Error = Status;
 
-    fn poll_frame(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-        let (this, mut data) = (self.get_mut(), Vec::new());
-        while matches!(this.state, State::Open)
-            && data.len() < codec::TOGETHER_BYTES
-            && let Poll::Ready(next) = this.responses.poll_next_unpin(context)
-        {
-            let next = next.unwrap_or_else(|| Err(Status::ok("")));
-            if let Err(status) = next.and_then(|message| this.encoder.append(&message, &mut data)) {
-                this.state = State::Ending(status);
-            }
-        }
+    fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        let data = self.piece(context);
         if !data.is_empty() {
             return Poll::Ready(Some(Ok(Frame::data(data.into()))));
         }
-        if matches!(this.state, State::Open) {
+        if matches!(self.state, State::BetweenMessages) {
             return Poll::Pending;
         }
-        let State::Ending(status) = std::mem::replace(&mut this.state, State::Ended) else { return Poll::Ready(None) };
+        let State::Ending(status) = std::mem::replace(&mut self.state, State::Ended) else { return Poll::Ready(None) };
         let mut trailers = HeaderMap::new();
         Poll::Ready(Some(status.add_header(&mut trailers).map(|()| Frame::trailers(trailers))))
     }
@@ -121,40 +171,59 @@ impl<R: futures::Stream<Item = Result<Message, Status>> + Unpin> Body for Answer
 mod tests {
     use http_body_util::BodyExt as _;
     use quorate_core::watch::Picked;
-    use tonic::codec::{EncodeBody, SingleMessageCompressionOverride};
 
     use super::*;
+    use crate::memory::{Budget, Part};
 
-    fn encoder() -> MessageEncoder {
-        MessageEncoder { failures: IntCounter::new("failures", "Of the test.").unwrap() }
+    fn failures() -> IntCounter {
+        IntCounter::new("failures", "Of the test.").unwrap()
     }
 
     #[test]
     fn an_answer_that_no_client_takes_is_refused_and_counted_as_a_failed_send() {
-        let encoder = encoder();
-        encoder.fits(2_147_483_647).unwrap();
-        assert_eq!(encoder.failures.get(), 0);
-        let refused = encoder.fits(2_147_483_648).unwrap_err();
+        let failures = failures();
+        fits(2_147_483_647, &failures).unwrap();
+        assert_eq!(failures.get(), 0);
+        let refused = fits(2_147_483_648, &failures).unwrap_err();
         assert_eq!(refused.code(), tonic::Code::ResourceExhausted);
         assert_eq!(refused.message(), "trying to send message larger than max (2147483648 vs. 2147483647)");
-        assert_eq!(encoder.failures.get(), 1);
+        assert_eq!(failures.get(), 1);
+    }
+
+    /// Every other event has a previous value of the same size.
+    fn message(sizes: &[usize]) -> Message {
+        let bytes = |length: usize| (0..length).map(|at| (at % 251) as u8).collect::<Bytes>();
+        let event =
+            |(at, size): (usize, &usize)| Picked { body: bytes(*size), previous: (at % 2 == 1).then(|| bytes(*size)) };
+        let head = quorate_api::etcdserverpb::WatchResponse { watch_id: 7, ..Default::default() };
+        Message { head, events: sizes.iter().enumerate().map(event).collect() }
     }
 
     #[tokio::test]
-    async fn messages_and_the_end_behind_them_are_sent_as_tonic_sends_them() {
-        let message = |bytes| {
-            let events = vec![Picked { body: vec![7; bytes].into(), previous: None }];
-            Ok(Message { events, ..Message::default() })
-        };
-        for sizes in [&[][..], &[1], &[300, codec::TOGETHER_BYTES, 0, 300]] {
-            for end in [None, Some(Status::unavailable("it stops: 100 %"))] {
-                let all = || tokio_stream::iter(sizes.iter().copied().map(message).chain(end.clone().map(Err)));
-                let ours = Answers::new(all(), encoder()).collect().await.unwrap();
-                let inherit = SingleMessageCompressionOverride::default();
-                let tonics = EncodeBody::new_server(encoder(), all(), None, inherit, None).collect().await.unwrap();
-                assert_eq!(ours.trailers(), tonics.trailers());
-                assert!(ours.trailers().is_some() && ours.to_bytes() == tonics.to_bytes(), "{sizes:?}");
+    async fn messages_of_any_length_come_whole_in_small_pieces_and_then_the_end() {
+        let around_a_piece = (PIECE_BYTES - 20..PIECE_BYTES + 5).map(|size| message(&[size]));
+        let others = [&[][..], &[1], &[100_000, 100_000, 0, 1], &[300; 500], &[1]].map(message);
+        for messages in [vec![], around_a_piece.chain(others).collect()] {
+            let mut expected = Vec::new();
+            for message in &messages {
+                expected.extend(prefix(message.encoded_len()).unwrap());
+                message.encode(&mut expected);
             }
+            let budget = Budget::new(0);
+            let responses = Responses::of(messages, Status::unavailable("it stops: 100 %"), &budget);
+            let (mut answers, mut received) = (Answers::new(responses, false, failures()), Vec::new());
+            let trailers = loop {
+                match answers.frame().await.unwrap().unwrap().into_data() {
+                    Ok(piece) if piece.len() < 2 * PIECE_BYTES + PREFIX_BYTES => received.extend(piece),
+                    Ok(piece) => panic!("{} bytes at once", piece.len()),
+                    Err(last) => break last.into_trailers().unwrap(),
+                }
+                let left = expected.len() - received.len();
+                assert!(budget.charged(Part::Watches) >= left, "{left} bytes are still held");
+            };
+            assert!(received == expected && answers.frame().await.is_none());
+            assert_eq!(Status::from_header_map(&trailers).unwrap().message(), "it stops: 100 %");
+            assert_eq!(budget.charged(Part::Watches), 0);
         }
     }
 }

@@ -67,7 +67,7 @@ impl Source for Store {
 
     fn view(&self) -> Result<(Rows, mvcc::State), Error> {
         let state = self.state.lock().unwrap();
-        let rows = Rows(state.rows.clone(), Room::new(&self.budget), self.readers.clone());
+        let rows = Rows(state.rows.clone(), Room::new(&self.budget).for_watchers(), self.readers.clone());
         Ok((rows, state.machine.state()))
     }
 
