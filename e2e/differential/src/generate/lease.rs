@@ -2,6 +2,9 @@
 
 use super::Draw;
 
+/// It is sent without metadata. If it were refused, the lease would expire some steps later, and at another one on each server.
+pub(super) const REVOKE_SHORT: &str = "Lease.LeaseRevoke ID: 201";
+
 impl Draw {
     pub(super) fn lease(&mut self, lines: &mut Vec<String>) {
         let id = self.lease_id();
@@ -27,7 +30,7 @@ impl Draw {
                 if self.percent(50) {
                     lines.push(format!("KV.Put key: \"{}\" value: \"short\" lease: 201", self.key()));
                 }
-                lines.push("Lease.LeaseRevoke ID: 201".to_owned());
+                lines.push(REVOKE_SHORT.to_owned());
             }
             _ if self.percent(20) => {
                 lines.push("Lease.LeaseGrant ID: 301 TTL: 1".to_owned());

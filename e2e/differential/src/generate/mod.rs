@@ -119,7 +119,7 @@ impl Draw {
             let (name, metadata) = self.one(&METADATA);
             // A stream is not damaged: it would end, and with it what was to be compared.
             let damages = matches!(metadata, Metadata::Cut | Metadata::UnknownField);
-            if !(damages && line.contains("Watch.Watch")) {
+            if !(damages && line.contains("Watch.Watch")) && line != lease::REVOKE_SHORT {
                 *line = format!("%{name} {line}");
             }
         }
@@ -189,6 +189,14 @@ pub fn fresh_seed() -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn nothing_keeps_a_short_lease_from_being_revoked() {
+        let revoke = parsed(lease::REVOKE_SHORT);
+        let steps = (1..100).flat_map(|seed| sequence(seed, 400).steps);
+        let revokes: Vec<Step> = steps.filter(|step| step.act == revoke.act).collect();
+        assert!(revokes.len() > 100 && revokes.iter().all(|step| step.metadata.is_none()));
+    }
 
     #[test]
     fn a_seed_makes_the_same_steps_again_and_another_one_others() {

@@ -4,10 +4,13 @@
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
+use nix::errno::Errno;
 use nix::fcntl::{FallocateFlags, fallocate};
 use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, unshare};
 use nix::sys::statvfs::statvfs;
+
+const TRIES_MAX: usize = 100;
 
 pub struct SmallDisk {
     path: PathBuf,
@@ -33,8 +36,12 @@ impl SmallDisk {
     /// Takes all space but so many bytes.
     pub fn fill(&self, left: u64) {
         let file = File::create(self.ballast()).unwrap();
-        let bytes = self.free_bytes().saturating_sub(left).max(1);
-        fallocate(&file, FallocateFlags::empty(), 0, i64::try_from(bytes).unwrap()).unwrap();
+        let take = |_| {
+            let bytes = self.free_bytes().saturating_sub(left).max(1);
+            fallocate(&file, FallocateFlags::empty(), 0, i64::try_from(bytes).unwrap())
+        };
+        // The member may write while this takes its room, and then less is free than was asked for.
+        (0..TRIES_MAX).map(take).find(|taken| *taken != Err(Errno::ENOSPC)).unwrap().unwrap();
     }
 
     pub fn free(&self) {
