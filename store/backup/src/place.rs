@@ -1,8 +1,9 @@
 //! A bucket or a folder, given by its URL. Errors contain the path, and what to do.
 //!
-//! [`s3`], [`gcs`] and [`azure`] find credentials; [`cloud`] is what they share. [`attempts`] tells the waiting user why a request is tried
-//! again. [`answer`] puts the cause of a failure into one line. [`leftovers`] removes what killed processes have left in a folder, and
-//! [`large`] writes and reads objects that do not fit into memory. [`local`] sees when the volume of a folder is gone.
+//! [`s3`], [`gcs`] and [`azure`] find credentials; [`cloud`] is what they share. [`transport`] sends requests and detects stalled connections,
+//! [`attempts`] retries them, and [`download`] resumes interrupted reads. [`answer`] puts the cause of a failure into one line, and [`missing`]
+//! distinguishes a missing object from a denied request. [`leftovers`] removes what killed processes have left in a folder. [`large`] writes and
+//! reads objects that do not fit into memory, with [`multipart`] for buckets. [`local`] sees when the volume of a folder is gone.
 
 mod answer;
 mod attempts;
@@ -10,14 +11,19 @@ mod azure;
 mod cloud;
 #[cfg(test)]
 mod cold;
+mod download;
 mod gcs;
 mod large;
 mod leftovers;
 mod local;
+mod missing;
+mod multipart;
 mod s3;
+mod transport;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -25,9 +31,11 @@ use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use jiff::Timestamp;
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
-use object_store::{Error as Failure, GetOptions, ObjectMeta, ObjectStore, PutOptions};
+use object_store::{Error as Failure, ObjectMeta, ObjectStore, PutOptions, PutPayload};
 use url::Url;
 
+use attempts::Attempts;
+use cloud::Bucket;
 use local::Local;
 
 pub use answer::Answer;
@@ -40,7 +48,7 @@ pub struct Access {
     pub environment: BTreeMap<String, String>,
     /// Whether this machine's cloud may be asked for credentials.
     pub instance_credentials: bool,
-    /// How long a failed request is tried again.
+    /// How long a failed request is retried, not counting the time spent transferring data; zero disables retries.
     pub patience: Duration,
     /// Is called with what is wrong meanwhile, and with anything else that makes the user wait.
     pub tell: fn(&str),
@@ -117,7 +125,10 @@ fn at(path: &str) -> String {
 /// A bucket or a folder.
 #[derive(Debug)]
 pub struct Place {
-    store: Box<dyn ObjectStore>,
+    store: Arc<dyn ObjectStore>,
+    /// The same store, if it is a bucket.
+    bucket: Option<Arc<dyn Bucket>>,
+    attempts: Arc<Attempts>,
     root: Path,
     url: String,
     /// The folder, if it is not a bucket.
@@ -149,7 +160,8 @@ impl Place {
             return Err(Error::UrlParts);
         }
         let mut kept_in = None;
-        let (store, root): (Box<dyn ObjectStore>, Path) = match parsed.scheme() {
+        let attempts = Arc::new(Attempts::new(url, access));
+        let (store, bucket, root): (Arc<dyn ObjectStore>, _, _) = match parsed.scheme() {
             "file" => {
                 let folder = parsed.to_file_path().map_err(|()| unknown())?;
                 if !folder.is_dir() {
@@ -158,22 +170,22 @@ impl Place {
                 let store = LocalFileSystem::new_with_prefix(&folder);
                 kept_in = Some(folder);
                 let store = store.map_err(|source| Error::Settings { url: url.to_owned(), source })?;
-                (Box::new(store.with_fsync(true)), Path::default())
+                (Arc::new(store.with_fsync(true)), None, Path::default())
             }
             cloud @ ("s3" | "gs" | "az") => {
                 let bucket = parsed.host_str().filter(|bucket| !bucket.is_empty()).ok_or_else(unknown)?;
                 let root = Path::from_url_path(parsed.path()).map_err(|_| unknown())?;
-                let store: Box<dyn ObjectStore> = match cloud {
-                    "s3" => Box::new(s3::open(url, bucket, access)?),
-                    "gs" => Box::new(gcs::open(url, bucket, access)?),
-                    _ => Box::new(azure::open(url, bucket, access)?),
+                let bucket: Arc<dyn Bucket> = match cloud {
+                    "s3" => Arc::new(s3::open(url, bucket, access, &attempts)?),
+                    "gs" => Arc::new(gcs::open(url, bucket, access, &attempts)?),
+                    _ => Arc::new(azure::open(url, bucket, access, &attempts)?),
                 };
-                (store, root)
+                (bucket.clone() as Arc<dyn ObjectStore>, Some(bucket), root)
             }
             _ => return Err(unknown()),
         };
         let url = url.trim_end_matches('/').to_owned();
-        Ok(Place { store, root, url, folder: kept_in.map(Local::new), tell: access.tell })
+        Ok(Place { store, bucket, attempts, root, url, folder: kept_in.map(Local::new), tell: access.tell })
     }
 
     pub fn url(&self) -> &str {
@@ -226,7 +238,8 @@ impl Place {
     /// An error of the place, as for all other calls.
     pub async fn put(&self, path: &str, object: Vec<u8>) -> Result<(), Error> {
         self.check().await?;
-        let put = self.store.put_opts(&self.path(path), object.into(), PutOptions::default()).await;
+        let (location, object) = (self.path(path), PutPayload::from(object));
+        let put = self.attempts.run(|| self.store.put_opts(&location, object.clone(), PutOptions::default())).await;
         // The volume may have gone meanwhile.
         self.check().await?;
         put.map(|_| ()).map_err(|error| self.failed(path, error))
@@ -235,20 +248,20 @@ impl Place {
     /// # Errors
     /// `Missing`, or another error of the place.
     pub async fn get(&self, path: &str) -> Result<Bytes, Error> {
-        let get = async { self.store.get_opts(&self.path(path), GetOptions::default()).await?.bytes().await };
-        let got = get.await;
-        self.check().await?;
-        got.map_err(|error| self.failed(path, error))
+        self.read(path, None).await
     }
 
     /// # Errors
     /// It is no error if the object does not exist.
     pub async fn delete(&self, path: &str) -> Result<(), Error> {
         self.check().await?;
-        let paths = stream::once(std::future::ready(Ok(self.path(path)))).boxed();
-        match self.store.delete_stream(paths).try_collect::<Vec<_>>().await {
-            Ok(_) | Err(Failure::NotFound { .. }) => Ok(()),
-            Err(error) => Err(self.failed(path, error)),
+        let delete = || {
+            let paths = stream::once(std::future::ready(Ok(self.path(path)))).boxed();
+            self.store.delete_stream(paths).try_collect::<Vec<_>>()
+        };
+        match self.on_object(path, || self.attempts.run(delete)).await {
+            Ok(_) | Err(Error::Missing { .. }) => Ok(()),
+            Err(error) => Err(error),
         }
     }
 
@@ -257,7 +270,7 @@ impl Place {
     /// # Errors
     /// It is no error if the folder does not exist; then the result is empty.
     pub async fn list(&self, folder: &str) -> Result<Vec<Found>, Error> {
-        self.listed(folder, self.store.list(Some(&self.path(folder)))).await
+        self.listed(folder, || self.store.list(Some(&self.path(folder)))).await
     }
 
     /// Those of [`Place::list`] whose names come after this one. Buckets need not look at the others, however many there are.
@@ -266,7 +279,7 @@ impl Place {
     /// As [`Place::list`].
     pub(crate) async fn list_after(&self, folder: &str, name: &str) -> Result<Vec<Found>, Error> {
         let after = self.path(&format!("{folder}/{name}"));
-        let mut found = self.listed(folder, self.store.list_with_offset(Some(&self.path(folder)), &after)).await?;
+        let mut found = self.listed(folder, || self.store.list_with_offset(Some(&self.path(folder)), &after)).await?;
         // Not every server knows this parameter.
         found.retain(|found| found.name.as_str() > name);
         Ok(found)
@@ -275,7 +288,7 @@ impl Place {
     async fn listed(
         &self,
         folder: &str,
-        objects: BoxStream<'static, Result<ObjectMeta, Failure>>,
+        objects: impl Fn() -> BoxStream<'static, Result<ObjectMeta, Failure>>,
     ) -> Result<Vec<Found>, Error> {
         let below = self.path(folder);
         let found = |meta: ObjectMeta| {
@@ -284,8 +297,8 @@ impl Place {
             let modified = Timestamp::from_millisecond(meta.last_modified.timestamp_millis()).ok()?;
             Some(Found { name: names.join("/"), modified, bytes: meta.size })
         };
-        let listed = objects.try_filter_map(|meta| std::future::ready(Ok(found(meta))));
-        let listed: Result<Vec<Found>, Failure> = listed.try_collect().await;
+        let list = || objects().try_filter_map(|meta| std::future::ready(Ok(found(meta)))).try_collect();
+        let listed: Result<Vec<Found>, Failure> = self.attempts.run(list).await;
         self.check().await?;
         let mut listed = listed.map_err(|error| self.failed(folder, error))?;
         listed.sort_by(|a, b| a.name.cmp(&b.name));
@@ -298,7 +311,7 @@ impl Place {
     /// An error of the place.
     pub async fn folders(&self) -> Result<Vec<String>, Error> {
         let top = Some(&self.root).filter(|root| root.parts_count() > 0);
-        let listed = self.store.list_with_delimiter(top).await;
+        let listed = self.attempts.run(|| self.store.list_with_delimiter(top)).await;
         self.check().await?;
         let listed = listed.map_err(|error| self.failed("", error))?;
         Ok(listed.common_prefixes.iter().filter_map(|path| Some(path.filename()?.to_owned())).collect())
@@ -309,7 +322,7 @@ impl Place {
 mod tests {
     use super::*;
 
-    fn access(variables: &[(&str, &str)]) -> Access {
+    pub(super) fn access(variables: &[(&str, &str)]) -> Access {
         let environment = variables.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
         Access { environment, instance_credentials: false, patience: Duration::from_secs(1), tell: |_| {} }
     }

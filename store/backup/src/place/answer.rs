@@ -3,6 +3,7 @@
 
 use std::fmt;
 
+use http::StatusCode;
 use object_store::Error as Failure;
 use quorate_api::error::innermost;
 use serde_json::Value;
@@ -25,6 +26,10 @@ pub struct Answer {
 const AUTHORITY: &str = "AADSTS";
 /// Codes for credentials that have ended. Their status is that of any wrong request.
 const ENDED: [&str; 4] = ["ExpiredToken", "InvalidToken", "TokenRefreshRequired", "InvalidAuthenticationInfo"];
+/// Codes with which STS rejects a web identity token.
+const REJECTED_IDENTITY: [&str; 3] = ["InvalidIdentityToken", "ExpiredTokenException", "IDPRejectedClaim"];
+/// Parts of Azure's messages for a blob that cannot be deleted. The client drops the error codes of a batch, so only the text is available.
+const PROTECTED: [&str; 3] = ["blob is immutable", "blob has snapshots", "currently a lease on the blob"];
 /// What the `error` of a server that gives tokens is when it does not take the credentials, such as a key that was deleted (RFC 6749).
 const DENIALS: [&str; 3] = ["invalid_grant", "invalid_client", "unauthorized_client"];
 /// Codes for objects in a storage class from which they cannot be read at once.
@@ -52,6 +57,15 @@ fn described(body: &Value) -> Option<String> {
     texts.into_iter().flatten().find_map(Value::as_str).map(str::to_owned)
 }
 
+/// The response to a deletion in Azure's Blob Batch, which the client reports as `Bulk delete request failed …: REASON (code: STATUS)`.
+fn of_batch(text: &str) -> Option<Answer> {
+    let (_, response) = text.strip_prefix("Bulk delete request failed ")?.split_once(": ")?;
+    let (reason, status) = response.strip_suffix(')')?.rsplit_once(" (code: ")?;
+    let status: StatusCode = status.parse().ok()?;
+    let message = if status.canonical_reason() == Some(reason) { "" } else { reason };
+    Some(Answer { status: status.to_string(), message: message.to_owned(), ..Answer::default() })
+}
+
 impl Answer {
     pub fn of(failure: &Failure) -> Answer {
         let text = failure.to_string();
@@ -62,7 +76,10 @@ impl Answer {
             }
             // Some servers begin with a successful status, and send the error afterwards.
             None if text.contains("<Code>") => Answer::read("", &text),
-            None => Answer { message: innermost(failure), ..Answer::default() },
+            None => {
+                let message = innermost(failure);
+                of_batch(&message).unwrap_or(Answer { message, ..Answer::default() })
+            }
         }
     }
 
@@ -85,6 +102,23 @@ impl Answer {
             || self.is_denied
             || self.message.starts_with(AUTHORITY)
             || ENDED.contains(&self.code.as_str())
+            || REJECTED_IDENTITY.contains(&self.code.as_str())
+            || self.is_protected()
+    }
+
+    /// Whether a permission is missing. S3 also responds like this for a missing object, unless the caller may list the whole bucket.
+    pub(super) fn is_forbidden(&self) -> bool {
+        self.status.starts_with("403") && self.is_refusal() && !self.is_protected()
+    }
+
+    /// Whether the server is overloaded or faulty, so that a retry may succeed.
+    pub(super) fn is_transient(&self) -> bool {
+        ["5", "408", "429"].iter().any(|status| self.status.starts_with(status))
+            || ["InternalError", "SlowDown"].contains(&self.code.as_str())
+    }
+
+    fn is_protected(&self) -> bool {
+        PROTECTED.iter().any(|text| self.message.contains(text))
     }
 
     /// Whether the whole bucket is missing, and not only an object.
@@ -129,6 +163,16 @@ impl Answer {
                 "Set AWS_REGION to the region of the bucket"
             }
             _ if says("incorrectly configured region") => "Set AWS_REGION to the region of the bucket",
+            code if REJECTED_IDENTITY.contains(&code) => {
+                "Check the token in AWS_WEB_IDENTITY_TOKEN_FILE, and that the STS endpoint trusts its issuer"
+            }
+            _ if says("invalid peer certificate") => {
+                "Set AWS_CA_BUNDLE to the server's CA or self-signed certificate, and use a host name that the certificate is valid for"
+            }
+            _ if self.is_protected() => {
+                "Keep backups for longer than the immutability policy requires, or remove the blob's legal hold, lease or snapshots"
+            }
+            _ if says("failed to authenticate the request") => "Correct the credentials: the server knows others",
             _ if self.is_cold() => {
                 "Bring it back from its storage class, and let no rule of the bucket move or delete these objects"
             }

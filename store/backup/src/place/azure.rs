@@ -1,8 +1,11 @@
 //! The client for containers of Azure Blob Storage. Its credentials are the key of the storage account, a shared access signature, or an
 //! application of Entra; or those of the machine if the user has chosen that.
 
+use std::sync::Arc;
+
 use object_store::azure::{AzureConfigKey as Key, MicrosoftAzure, MicrosoftAzureBuilder};
 
+use super::attempts::Attempts;
 use super::cloud::{Settings, Way, credentials};
 use super::{Access, Error};
 
@@ -10,10 +13,15 @@ use super::{Access, Error};
 ///
 /// # Errors
 /// There is no account, or there are no credentials, or ones that cannot be read.
-pub fn open(url: &str, container: &str, access: &Access) -> Result<MicrosoftAzure, Error> {
+pub(super) fn open(
+    url: &str,
+    container: &str,
+    access: &Access,
+    attempts: &Arc<Attempts>,
+) -> Result<MicrosoftAzure, Error> {
     // That of the account's blobs, as Azure shows it. Where the server's name does not contain the account, the path does.
     let endpoint = access.server("AZURE_STORAGE_ENDPOINT")?;
-    let Settings { options, retries, attempts } = Settings::new(url, access, endpoint.as_deref())?;
+    let Settings { retries, connector } = Settings::new(access, attempts, &[endpoint.as_deref()])?;
     let (client, tenant) = (("AZURE_CLIENT_ID", Key::ClientId), ("AZURE_TENANT_ID", Key::AuthorityId));
     let ways: [Way<'_, Key>; 6] = [
         (true, &[("AZURE_STORAGE_ACCOUNT_KEY", Key::AccessKey)]),
@@ -31,8 +39,7 @@ pub fn open(url: &str, container: &str, access: &Access) -> Result<MicrosoftAzur
         .with_account(account)
         .with_container_name(container)
         .with_retry(retries)
-        .with_client_options(options)
-        .with_http_connector(attempts);
+        .with_http_connector(connector);
     if let Some(endpoint) = endpoint {
         builder = builder.with_endpoint(endpoint);
     }

@@ -1,53 +1,74 @@
-//! What the clients of all clouds share: time limits, retries, the certificates of the server, and which variables give credentials.
+//! What the clients of all clouds share: the HTTP settings, the trusted CAs, and which variables give credentials.
 
-use std::time::Duration;
+use std::fmt::Debug;
+use std::sync::Arc;
 
-use object_store::{BackoffConfig, Certificate, ClientOptions, RetryConfig};
+use object_store::list::PaginatedListStore;
+use object_store::multipart::MultipartStore;
+use object_store::{ObjectStore, RetryConfig};
+use quorate_tls::AsGo;
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
+use rustls::{ClientConfig, RootCertStore};
 
 use super::attempts::Attempts;
+use super::transport::Connector;
 use super::{Access, Error};
 
-/// Time limit of a request. Parts have only a few MiB, so one that takes longer has stalled.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// Longest pause between two attempts.
-const PAUSE_MAX: Duration = Duration::from_secs(5);
-/// Far more attempts than fit into the time for retries, which is the real limit.
-const ATTEMPTS_MAX: usize = 10_000;
+/// The operations that all clouds have, and a directory does not.
+pub(super) trait Bucket: ObjectStore + MultipartStore + PaginatedListStore + Debug {}
+
+impl<T: ObjectStore + MultipartStore + PaginatedListStore> Bucket for T {}
 
 /// How a client sends its requests.
-pub struct Settings {
-    pub options: ClientOptions,
+pub(super) struct Settings {
     pub retries: RetryConfig,
-    pub attempts: Attempts,
+    pub connector: Connector,
 }
 
 impl Settings {
-    /// `endpoint` is the server's address, if it is not the cloud's own.
+    /// `endpoints` are the URLs that the user has configured instead of the cloud's own.
     ///
     /// # Errors
-    /// Certificates that cannot be read.
-    pub fn new(url: &str, access: &Access, endpoint: Option<&str>) -> Result<Settings, Error> {
-        // The HTTP client uses the provider of the process. It does not matter if somebody has already installed one.
-        let _ = rustls::crypto::ring::default_provider().install_default();
-        let mut options = ClientOptions::new()
-            .with_allow_http(endpoint.is_some_and(|endpoint| endpoint.starts_with("http://")))
-            .with_timeout(REQUEST_TIMEOUT.min(access.patience))
-            .with_connect_timeout(CONNECT_TIMEOUT);
-        if let Some(file) = access.variable("AWS_CA_BUNDLE") {
-            let bundle = std::fs::read(&file).map_err(|error| error.to_string());
-            let bundle = bundle.and_then(|pem| Certificate::from_pem_bundle(&pem).map_err(|error| error.to_string()));
-            for certificate in bundle.map_err(|reason| Error::CaBundle { file, reason })? {
-                options = options.with_root_certificate(certificate);
-            }
-        }
-        let backoff = BackoffConfig { max_backoff: PAUSE_MAX, ..BackoffConfig::default() };
+    /// The CA bundle cannot be read.
+    pub fn new(access: &Access, attempts: &Arc<Attempts>, endpoints: &[Option<&str>]) -> Result<Settings, Error> {
+        let allows_http = endpoints.iter().flatten().any(|endpoint| endpoint.starts_with("http://"));
         Ok(Settings {
-            options,
-            retries: RetryConfig { backoff, max_retries: ATTEMPTS_MAX, retry_timeout: access.patience },
-            attempts: Attempts { url: url.to_owned(), patience: access.patience, tell: access.tell },
+            // `Attempts` retries instead.
+            retries: RetryConfig { max_retries: 0, ..RetryConfig::default() },
+            connector: Connector { tls: tls(roots(access)?), allows_http, attempts: attempts.clone() },
         })
     }
+}
+
+/// The CAs of the system, and those in `AWS_CA_BUNDLE`.
+fn roots(access: &Access) -> Result<RootCertStore, Error> {
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+    if let Some(file) = access.variable("AWS_CA_BUNDLE") {
+        let unusable = |reason: String| Error::CaBundle { file: file.clone(), reason };
+        let pem = std::fs::read(&file).map_err(|error| unusable(error.to_string()))?;
+        for certificate in CertificateDer::pem_slice_iter(&pem) {
+            let certificate = certificate.map_err(|error| unusable(error.to_string()))?;
+            roots.add(certificate).map_err(|error| unusable(error.to_string()))?;
+        }
+    }
+    Ok(roots)
+}
+
+/// Verifies servers as Go does, which accepts a trusted self-signed certificate even if it is marked as a CA.
+fn tls(roots: RootCertStore) -> ClientConfig {
+    let provider = Arc::new(quorate_tls::provider());
+    let builder = ClientConfig::builder_with_provider(provider.clone()).with_safe_default_protocol_versions();
+    let builder = builder.expect("the provider supports TLS 1.2 and 1.3");
+    let builder = match AsGo::of_servers(Arc::new(roots), provider) {
+        Ok(verifier) => builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier)),
+        // There is no CA at all. Every certificate is rejected, but plain HTTP works.
+        Err(_) => builder.with_root_certificates(RootCertStore::empty()),
+    };
+    let mut config = builder.with_no_client_auth();
+    config.alpn_protocols = vec![b"http/1.1".to_vec()];
+    config
 }
 
 /// A way to give credentials: whether it may be used, and the variables that it needs, each with its setting of the client.

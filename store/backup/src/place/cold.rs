@@ -2,6 +2,7 @@
 //! No server that runs in tests has such a class.
 
 use std::fmt;
+use std::sync::Arc;
 
 use async_trait::async_trait;
 use futures::stream::BoxStream;
@@ -19,7 +20,7 @@ const ANSWER: &str = "Server returned non-2xx status code: 403 Forbidden: <Error
 
 #[derive(Debug)]
 struct Cooled {
-    store: Box<dyn ObjectStore>,
+    store: Arc<dyn ObjectStore>,
     cold: Path,
 }
 
@@ -71,7 +72,6 @@ impl Place {
     /// The same place, from which this object cannot be read.
     pub(crate) fn with_cold(self, path: &str) -> Place {
         let cold = self.path(path);
-        let Place { store, root, url, folder, tell } = self;
-        Place { store: Box::new(Cooled { store, cold }), root, url, folder, tell }
+        Place { store: Arc::new(Cooled { store: self.store.clone(), cold }), ..self }
     }
 }

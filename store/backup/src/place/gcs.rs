@@ -1,9 +1,12 @@
 //! The client for buckets of Google Cloud Storage. Its credentials are a service account's key, or those of the machine if the user has
 //! chosen that.
 
+use std::sync::Arc;
+
 use object_store::gcp::{GoogleCloudStorage, GoogleCloudStorageBuilder, GoogleConfigKey as Key};
 use serde_json::{Map, Value};
 
+use super::attempts::Attempts;
 use super::cloud::{Settings, Way, credentials};
 use super::{Access, Error, server};
 
@@ -11,7 +14,12 @@ use super::{Access, Error, server};
 ///
 /// # Errors
 /// There are no credentials, or ones that cannot be read.
-pub fn open(url: &str, bucket: &str, access: &Access) -> Result<GoogleCloudStorage, Error> {
+pub(super) fn open(
+    url: &str,
+    bucket: &str,
+    access: &Access,
+    attempts: &Arc<Attempts>,
+) -> Result<GoogleCloudStorage, Error> {
     let ways: [Way<'_, Key>; 4] = [
         (true, &[("GOOGLE_SERVICE_ACCOUNT_KEY", Key::ServiceAccountKey)]),
         (true, &[("GOOGLE_SERVICE_ACCOUNT", Key::ServiceAccount)]),
@@ -25,12 +33,9 @@ pub fn open(url: &str, bucket: &str, access: &Access) -> Result<GoogleCloudStora
     for (key, value) in &settings {
         endpoint = endpoint.or(named_server(url, *key, value)?);
     }
-    let Settings { options, retries, attempts } = Settings::new(url, access, endpoint.as_deref())?;
-    let mut builder = GoogleCloudStorageBuilder::new()
-        .with_bucket_name(bucket)
-        .with_retry(retries)
-        .with_client_options(options)
-        .with_http_connector(attempts);
+    let Settings { retries, connector } = Settings::new(access, attempts, &[endpoint.as_deref()])?;
+    let mut builder =
+        GoogleCloudStorageBuilder::new().with_bucket_name(bucket).with_retry(retries).with_http_connector(connector);
     if let Some(endpoint) = endpoint {
         builder = builder.with_base_url(&endpoint);
     }

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use futures::stream::{self, Stream, StreamExt};
 use object_store::{GetOptions, PutMultipartOptions, WriteMultipart};
 
+use super::multipart::{LinkSpeed, Multipart};
 use super::{Error, Place};
 
 /// Size of a piece. S3 takes at most 10 000 of them, which is enough for etcd's largest databases.
@@ -16,6 +17,8 @@ pub struct Upload<'a> {
     place: &'a Place,
     path: String,
     writer: WriteMultipart,
+    /// `None` for a directory.
+    link: Option<LinkSpeed>,
 }
 
 impl Upload<'_> {
@@ -24,7 +27,8 @@ impl Upload<'_> {
     /// # Errors
     /// An error of the place, as for the other calls.
     pub async fn write(&mut self, bytes: Bytes) -> Result<(), Error> {
-        self.writer.wait_for_capacity(PIECES_MAX).await.map_err(|error| self.place.failed(&self.path, error))?;
+        let pieces = if self.link.as_ref().is_none_or(LinkSpeed::is_fast) { PIECES_MAX } else { 1 };
+        self.writer.wait_for_capacity(pieces).await.map_err(|error| self.place.failed(&self.path, error))?;
         self.writer.put(bytes);
         Ok(())
     }
@@ -32,7 +36,7 @@ impl Upload<'_> {
     /// # Errors
     /// An error of the place; then there is no such object.
     pub async fn finish(self) -> Result<(), Error> {
-        let Upload { place, path, writer } = self;
+        let Upload { place, path, writer, .. } = self;
         place.check().await?;
         let finished = writer.finish().await;
         place.check().await?;
@@ -52,10 +56,14 @@ impl Place {
     /// An error of the place.
     pub async fn upload(&self, path: &str) -> Result<Upload<'_>, Error> {
         self.check().await?;
-        let begun = self.store.put_multipart_opts(&self.path(path), PutMultipartOptions::default()).await;
+        let (location, link) = (self.path(path), LinkSpeed::default());
+        let begun = match &self.bucket {
+            Some(bucket) => Multipart::start(bucket.clone(), self.attempts.clone(), location, link.clone()).await,
+            None => self.store.put_multipart_opts(&location, PutMultipartOptions::default()).await,
+        };
         let begun = begun.map_err(|error| self.failed(path, error))?;
         let writer = WriteMultipart::new_with_chunk_size(begun, PIECE_BYTES);
-        Ok(Upload { place: self, path: path.to_owned(), writer })
+        Ok(Upload { place: self, path: path.to_owned(), writer, link: self.bucket.is_some().then_some(link) })
     }
 
     /// The length of an object in bytes.
@@ -63,23 +71,15 @@ impl Place {
     /// # Errors
     /// `Missing`, or another error of the place.
     pub async fn length(&self, path: &str) -> Result<u64, Error> {
-        let options = GetOptions { head: true, ..GetOptions::default() };
-        let found = self.store.get_opts(&self.path(path), options).await;
-        self.check().await?;
-        Ok(found.map_err(|error| self.failed(path, error))?.meta.size)
+        let location = self.path(path);
+        let head = || self.store.get_opts(&location, GetOptions { head: true, ..GetOptions::default() });
+        Ok(self.on_object(path, || self.attempts.run(head)).await?.meta.size)
     }
 
-    /// An object of this length in pieces. Each is a request of its own, so that a time limit holds for pieces and not for the whole.
+    /// An object of this length in pieces. Each piece is a separate request, and several are read concurrently.
     pub fn download<'a>(&'a self, path: &'a str, length: u64) -> impl Stream<Item = Result<Bytes, Error>> + 'a {
         let begins = (0..length).step_by(PIECE_BYTES);
-        let read = move |begin: u64| async move {
-            let range = begin..length.min(begin + PIECE_BYTES as u64);
-            let options = GetOptions { range: Some(range.into()), ..GetOptions::default() };
-            let piece = async { self.store.get_opts(&self.path(path), options).await?.bytes().await };
-            let piece = piece.await;
-            self.check().await?;
-            piece.map_err(|error| self.failed(path, error))
-        };
+        let read = move |begin: u64| self.read(path, Some(begin..length.min(begin + PIECE_BYTES as u64)));
         stream::iter(begins).map(read).buffered(PIECES_MAX)
     }
 }

@@ -6,6 +6,7 @@ mod auth;
 mod backup;
 mod check;
 mod clouds;
+mod expiry;
 mod follow;
 mod help;
 mod mirror;

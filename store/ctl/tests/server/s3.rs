@@ -16,7 +16,7 @@ pub const BUCKET: &str = "backups";
 
 pub struct S3 {
     server: Child,
-    address: String,
+    pub address: String,
     folder: TempDir,
 }
 

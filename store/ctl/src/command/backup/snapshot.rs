@@ -5,8 +5,10 @@ use std::io::Write;
 use std::path::Path;
 
 use futures::StreamExt;
+use quorate_api::Error as Api;
 use quorate_api::etcdserverpb::SnapshotRequest;
 use quorate_backup::Place;
+use tonic::Status;
 
 use super::source::cut_off;
 use crate::Error;
@@ -16,12 +18,22 @@ fn at_place(error: quorate_backup::place::Error) -> Error {
     quorate_backup::Error::from(error).into()
 }
 
+/// The error for a snapshot request that the member rejected. The token may have expired during the preceding backup. That counts as an
+/// interrupted transfer, so that the caller reconnects and thereby logs in again.
+fn not_started(status: Status) -> Error {
+    if [Api::InvalidAuthToken, Api::AuthOldRevision].iter().any(|stale| stale.message() == status.message()) {
+        let reason = format!("the auth token is no longer valid: {}", status.message());
+        return quorate_backup::Error::Source(reason.into()).into();
+    }
+    status.into()
+}
+
 /// Stores the state of the client's member.
 ///
 /// # Errors
 /// The member's or the place's; then nothing is stored.
 pub async fn store(client: &Client, place: &Place, path: &str) -> Result<(), Error> {
-    let mut pieces = client.maintenance().snapshot(SnapshotRequest {}).await?.into_inner();
+    let mut pieces = client.maintenance().snapshot(SnapshotRequest {}).await.map_err(not_started)?.into_inner();
     let mut upload = place.upload(path).await.map_err(at_place)?;
     let sent = async {
         let mut bytes = 0;
