@@ -89,10 +89,20 @@ impl Error {
             Error::Handshake(handshake::Error::Malformed(_) | handshake::Error::Io(_)) => {
                 Some(format!("if it listens with TLS, say so: {}", update("https")))
             }
-            Error::Disk(_) | Error::Handshake(handshake::Error::Disk(_)) => Some(format!(
+            Error::Disk(_) => Some(format!(
                 "one of the two runs on a directory that is not the cluster's: on one that was lost, or on one from before the cluster was \
                  founded anew. It is the one that most members do not take. If that is {to:x}, stop it, `quoratectl member remove {to:x}`, \
                  `quoratectl member add`, and start it with an empty --data-dir and --initial-cluster-state=existing"
+            )),
+            // In this case and the next, the peer is usually healthy. If it is not, its own log says what to do.
+            Error::Handshake(handshake::Error::Disk(_)) => Some(format!(
+                "{to:x} knows this member with another data directory. If most members do, this member was wiped or replaced: start it on \
+                 its original directory, or remove this member from the cluster and add it again. If only {to:x} does, check its log"
+            )),
+            Error::Handshake(handshake::Error::Removed(_)) => Some(format!(
+                "{to:x} reports that this member was removed. If `quoratectl member list` on the other members confirms that, wipe this \
+                 member, run `quoratectl member add`, and start it with --initial-cluster-state=existing. If only {to:x} reports it, check \
+                 whether {to:x} was started with --force-new-cluster or on an old data directory"
             )),
             Error::Handshake(handshake::Error::Cluster(_)) => Some(
                 "one of the two was first started with another --initial-cluster or --initial-cluster-token, or without \
@@ -100,10 +110,6 @@ impl Error {
                  that. If it has never served, move its --data-dir away, and correct its flags, or restore it exactly as the others"
                     .to_owned(),
             ),
-            Error::Handshake(handshake::Error::Removed(_)) => Some(format!(
-                "if {to:x} was started with --force-new-cluster by mistake, or on an old directory, stop it, `quoratectl member remove {to:x}`, \
-                 `quoratectl member add`, and start it with an empty --data-dir and --initial-cluster-state=existing"
-            )),
             Error::NoTls(_) | Error::Handshake(_) => None,
         }
     }
@@ -269,6 +275,14 @@ mod tests {
         assert!(refused.contains("refuses this member's certificate"), "{refused}");
         let other = told(rustls::Error::InvalidMessage(rustls::InvalidMessage::InvalidContentType));
         assert!(other.contains("if it listens without TLS"), "{other}");
+    }
+
+    #[test]
+    fn a_member_that_is_rejected_does_not_advise_removing_the_peer() {
+        for rejection in [handshake::Error::Removed(String::new()), handshake::Error::Disk(String::new())] {
+            let advice = Error::Handshake(rejection).remedy(0xab).unwrap();
+            assert!(advice.contains("this member") && !advice.contains("remove ab"), "{advice}");
+        }
     }
 
     #[tokio::test]
