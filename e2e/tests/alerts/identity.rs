@@ -75,7 +75,7 @@ async fn data_that_a_disk_damaged_are_told_until_the_member_is_rebuilt() {
     damaged.maintenance().defragment(DefragmentRequest {}).await.unwrap();
     let prometheus = watch(&workspace, &members).await;
 
-    damage(&damaged.data.join("db/0000000000000001"));
+    damage(&damaged.data.join("member/db/0000000000000001"));
     let corrupt = ["QuorateCorrupt"];
     prometheus.begin(&corrupt).await;
     let mut recovery = RecoveryClient::connect(damaged.address.client_url.clone()).await.unwrap();

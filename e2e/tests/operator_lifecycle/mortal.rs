@@ -110,7 +110,7 @@ fn logs_on_its_own_volume(world: &World, pod: &str) -> Result<bool, Error> {
     let mut segments = std::fs::read_dir(root.join("quorate-wal/wal"))?;
     let has_segment =
         segments.any(|entry| entry.is_ok_and(|entry| entry.path().extension().is_some_and(|end| end == "wal")));
-    Ok(has_segment && !root.join("quorate/data/wal").exists())
+    Ok(has_segment && !root.join("quorate/data/member/wal").exists())
 }
 
 /// Volumes, the record and the certificate authorities are deleted, too.

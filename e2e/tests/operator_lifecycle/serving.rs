@@ -79,7 +79,7 @@ pub async fn copied_disk(world: &World) -> Outcome {
                 (claims.get_opt("data-main-1").await?, world.pods().get_opt("main-1").await?);
             let is_new = other_claim.is_some_and(|found| found.uid() != claim)
                 && other_pod.is_some_and(|found| found.uid() != pod);
-            Ok(is_new && data(world, "main-1").is_ok_and(|data| data.join("member.json").exists()))
+            Ok(is_new && data(world, "main-1").is_ok_and(|data| data.join("member/member.json").exists()))
         })
         .await?;
     let empty = data(world, "main-1")?;

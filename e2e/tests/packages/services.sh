@@ -41,4 +41,4 @@ ip netns exec "${services[0]%% *}" etcdctl put greeting hello
 last=${services[-1]%% *}
 ip netns exec "$last" etcdctl get greeting --print-value-only
 # Each holds its data in its volume.
-for service in "${services[@]}"; do test -d "${service%% *}/data/db"; done
+for service in "${services[@]}"; do test -d "${service%% *}/data/member/db"; done

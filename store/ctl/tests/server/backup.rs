@@ -443,7 +443,7 @@ fn a_restore_that_is_interrupted_takes_its_program_and_what_it_made_with_it() {
     let arguments = ["backup", "restore", &place.url, &format!("--data-dir={}", data.display())];
     let restore = server.start_command(&quoratectl(), &arguments);
     let deadline = Instant::now() + PATIENCE;
-    while !data.join("restore_unfinished").exists() {
+    while !data.join("member/restore_unfinished").exists() {
         assert!(Instant::now() < deadline, "nothing is restored");
         std::thread::yield_now();
     }

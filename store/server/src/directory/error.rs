@@ -33,6 +33,38 @@ pub enum Error {
     Etcd { path: PathBuf },
     #[error("an etcd has data on this machine that are not moved yet: {} says how to go on with them, or without", .note.display())]
     EtcdNotMoved { note: PathBuf },
+    #[error(
+        "{path}/member is missing, but the data of an earlier version are still in {path}: that version kept only a marker file there. To wipe \
+         this member, empty {path}. To keep its data, run `touch {path}/member`",
+        path = .path.display()
+    )]
+    MarkerMissing { path: PathBuf },
+    #[error(
+        "{path} holds the data of an earlier version, and also a `member` that does not belong to them. To use {path}/member, move everything \
+         else out of {path}. To keep the earlier data, move {path}/member away and run `touch {path}/member`",
+        path = .path.display()
+    )]
+    MarkerReplaced { path: PathBuf },
+    #[error(
+        "{} is not a directory, so it holds no data. If it is a link, mount its target. If it is the marker file of an earlier version, copy \
+         the whole data directory that it came from. To start empty, remove it",
+        .path.display()
+    )]
+    MemberNotADirectory { path: PathBuf },
+    #[error(
+        "{path}/member exists, so a member directory was moved into another one instead of replacing it: keep one of the two, as {path}",
+        path = .path.display()
+    )]
+    MemberNested { path: PathBuf },
+    #[error("{} is a member directory: name it `member`, and set --data-dir to its parent", .path.display())]
+    MemberAsDataDirectory { path: PathBuf },
+    #[error(
+        "{} was removed or replaced while this member was running; exiting without writing to it. Start the member again to use what is there now",
+        .path.display()
+    )]
+    Replaced { path: PathBuf },
+    #[error("{} is a symbolic link, which might break if it is moved: replace it with its target", .path.display())]
+    Symlink { path: PathBuf },
     #[error("data-dir {path:?} not empty or could not be read")]
     NotEmpty { path: PathBuf },
     #[error("wal-dir {path:?} exists")]
@@ -59,7 +91,7 @@ pub enum Error {
     LogLost { path: PathBuf },
     #[error(
         "{} holds the write-ahead log of another data directory ({segment}), and {} ({own}) has begun none: check --wal-dir \
-         and --data-dir, or give this member an empty --wal-dir",
+         and --data-dir. If the member was wiped, its log must be removed too: give this member an empty --wal-dir",
         .log.display(), .path.display()
     )]
     ForeignLog {
@@ -115,6 +147,11 @@ impl Error {
             | Error::MemberMissing { .. }
             | Error::Etcd { .. }
             | Error::EtcdNotMoved { .. }
+            | Error::MarkerMissing { .. }
+            | Error::MarkerReplaced { .. }
+            | Error::MemberNotADirectory { .. }
+            | Error::MemberNested { .. }
+            | Error::MemberAsDataDirectory { .. }
             | Error::Foreign { .. }
             | Error::RestoreUnfinished { .. }
             | Error::OtherCluster { .. }
@@ -124,6 +161,8 @@ impl Error {
             | Error::ForeignLog { .. } => true,
             // The flag is wrong, another process has it, a call was wrong, or the system may give way.
             Error::NotADirectory { .. }
+            | Error::Replaced { .. }
+            | Error::Symlink { .. }
             | Error::NotEmpty { .. }
             | Error::LogExists { .. }
             | Error::Locked { .. }

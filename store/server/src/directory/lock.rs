@@ -1,12 +1,12 @@
 //! One process per directory.
 
 use std::fs::{File, OpenOptions, TryLockError};
-use std::io::{Read, Write};
-use std::os::unix::fs::OpenOptionsExt;
-use std::path::Path;
+use std::io::{self, Write};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use super::Error;
+use super::{Error, LOCK_FILE, MEMBER_DIR};
 
 /// How long to wait for the lock. A killed process holds it until the system has freed its memory, and the next process may be started
 /// before that.
@@ -17,7 +17,8 @@ const AGAIN: Duration = Duration::from_millis(20);
 /// An advisory lock, released when the file is closed, so also when the process dies.
 #[derive(Debug)]
 pub(super) struct Lock {
-    _file: File,
+    file: File,
+    path: PathBuf,
 }
 
 impl Lock {
@@ -25,31 +26,55 @@ impl Lock {
     pub fn take(path: &Path) -> Result<Lock, Error> {
         let opened = OpenOptions::new().read(true).write(true).create(true).truncate(false).mode(0o600).open(path);
         let mut file = opened.map_err(Error::writing("opening", path))?;
-        let began = Instant::now();
-        let locked = loop {
-            match file.try_lock() {
-                Err(TryLockError::WouldBlock) if began.elapsed() < PATIENCE => std::thread::sleep(AGAIN),
-                tried => break tried,
-            }
-        };
-        match locked {
+        match lock(&file) {
             Ok(()) => {}
             Err(TryLockError::WouldBlock) => {
                 let directory = path.parent().unwrap_or(path).to_owned();
-                return Err(Error::Locked { path: directory, holder: holder(&mut file) });
+                return Err(Error::Locked { path: directory, holder: holder(path).unwrap_or_default() });
             }
             Err(TryLockError::Error(source)) => return Err(Error::writing("locking", path)(source)),
         }
         let written = file.set_len(0).and_then(|()| write!(file, "{}", std::process::id()));
         written.map_err(Error::writing("writing", path))?;
-        Ok(Lock { _file: file })
+        Ok(Lock { file, path: path.to_owned() })
+    }
+
+    /// Locks the data directory itself. Unlike the lock file, this lock survives the removal of `member`.
+    pub fn take_directory(data: &Path) -> Result<Lock, Error> {
+        let file = File::open(data).map_err(Error::writing("opening", data))?;
+        // Other errors mean that the file system cannot lock directories (NFS). Then only the lock file protects the data.
+        if let Err(TryLockError::WouldBlock) = lock(&file) {
+            let holder = holder(&data.join(MEMBER_DIR).join(LOCK_FILE)).or_else(|| holder(&data.join(LOCK_FILE)));
+            return Err(Error::Locked { path: data.to_owned(), holder: holder.unwrap_or_default() });
+        }
+        Ok(Lock { file, path: data.to_owned() })
+    }
+
+    /// Whether the path no longer leads to the locked file. False if a failing disk makes that impossible to tell.
+    pub fn is_replaced(&self) -> bool {
+        match (self.file.metadata(), self.path.metadata()) {
+            (Ok(held), Ok(found)) => (held.dev(), held.ino()) != (found.dev(), found.ino()),
+            (_, Err(error)) => matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory),
+            (Err(_), Ok(_)) => false,
+        }
+    }
+
+    pub fn path(&self) -> &Path {
+        &self.path
     }
 }
 
-fn holder(file: &mut File) -> String {
-    let mut text = String::new();
-    match file.read_to_string(&mut text) {
-        Ok(_) if !text.is_empty() => format!(" (pid {})", text.trim()),
-        _ => String::new(),
+fn lock(file: &File) -> Result<(), TryLockError> {
+    let began = Instant::now();
+    loop {
+        match file.try_lock() {
+            Err(TryLockError::WouldBlock) if began.elapsed() < PATIENCE => std::thread::sleep(AGAIN),
+            tried => return tried,
+        }
     }
+}
+
+fn holder(lock_file: &Path) -> Option<String> {
+    let text = std::fs::read_to_string(lock_file).ok().filter(|text| !text.is_empty())?;
+    Some(format!(" (pid {})", text.trim()))
 }

@@ -1,17 +1,21 @@
 //! The data directory: its layout, its lock, and the member-local file.
 //!
+//! As in etcd, all data of a member are in `member` below the data directory:
+//!
 //! ```text
-//! FORMAT          version of this layout; checked before anything else is read
+//! FORMAT          version of these files; checked before anything else is read
 //! LOCK            held by the one process that uses the directory
 //! member.json     what belongs to this member alone (see `member`)
 //! database.json   pointer: the name of the database directory in use
 //! db/<name>/      databases; more than one only while a snapshot is installed
 //! wal/            the write-ahead log, unless it lies on another disk
 //! snapshots/      checkpoints being sent (`out/`) and snapshots being received (`in/`)
-//! member          an etcd that is started here by mistake ends at this file (see `etcd`)
+//! snap            a file that stops an etcd which is started here by mistake (see `etcd`)
 //! restore_unfinished   while the directory is made of a backup (see `restore`)
 //! forced_new_cluster   the last start had --force-new-cluster
 //! ```
+//!
+//! Earlier versions store these files in the data directory itself. `flat` converts that layout, and `links` lets them run on this one.
 //!
 //! Invariant: `FORMAT`, `member.json` and `database.json` are only ever replaced whole, and durably.
 
@@ -19,6 +23,11 @@ mod aside;
 mod atomic;
 mod error;
 mod etcd;
+mod flat;
+mod layout;
+#[cfg(test)]
+mod layout_tests;
+mod links;
 mod lock;
 mod log;
 mod member;
@@ -30,6 +39,7 @@ use std::fs::{DirBuilder, OpenOptions};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use quorate_core::command::next_boot;
@@ -47,6 +57,7 @@ use lock::Lock;
 /// Version of the layout.
 pub const FORMAT: u32 = 1;
 
+const MEMBER_DIR: &str = "member";
 const FORMAT_FILE: &str = "FORMAT";
 const FORMAT_WORD: &str = "quorate-data";
 const LOCK_FILE: &str = "LOCK";
@@ -74,10 +85,15 @@ pub struct Directory {
 #[derive(Debug)]
 struct Shared {
     path: PathBuf,
+    /// `member` below `path`, or `path` itself if a flat directory could not be converted.
+    member_dir: PathBuf,
     log: PathBuf,
     member: Mutex<Member>,
+    /// Held while the links change. True if the last change failed, so that a lasting failure is logged once.
+    links_failed: Mutex<bool>,
+    has_links: AtomicBool,
     /// Released with the last clone.
-    _locks: Vec<Lock>,
+    locks: Vec<Lock>,
 }
 
 /// What every format of the member-local file has.
@@ -99,47 +115,103 @@ impl Directory {
     /// Anything that makes the directory unusable, each with its remedy; nothing was changed then, but for a layout half made.
     pub fn open(path: &Path, log: Option<&Path>) -> Result<Directory, Error> {
         restore::refuse_unfinished(path)?;
-        Directory::open_any(path, log)
+        create(path)?;
+        let lock = Lock::take_directory(path)?;
+        // A restore may have been interrupted while this process waited for the lock.
+        restore::refuse_unfinished(path)?;
+        let was_readable_as_flat = flat::is_flat(path) || links::is_link(path, FORMAT_FILE);
+        let directory = Directory::open_locked(path, log, lock)?;
+        // The feature level is not known yet. Until it is, the previous version must be able to take over if it could before.
+        if directory.member().identity.is_none() {
+            // Otherwise the previous version would create its WAL outside `member`.
+            create(directory.log())?;
+            directory.set_links(true);
+        } else if was_readable_as_flat {
+            directory.set_links(true);
+        }
+        Ok(directory)
     }
 
-    fn open_any(path: &Path, log: Option<&Path>) -> Result<Directory, Error> {
-        create(path)?;
-        let format = read_format(path)?;
-        if format.is_none() {
-            refuse_foreign_content(path)?;
-        }
-        let mut locks = vec![Lock::take(&path.join(LOCK_FILE))?];
-        let log = log.map_or_else(|| path.join(LOG), Path::to_owned);
+    fn open_locked(path: &Path, log: Option<&Path>, lock: Lock) -> Result<Directory, Error> {
+        let mut locks = vec![lock];
+        let member_dir = layout::prepare(path, log, &mut locks)?;
+        let format = read_format(&member_dir)?;
+        let log = log.map_or_else(|| layout::default_log(path, &member_dir), Path::to_owned);
         if !log.starts_with(path) {
             create(&log)?;
             locks.push(Lock::take(&log.join(LOCK_FILE))?);
         }
-        let member = read_member(path)?;
-        if member.is_none() && path.join(DATABASES).exists() {
-            return Err(Error::MemberMissing { path: path.to_owned() });
+        let member = read_member(&member_dir)?;
+        if member.is_none() && member_dir.join(DATABASES).exists() {
+            return Err(Error::MemberMissing { path: member_dir });
         }
         log::refuse_other(path, &log, member.as_ref())?;
-        if wal::share_volume(&log, path)
+        if wal::share_volume(&log, &member_dir)
             && let Err(error) = wal::make_room(&log, START_BYTES)
         {
             tracing::warn!(%error, log = %log.display(), "cannot give back what the log keeps ready");
         }
+        if member_dir != path {
+            etcd::keep_out(&member_dir)?;
+        }
         if format.is_none() {
-            atomic::replace(path, FORMAT_FILE, format!("{FORMAT_WORD} {FORMAT}\n").as_bytes())?;
+            atomic::replace(&member_dir, FORMAT_FILE, format!("{FORMAT_WORD} {FORMAT}\n").as_bytes())?;
         }
         let mut member = member.unwrap_or_else(|| Member::born(rand::random(), unix_seconds()));
         let now_micros = u64::try_from(since_1970().as_micros()).unwrap_or(0);
         member.boot = next_boot(member.boot, now_micros);
-        write_member(path, &member)?;
+        write_member(&member_dir, &member)?;
         // The database's directory is made last: until it exists, a missing member file means an interrupted creation.
-        create(&path.join(SNAPSHOTS))?;
-        if !path.join(DATABASES).exists() {
-            write_pointer(path, FIRST_DATABASE)?;
+        create(&member_dir.join(SNAPSHOTS))?;
+        if !member_dir.join(DATABASES).exists() {
+            write_pointer(&member_dir, FIRST_DATABASE)?;
         }
-        create(&path.join(DATABASES))?;
-        etcd::keep_out(path);
-        let shared = Shared { path: path.to_owned(), log, member: Mutex::new(member), _locks: locks };
+        create(&member_dir.join(DATABASES))?;
+        let shared = Shared {
+            path: path.to_owned(),
+            member_dir,
+            log,
+            member: Mutex::new(member),
+            links_failed: Mutex::new(false),
+            has_links: AtomicBool::new(false),
+            locks,
+        };
         Ok(Directory { shared: Arc::new(shared) })
+    }
+
+    /// Creates or removes the links through which the previous version uses this directory. A failure is logged, and the call may be repeated.
+    pub(crate) fn set_links(&self, wanted: bool) {
+        let Shared { path, member_dir, log, links_failed, has_links, .. } = &*self.shared;
+        if member_dir == path {
+            return;
+        }
+        let mut failed = links_failed.lock().unwrap_or_else(PoisonError::into_inner);
+        let changed = if wanted {
+            links::create(path, *log == member_dir.join(LOG))
+        } else {
+            has_links.store(false, Ordering::Relaxed);
+            links::remove(path)
+        };
+        has_links.store(wanted && changed.is_ok(), Ordering::Relaxed);
+        if let (Err(error), false) = (&changed, *failed) {
+            tracing::warn!(%error, wanted, "cannot update the links that the previous version needs to start on this data directory");
+        }
+        *failed = changed.is_err();
+    }
+
+    /// Whether the previous version would find the member's files. Does no I/O.
+    pub(crate) fn is_readable_as_flat(&self) -> bool {
+        self.shared.member_dir == self.shared.path || self.shared.has_links.load(Ordering::Relaxed)
+    }
+
+    /// # Errors
+    /// `Replaced` if the member directory was removed, moved or replaced since it was opened.
+    pub(crate) fn check_in_place(&self) -> Result<(), Error> {
+        let lock_file = self.shared.member_dir.join(LOCK_FILE);
+        match self.shared.locks.iter().any(|lock| lock.path() == lock_file && lock.is_replaced()) {
+            true => Err(Error::Replaced { path: self.shared.member_dir.clone() }),
+            false => Ok(()),
+        }
     }
 
     /// What belongs to this member alone, as it is on disk.
@@ -161,8 +233,9 @@ impl Directory {
         let mut next = current.clone();
         change(&mut next)?;
         if next != *current {
+            self.check_in_place()?;
             next.format = next.needed_format();
-            write_member(&self.shared.path, &next)?;
+            write_member(&self.shared.member_dir, &next)?;
             *current = next;
         }
         Ok(())
@@ -229,7 +302,7 @@ impl Directory {
 
     /// Whether this member's NOSPACE alarm was raised for a full disk, and not taken back by the process that raised it.
     pub fn is_marked_full(&self) -> bool {
-        self.shared.path.join(FULL_FILE).exists()
+        self.shared.member_dir.join(FULL_FILE).exists()
     }
 
     /// Makes or removes that mark, durably. It is an empty file beside the others: a full disk has no room for more.
@@ -242,7 +315,7 @@ impl Directory {
 
     /// Whether the last start had `--force-new-cluster`.
     pub fn is_marked_forced(&self) -> bool {
-        self.shared.path.join(FORCED_FILE).exists()
+        self.shared.member_dir.join(FORCED_FILE).exists()
     }
 
     /// Notes durably whether this start has `--force-new-cluster`.
@@ -254,7 +327,7 @@ impl Directory {
     }
 
     fn mark(&self, name: &str, exists: bool) -> Result<(), Error> {
-        let path = self.shared.path.join(name);
+        let path = self.shared.member_dir.join(name);
         let done = match exists {
             true => OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&path).map(drop),
             false => std::fs::remove_file(&path).or_else(|error| match error.kind() {
@@ -263,7 +336,7 @@ impl Directory {
             }),
         };
         done.map_err(Error::writing(if exists { "creation" } else { "removal" }, &path))?;
-        sync_directory(&self.shared.path)
+        sync_directory(&self.shared.member_dir)
     }
 
     /// Writes the tombstone of a member that was removed: raft never runs on this directory again.
@@ -300,6 +373,11 @@ impl Directory {
         &self.shared.path
     }
 
+    /// The directory that holds the member's files.
+    pub(crate) fn member_dir(&self) -> &Path {
+        &self.shared.member_dir
+    }
+
     /// Where the write-ahead log lies.
     pub fn log(&self) -> &Path {
         &self.shared.log
@@ -307,12 +385,12 @@ impl Directory {
 
     /// Where databases lie, each in a directory of its own.
     pub fn databases(&self) -> PathBuf {
-        self.shared.path.join(DATABASES)
+        self.shared.member_dir.join(DATABASES)
     }
 
     /// Where snapshots are made and received.
     pub fn snapshots(&self) -> PathBuf {
-        self.shared.path.join(SNAPSHOTS)
+        self.shared.member_dir.join(SNAPSHOTS)
     }
 
     /// The disk id as the write-ahead log carries it.
@@ -323,7 +401,7 @@ impl Directory {
         let member = self.lock_member();
         let mut id = [0; 16];
         hex::decode_to_slice(&member.disk_id, &mut id).map_err(|error| Error::Malformed {
-            path: self.shared.path.join(MEMBER_FILE),
+            path: self.shared.member_dir.join(MEMBER_FILE),
             reason: format!("disk_id {:?}: {error}", member.disk_id),
         })?;
         Ok(id)
@@ -334,7 +412,7 @@ impl Directory {
     /// # Errors
     /// A pointer that is missing or cannot be read.
     pub fn database(&self) -> Result<String, Error> {
-        let path = self.shared.path.join(POINTER_FILE);
+        let path = self.shared.member_dir.join(POINTER_FILE);
         let malformed = |reason| Error::Malformed { path: path.clone(), reason };
         let bytes = read_if_exists(&path)?.ok_or_else(|| malformed("it is missing".to_owned()))?;
         let pointer: Pointer = serde_json::from_slice(&bytes).map_err(|error| malformed(error.to_string()))?;
@@ -349,7 +427,7 @@ impl Directory {
     /// # Errors
     /// A disk that does not take the file.
     pub fn set_database(&self, name: &str) -> Result<(), Error> {
-        write_pointer(&self.shared.path, name)
+        write_pointer(&self.shared.member_dir, name)
     }
 }
 
@@ -358,6 +436,11 @@ fn write_pointer(path: &Path, name: &str) -> Result<(), Error> {
     let pointer = Pointer { directory: name.to_owned() };
     let bytes = serde_json::to_vec_pretty(&pointer).expect("a struct of one string serialises");
     atomic::replace(path, POINTER_FILE, &bytes)
+}
+
+/// The directory whose volume holds the member's files: `member` may be a mount point.
+pub(crate) fn volume_of(data: &Path) -> PathBuf {
+    Some(data.join(MEMBER_DIR)).filter(|dir| dir.is_dir()).unwrap_or_else(|| data.to_owned())
 }
 
 /// Whether a database directory may have this name: 16 lower-case hexadecimal digits, so that none can lead elsewhere.
@@ -418,26 +501,23 @@ fn read_format(path: &Path) -> Result<Option<u32>, Error> {
     }
 }
 
-fn refuse_foreign_content(path: &Path) -> Result<(), Error> {
-    // First, whatever else lies there: who comes from etcd is told the way.
-    if path.join(etcd::PLACE).is_dir() {
-        return Err(Error::Etcd { path: path.to_owned() });
+/// The names in a directory; none if it does not exist.
+fn names(path: &Path) -> Result<Vec<String>, Error> {
+    let name = |entry: io::Result<std::fs::DirEntry>| Ok(entry?.file_name().to_string_lossy().into_owned());
+    match std::fs::read_dir(path).and_then(|entries| entries.map(name).collect()) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+        listed => listed.map_err(Error::writing("listing", path)),
     }
-    let note = path.join(etcd::NOT_MOVED);
-    if note.exists() {
-        return Err(Error::EtcdNotMoved { note });
+}
+
+/// Removes a file, a link or a directory tree, if it exists.
+fn remove(path: &Path) -> Result<(), Error> {
+    // `remove_dir_all` does not follow a link.
+    let removed = if path.is_dir() { std::fs::remove_dir_all(path) } else { std::fs::remove_file(path) };
+    match removed {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed.map_err(Error::writing("removal", path)),
     }
-    for entry in std::fs::read_dir(path).map_err(Error::writing("listing", path))? {
-        let entry = entry.map_err(Error::writing("listing", path))?;
-        let name = entry.file_name();
-        let name = name.to_string_lossy();
-        let ours = [LOCK_FILE, LOST_AND_FOUND, LOG, etcd::PLACE, restore::UNFINISHED_FILE].contains(&&*name);
-        let ours = ours || atomic::is_temporary(&name);
-        if !ours {
-            return Err(Error::Foreign { path: path.to_owned(), found: name.into_owned() });
-        }
-    }
-    Ok(())
 }
 
 fn read_member(path: &Path) -> Result<Option<Member>, Error> {

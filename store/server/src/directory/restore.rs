@@ -1,27 +1,28 @@
-//! A data directory that is made of a backup. Until all of it is there a mark stands in it, and no member starts on it: half a state must
-//! not become a cluster, and an empty one even less.
+//! A data directory that is restored from a backup. Until the restore is complete, `member` contains a mark, and no member starts on it: half
+//! a state must not become a cluster, and an empty one even less.
 
-use std::io;
 use std::path::{Path, PathBuf};
 
 use super::lock::Lock;
 use super::{
-    DATABASES, Directory, Error, FORMAT_FILE, Identity, LOCK_FILE, LOG, LOST_AND_FOUND, MEMBER_FILE, POINTER_FILE,
-    SNAPSHOTS, atomic, create, etcd,
+    DATABASES, Directory, Error, FORMAT_FILE, Identity, LOCK_FILE, LOG, LOST_AND_FOUND, MEMBER_DIR, MEMBER_FILE,
+    POINTER_FILE, SNAPSHOTS, atomic, create, etcd, flat, links, names, remove, sync_directory,
 };
 
 /// The mark.
 pub(super) const UNFINISHED_FILE: &str = "restore_unfinished";
-/// All that a restore makes in the directory, but for the mark and the lock.
-const MADE: [&str; 7] = [etcd::PLACE, LOG, DATABASES, SNAPSHOTS, POINTER_FILE, MEMBER_FILE, FORMAT_FILE];
+/// All that a restore creates next to the mark, except for the lock.
+const MADE: [&str; 7] = [LOG, DATABASES, SNAPSHOTS, POINTER_FILE, MEMBER_FILE, FORMAT_FILE, etcd::SNAP];
+
+/// The directory that contains the mark: `member`, or the data directory if a version with the flat layout started the restore.
+fn unfinished(path: &Path) -> Option<PathBuf> {
+    [path.to_owned(), path.join(MEMBER_DIR)].into_iter().find(|dir| dir.join(UNFINISHED_FILE).exists())
+}
 
 /// # Errors
-/// `RestoreUnfinished` where the mark stands.
+/// `RestoreUnfinished` if the mark exists.
 pub(super) fn refuse_unfinished(path: &Path) -> Result<(), Error> {
-    match path.join(UNFINISHED_FILE).exists() {
-        true => Err(Error::RestoreUnfinished { path: path.to_owned() }),
-        false => Ok(()),
-    }
+    unfinished(path).map_or(Ok(()), |path| Err(Error::RestoreUnfinished { path }))
 }
 
 impl Directory {
@@ -31,48 +32,68 @@ impl Directory {
     /// # Errors
     /// `NotEmpty` and `LogExists`, in etcd's words, or a disk that does not take it.
     pub fn begin_restore(path: &Path, log: Option<&Path>) -> Result<Directory, Error> {
-        refuse_unfinished(path)?;
-        if !is_empty(path) {
-            return Err(Error::NotEmpty { path: path.to_owned() });
-        }
-        if let Some(log) = log.filter(|log| log.exists()) {
-            return Err(Error::LogExists { path: log.to_owned() });
-        }
+        refuse_occupied(path, log)?;
         create(path)?;
-        atomic::replace(path, UNFINISHED_FILE, b"")?;
-        Directory::open_any(path, log)
+        let lock = Lock::take_directory(path)?;
+        // Another process may have written here before it released the lock.
+        refuse_occupied(path, log)?;
+        links::remove(path)?;
+        mark(path)?;
+        Directory::open_locked(path, log, lock)
     }
 
-    /// As [`Directory::begin_restore`], and where another restore was cut off its half is removed first. The mark stands all the time, and
-    /// whoever holds the lock removes or writes: of two that do so at once one is refused.
+    /// As [`Directory::begin_restore`], but first removes the files of an interrupted restore. A mark exists all the time, and only the holder
+    /// of the lock removes or writes files.
     ///
     /// # Errors
-    /// Those of `begin_restore`, or `Locked` while another one is at it.
+    /// Those of `begin_restore`, or `Locked` while another restore is running.
     pub fn begin_restore_anew(path: &Path, log: Option<&Path>) -> Result<Directory, Error> {
-        if !path.join(UNFINISHED_FILE).exists() {
-            return Directory::begin_restore(path, log);
-        }
-        let lock = Lock::take(&path.join(LOCK_FILE))?;
-        // The other one may have come to its end meanwhile: what is whole is never removed.
-        if !path.join(UNFINISHED_FILE).exists() {
+        let Some(dir) = unfinished(path) else { return Directory::begin_restore(path, log) };
+        let lock = Lock::take_directory(path)?;
+        let lock_file = Lock::take(&dir.join(LOCK_FILE))?;
+        // The other restore may have finished before it released the lock. Complete data are never removed, nor is a `member` that was moved
+        // next to an interrupted restore of the flat layout.
+        let member_dir = path.join(MEMBER_DIR);
+        let has_other_member = dir == path && member_dir.join(FORMAT_FILE).exists();
+        if !dir.join(UNFINISHED_FILE).exists() || has_other_member {
             return Err(Error::NotEmpty { path: path.to_owned() });
         }
-        for made in outside(path, log).into_iter().chain(MADE.map(|name| path.join(name))) {
-            remove(&made).map_err(Error::writing("removal", &made))?;
+        for made in outside(path, log).into_iter().chain(MADE.map(|name| dir.join(name))) {
+            remove(&made)?;
         }
-        drop(lock);
-        Directory::open_any(path, log)
+        if dir == path {
+            if member_dir.is_file() {
+                remove(&member_dir)?;
+            }
+            mark(path)?;
+            remove(&path.join(UNFINISHED_FILE))?;
+        }
+        links::remove(path)?;
+        sync_directory(path)?;
+        drop(lock_file);
+        Directory::open_locked(path, log, lock)
     }
 
     /// The member that was restored into this directory, or that runs on it; `None` where there is none, or half of one.
     ///
     /// # Errors
-    /// What it says cannot be read.
+    /// What it says cannot be read, or the marker of a flat directory is missing or replaced.
     pub fn restored(path: &Path) -> Result<Option<Identity>, Error> {
-        if path.join(UNFINISHED_FILE).exists() {
+        if unfinished(path).is_some() {
             return Ok(None);
         }
-        Ok(super::read_member(path)?.and_then(|member| member.identity))
+        let dirs = if flat::is_flat(path) {
+            flat::check(path)?;
+            vec![path.to_owned(), path.join(flat::STAGING)]
+        } else {
+            vec![path.join(MEMBER_DIR)]
+        };
+        let Some(dir) =
+            dirs.iter().find(|dir| dir.is_dir() && !matches!(dir.join(MEMBER_FILE).try_exists(), Ok(false)))
+        else {
+            return Ok(None);
+        };
+        Ok(super::read_member(dir)?.and_then(|member| member.identity))
     }
 
     /// Everything is there and durable: members may start on it.
@@ -80,38 +101,49 @@ impl Directory {
     /// # Errors
     /// A disk that does not take it.
     pub fn end_restore(&self) -> Result<(), Error> {
-        let mark = self.path().join(UNFINISHED_FILE);
+        let mark = self.member_dir().join(UNFINISHED_FILE);
         std::fs::remove_file(&mark).map_err(Error::writing("removal", &mark))?;
-        super::sync_directory(self.path())
+        sync_directory(self.member_dir())
     }
 
     /// Removes what a restore has made, so that it can be tried again. What cannot be removed keeps its mark. The lock is held until all else
     /// is gone: whoever begins anew meanwhile must not lose files to this.
     pub fn give_up_restore(self) {
-        let path = self.path();
-        let made = MADE.into_iter().chain([LOCK_FILE, UNFINISHED_FILE]).map(|name| path.join(name));
-        let _ = outside(path, Some(self.log())).into_iter().chain(made).try_for_each(|made| remove(&made));
+        let dir = self.member_dir();
+        let made = MADE.into_iter().chain([LOCK_FILE, UNFINISHED_FILE]).map(|name| dir.join(name));
+        let _ = outside(self.path(), Some(self.log())).into_iter().chain(made).try_for_each(|made| remove(&made));
+        // Fails for a mount point or a symbolic link, which must stay.
+        let _ = std::fs::remove_dir(dir);
     }
 }
 
-/// The log's folder, if it is not part of the directory.
-fn outside(path: &Path, log: Option<&Path>) -> Option<PathBuf> {
-    log.filter(|log| !log.starts_with(path)).map(Path::to_owned)
+fn mark(path: &Path) -> Result<(), Error> {
+    let member_dir = path.join(MEMBER_DIR);
+    create(&member_dir)?;
+    atomic::replace(&member_dir, UNFINISHED_FILE, b"")
 }
 
-fn is_empty(path: &Path) -> bool {
-    // A restore that was cut off right at its beginning leaves half of its mark.
+/// The WAL directory, unless removing it would remove `member` too.
+fn outside(path: &Path, log: Option<&Path>) -> Option<PathBuf> {
+    log.filter(|log| !path.join(MEMBER_DIR).starts_with(log)).map(Path::to_owned)
+}
+
+fn refuse_occupied(path: &Path, log: Option<&Path>) -> Result<(), Error> {
+    refuse_unfinished(path)?;
+    // A restore that was interrupted at its very start leaves a temporary file of its mark.
     let is_half_a_mark = |name: &str| name.starts_with(UNFINISHED_FILE) && atomic::is_temporary(name);
     let is_nothing = |name: &str| name == LOST_AND_FOUND || is_half_a_mark(name);
-    match std::fs::read_dir(path) {
-        Ok(mut entries) => {
-            entries.all(|entry| entry.is_ok_and(|entry| is_nothing(&entry.file_name().to_string_lossy())))
-        }
-        Err(error) => error.kind() == io::ErrorKind::NotFound,
+    let has_only = |dir: &Path, allowed: &dyn Fn(&str) -> bool| {
+        names(dir).is_ok_and(|names| names.iter().all(|name| allowed(name)))
+    };
+    // An empty `member` may be a mount point or a symbolic link.
+    let member_dir = path.join(MEMBER_DIR);
+    let is_empty_member = |name: &str| name == MEMBER_DIR && member_dir.is_dir() && has_only(&member_dir, &is_nothing);
+    if !has_only(path, &|name| is_nothing(name) || is_empty_member(name) || links::is_leftover(path, name)) {
+        return Err(Error::NotEmpty { path: path.to_owned() });
     }
-}
-
-fn remove(path: &Path) -> io::Result<()> {
-    let removed = if path.is_dir() { std::fs::remove_dir_all(path) } else { std::fs::remove_file(path) };
-    removed.or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
+    match log.filter(|log| log.exists()) {
+        Some(log) => Err(Error::LogExists { path: log.to_owned() }),
+        None => Ok(()),
+    }
 }

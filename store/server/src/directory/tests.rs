@@ -45,9 +45,10 @@ fn a_new_directory_is_private_and_keeps_its_disk_id_while_boots_rise() {
     assert_eq!(hex::encode(directory.disk_id().unwrap()), first.disk_id);
     let mode = |path: PathBuf| path.metadata().unwrap().permissions().mode() & 0o777;
     assert_eq!(mode(directory.path().to_owned()), 0o700);
+    assert_eq!(mode(directory.member_dir().to_owned()), 0o700);
     assert_eq!(mode(directory.databases()), 0o700);
     for file in [FORMAT_FILE, LOCK_FILE, MEMBER_FILE] {
-        assert_eq!(mode(directory.path().join(file)), 0o600, "{file}");
+        assert_eq!(mode(directory.member_dir().join(file)), 0o600, "{file}");
     }
     let other = TempDir::new().unwrap();
     assert_ne!(open(&other).unwrap().member().disk_id, first.disk_id);
@@ -57,7 +58,7 @@ fn a_new_directory_is_private_and_keeps_its_disk_id_while_boots_rise() {
 fn an_old_copy_that_is_put_back_repeats_no_boot() {
     let volume = TempDir::new().unwrap();
     drop(open(&volume).unwrap());
-    let file = volume.path().join("data").join(MEMBER_FILE);
+    let file = volume.path().join("data/member").join(MEMBER_FILE);
     let copy = std::fs::read(&file).unwrap();
     let since = open(&volume).unwrap().member().boot;
     std::fs::write(&file, copy).unwrap();
@@ -90,7 +91,7 @@ fn a_second_process_is_refused_and_told_who_holds_the_directory() {
 fn a_start_waits_for_the_process_before_it_to_end() {
     let volume = TempDir::new().unwrap();
     let holder = open(&volume).unwrap();
-    let lock = volume.path().join("data").join(LOCK_FILE).canonicalize().unwrap();
+    let lock = volume.path().join("data").canonicalize().unwrap();
     let opened = || {
         let files = std::fs::read_dir("/proc/self/fd").unwrap().flatten();
         files.filter(|file| std::fs::read_link(file.path()).is_ok_and(|target| target == lock)).count()
@@ -120,7 +121,7 @@ fn two_directories_cannot_share_a_log_directory() {
 fn a_layout_of_a_later_version_is_refused_unread() {
     let volume = TempDir::new().unwrap();
     drop(open(&volume).unwrap());
-    let file = volume.path().join("data").join(FORMAT_FILE);
+    let file = volume.path().join("data/member").join(FORMAT_FILE);
     std::fs::write(&file, "quorate-data 2\n").unwrap();
     assert!(refusal(&volume).contains("written by a later version (format 2"));
     std::fs::write(&file, "nonsense").unwrap();
@@ -191,7 +192,9 @@ fn foreign_content_is_refused_by_name_and_left_alone() {
     for name in ["a", "config", "name"] {
         std::fs::remove_file(path.join(name)).unwrap();
     }
-    std::fs::remove_dir_all(path.join("member")).unwrap();
+    std::fs::remove_dir(path.join("member/snap")).unwrap();
+    std::fs::rename(path.join("notes.txt"), path.join("member/notes.txt")).unwrap();
+    let path = path.join(MEMBER_DIR);
     assert!(refusal(&volume).contains("\"notes.txt\""));
     assert_eq!(std::fs::read_dir(&path).unwrap().count(), 1);
     std::fs::remove_file(path.join("notes.txt")).unwrap();
@@ -200,26 +203,23 @@ fn foreign_content_is_refused_by_name_and_left_alone() {
 }
 
 #[test]
-fn etcd_finds_no_place_for_a_database_beside_ours_and_one_that_it_made_is_left_alone() {
+fn a_file_takes_the_name_of_the_directory_that_etcd_needs() {
     let volume = TempDir::new().unwrap();
-    let disk_id = open(&volume).unwrap().member().disk_id;
-    let place = volume.path().join("data").join(etcd::PLACE);
-    assert!(place.is_file());
-    // As an earlier version has left it.
-    std::fs::remove_file(&place).unwrap();
-    assert_eq!(open(&volume).unwrap().member().disk_id, disk_id);
-    assert!(place.is_file());
-    std::fs::remove_file(&place).unwrap();
-    std::fs::create_dir_all(place.join("snap")).unwrap();
-    assert_eq!(open(&volume).unwrap().member().disk_id, disk_id);
-    assert!(place.join("snap").is_dir());
+    let snap = volume.path().join("data/member").join(etcd::SNAP);
+    for _ in 0..2 {
+        drop(open(&volume).unwrap());
+        assert!(snap.is_file());
+        std::fs::remove_file(&snap).unwrap();
+    }
+    std::fs::create_dir(&snap).unwrap();
+    assert!(refusal(&volume).contains("holds an etcd data directory"));
 }
 
 #[test]
 fn a_lost_or_damaged_member_file_is_never_replaced_by_a_new_identity() {
     let volume = TempDir::new().unwrap();
     drop(open(&volume).unwrap());
-    let file = volume.path().join("data").join(MEMBER_FILE);
+    let file = volume.path().join("data/member").join(MEMBER_FILE);
     let good = std::fs::read_to_string(&file).unwrap();
     std::fs::write(&file, good.replace("\"format\": 1", "\"format\": 7")).unwrap();
     assert!(refusal(&volume).contains("later version (format 7"));
@@ -232,8 +232,8 @@ fn a_lost_or_damaged_member_file_is_never_replaced_by_a_new_identity() {
 #[test]
 fn a_creation_that_was_interrupted_goes_on() {
     let volume = TempDir::new().unwrap();
-    let path = volume.path().join("data");
-    std::fs::create_dir(&path).unwrap();
+    let path = volume.path().join("data/member");
+    std::fs::create_dir_all(&path).unwrap();
     std::fs::write(path.join(LOCK_FILE), "").unwrap();
     std::fs::write(path.join("FORMAT.tmp"), "quor").unwrap();
     let first = open(&volume).unwrap().member();
@@ -280,7 +280,7 @@ fn a_removed_member_stays_removed_and_can_be_set_aside_by_its_owner() {
     let disk_id = directory.member().disk_id;
     let aside = directory.set_aside("uid-1").unwrap();
     assert_eq!(aside, PathBuf::from(format!("data.set-aside-{disk_id}")));
-    assert!(volume.path().join(aside).join(MEMBER_FILE).exists());
+    assert!(volume.path().join(aside).join(MEMBER_DIR).join(MEMBER_FILE).exists());
     assert!(volume.path().join(format!("log.set-aside-{disk_id}")).exists());
     assert_ne!(Directory::open(&path, Some(&log)).unwrap().member().disk_id, disk_id);
 }
@@ -327,7 +327,7 @@ fn an_empty_log_is_refused_once_one_was_begun() {
         let words = refused.expect_err("the log is gone").to_string();
         assert!(words.contains("holds no write-ahead log although one was begun: check --wal-dir"), "{words}");
     }
-    assert!(!directory.log().exists(), "nothing is made in its place");
+    assert!(names(directory.log()).unwrap().is_empty(), "nothing is made in its place");
     begin_log(directory.log(), directory.disk_id().unwrap());
     directory.check_log_is_there().unwrap();
 }
@@ -353,7 +353,7 @@ fn the_log_of_another_directory_is_refused_by_one_that_began_none() {
         for wanted in [log.to_str().unwrap(), &segment, "(which is new)", "give this member an empty --wal-dir"] {
             assert!(words.contains(wanted), "{wanted:?} is missing in {words}");
         }
-        assert!(!path.join(MEMBER_FILE).exists() && !path.join(FORMAT_FILE).exists(), "nothing is made of it");
+        assert_eq!(names(&path.join(MEMBER_DIR)).unwrap(), [LOCK_FILE], "nothing is made of it");
     }
     std::fs::rename(&log, &kept).unwrap();
     let disk_id = Directory::open(&path, Some(&log)).unwrap().member().disk_id;
@@ -369,7 +369,7 @@ fn the_log_of_another_directory_is_refused_by_one_that_began_none() {
 #[test]
 fn a_log_that_is_left_of_a_directory_is_never_taken_for_that_of_a_new_one() {
     let volume = TempDir::new().unwrap();
-    begin_log(&volume.path().join("data").join(LOG), [0xab; 16]);
+    begin_log(&volume.path().join("data/member").join(LOG), [0xab; 16]);
     assert!(refusal(&volume).contains(&format!("has disk id {}", "ab".repeat(16))));
 }
 
@@ -420,9 +420,9 @@ fn the_database_pointer_is_replaced_durably_and_never_leads_elsewhere() {
     drop(directory);
     let directory = open(&volume).unwrap();
     assert_eq!(directory.database().unwrap(), "00000000000000af");
-    std::fs::write(directory.path().join(POINTER_FILE), "{\"directory\":\"../../../../etc\"}").unwrap();
+    std::fs::write(directory.member_dir().join(POINTER_FILE), "{\"directory\":\"../../../../etc\"}").unwrap();
     assert!(matches!(directory.database(), Err(Error::Malformed { .. })));
-    std::fs::remove_file(directory.path().join(POINTER_FILE)).unwrap();
+    std::fs::remove_file(directory.member_dir().join(POINTER_FILE)).unwrap();
     assert!(matches!(directory.database(), Err(Error::Malformed { .. })));
 }
 
@@ -455,7 +455,7 @@ fn format_2_of_the_member_file_is_read_and_written_as_it_was_released_and_only_w
     let volume = TempDir::new().unwrap();
     let path = volume.path().join("data");
     drop(Directory::open(&path, None).unwrap());
-    let format = || read_member(&path).unwrap().unwrap().format;
+    let format = || read_member(&path.join(MEMBER_DIR)).unwrap().unwrap().format;
     assert_eq!(format(), 1);
     let directory = Directory::open(&path, None).unwrap();
     directory
@@ -466,9 +466,9 @@ fn format_2_of_the_member_file_is_read_and_written_as_it_was_released_and_only_w
         .unwrap();
     assert_eq!(format(), 2);
     drop(directory);
-    let later = std::fs::read_to_string(path.join(MEMBER_FILE)).unwrap();
+    let later = std::fs::read_to_string(path.join(MEMBER_DIR).join(MEMBER_FILE)).unwrap();
     let later = later.replace("\"format\": 2", "\"format\": 3").replace("\"incident\"", "\"reason\"");
-    std::fs::write(path.join(MEMBER_FILE), later).unwrap();
+    std::fs::write(path.join(MEMBER_DIR).join(MEMBER_FILE), later).unwrap();
     let error = Directory::open(&path, None).unwrap_err().to_string();
     assert!(error.contains("by a later version (format 3, this one reads up to 2)"), "{error}");
 }

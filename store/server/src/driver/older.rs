@@ -19,7 +19,10 @@ impl Loop {
         let status = self.driver.inner.status.load_full();
         let last = status.enabled_downgrade().map(|downgrade| downgrade.unreadable);
         let is_log_ready = last.is_some_and(|last| self.driver.log.begins_at() > last);
-        let is_ready = is_log_ready && !self.driver.inner.backend.load().is_in_parts();
+        // `member/upkeep.rs` creates the links that the previous version needs.
+        let is_ready = is_log_ready
+            && !self.driver.inner.backend.load().is_in_parts()
+            && self.driver.directory.is_readable_as_flat();
         if is_ready != status.is_downgradable {
             self.driver.inner.update_status(|status| status.is_downgradable = is_ready);
         }

@@ -15,6 +15,7 @@ mod ready;
 mod recovery;
 mod refusal;
 mod serve;
+mod upkeep;
 mod wait;
 
 pub use level::{NotRaised, cancel_downgrade, raise as raise_feature_level};
@@ -192,6 +193,7 @@ pub async fn run(mut config: Config, log: logging::Handle) -> Result<(), Error> 
     };
     let started = tokio::select! {
         started = bound_and_started => started?,
+        replaced = upkeep::run(&directory, &lifecycle) => return Err(replaced.into()),
         () = &mut stop => {
             early.stop().await;
             return Ok(());
@@ -208,7 +210,13 @@ pub async fn run(mut config: Config, log: logging::Handle) -> Result<(), Error> 
             true
         }
         () = &mut stop => true,
+        _ = upkeep::run(&directory, &lifecycle) => false,
     };
+    if let Err(replaced) = upkeep::check(&directory, &lifecycle).await {
+        // A graceful stop would flush the database into the directory that has replaced this member's.
+        std::mem::forget(serving);
+        return Err(replaced.into());
+    }
     let ended = serving.stop().await?;
     let error = match ended {
         Ended::Failed(fatal) => Error::from(fatal),

@@ -22,6 +22,7 @@ use super::open::Opened;
 use super::{Error, Lifecycle, found, publish, ready};
 use crate::access::Access;
 use crate::config::{Config, Url};
+use crate::directory;
 use crate::driver::{Driver, DriverRuntime, Ended, Flusher, LogReads, LogThread};
 use crate::fatal::Fatal;
 use crate::gateway::Gateway;
@@ -126,7 +127,7 @@ impl Early {
     pub async fn start(config: &Config, lifecycle: &Arc<Lifecycle>) -> Result<Early, Error> {
         let metrics = Arc::new(Metrics::new(config.metrics_extensive));
         metrics.server.show_gates(config.gates.iter().map(|gate| (gate.name, gate.stage, gate.is_on)));
-        metrics.add(Disks::new(&config.data_dir, config.wal_dir.as_deref()));
+        metrics.add(Disks::new(&directory::volume_of(&config.data_dir), config.wal_dir.as_deref()));
         metrics.add(Lives::new(lifecycle.planes().all()));
         let server = Server::new(settings(config), metrics.clone());
         let pages = Arc::new(Pages::new(Arc::new(Life(lifecycle.clone())), metrics.clone()));

@@ -151,7 +151,7 @@ fn follower() -> Disk {
 #[test]
 fn the_directory_stays_locked_until_nobody_uses_the_database_any_more() {
     let Disk { storage, directory, volume } = Disk::new();
-    let lock = std::fs::File::open(volume.path().join("data/LOCK")).unwrap();
+    let lock = std::fs::File::open(volume.path().join("data/member/LOCK")).unwrap();
     let reader = storage.backend.snapshot();
     drop((storage, directory));
     assert!(lock.try_lock().is_err(), "a backup may still be read");

@@ -61,7 +61,7 @@ async fn rebuild_with(token: &str, member: &Member) -> Result<RebuildResponse, t
 
 /// Gives one key another value, so that every checksum of RocksDB's holds, and the rolling hash what applying that would have given.
 fn damage(member: &Member, key: &str) {
-    let backend = Backend::open(&member.data_dir().join("db/0000000000000001"), Options::default()).unwrap();
+    let backend = Backend::open(&member.member_dir().join("db/0000000000000001"), Options::default()).unwrap();
     let view = backend.live();
     let mut batch = WriteBatch::default();
     let mut cursor = view.cursor(Family::Values, &[1], None).unwrap();
@@ -176,7 +176,7 @@ async fn while_nobody_knows_who_is_right_nobody_serves_and_the_third_member_deci
 /// Flips one bit in the middle of the largest file of the database, as a disk that forgets.
 fn rot(member: &Member) {
     let files =
-        std::fs::read_dir(member.data_dir().join("db/0000000000000001")).unwrap().map(|entry| entry.unwrap().path());
+        std::fs::read_dir(member.member_dir().join("db/0000000000000001")).unwrap().map(|entry| entry.unwrap().path());
     let tables = files.filter(|path| path.extension().is_some_and(|extension| extension == "sst"));
     let largest = tables.max_by_key(|path| path.metadata().unwrap().len()).expect("the database was flushed");
     let file = std::fs::File::options().read(true).write(true).open(&largest).unwrap();

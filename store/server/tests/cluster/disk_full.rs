@@ -189,7 +189,7 @@ async fn until_spares(member: &Member) {
 
 /// The spare files of the log.
 fn spares(member: &Member) -> Vec<PathBuf> {
-    let entries = std::fs::read_dir(member.data_dir().join("wal")).unwrap();
+    let entries = std::fs::read_dir(member.member_dir().join("wal")).unwrap();
     let paths = entries.map(|entry| entry.unwrap().path());
     paths.filter(|path| path.file_name().unwrap().to_string_lossy().starts_with("spare-")).collect()
 }
@@ -284,8 +284,8 @@ async fn a_member_that_is_started_while_its_disk_is_full_waits_for_room() {
     let disk = SmallDisk::mount(&member.data_dir(), DISK_MEBIBYTES);
     member.start();
     member.put("first", "v").await;
-    let database = format!("database {}", member.data_dir().join("db").display());
-    let directory = format!("{}", member.data_dir().join("member.json.tmp").display());
+    let database = format!("database {}", member.member_dir().join("db").display());
+    let directory = format!("{}", member.member_dir().join("member.json.tmp").display());
     // Without a page the directory's own file cannot be written; with one page RocksDB cannot write its manifest.
     for (left, what) in [(0, &directory), (4 << 10, &database)] {
         member.kill();

@@ -48,6 +48,10 @@ async fn the_version_before_is_let_in_from_a_downgrade_to_its_end() {
     downgrade(&members[1], DowngradeAction::Enable).await.unwrap();
     for member in &members {
         until_told(member, "3.6.0").await;
+        // The previous version looks for these in the data directory itself.
+        for name in ["FORMAT", "member.json", "database.json", "db", "wal"] {
+            assert!(member.data_dir().join(name).exists(), "{name}");
+        }
     }
     assert!(call_as_released(&members[0], cluster, older, this));
     // A log without entries is gone on with, and one that is away longer comes back.
@@ -68,6 +72,8 @@ async fn the_version_before_is_let_in_from_a_downgrade_to_its_end() {
         member.until(|state| state.feature_level == feature::KNOWN).await;
     }
     assert!(!call_as_released(&members[0], cluster, older, this));
+    assert_eq!(members[0].terminate(), Some(0), "{}", members[0].log());
+    assert_eq!(std::fs::read_dir(members[0].data_dir()).unwrap().count(), 1, "only `member` is left");
 }
 
 #[tokio::test]

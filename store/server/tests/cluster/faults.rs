@@ -142,7 +142,7 @@ async fn the_snapshot_of_a_leader_that_leads_no_more_does_not_stay_on_the_disk()
         revision = members[0].kv().put(request).await.unwrap().into_inner().header.unwrap().revision;
     }
     members[2].start();
-    let place = members[2].data_dir().join("db");
+    let place = members[2].member_dir().join("db");
     let databases = || std::fs::read_dir(&place).unwrap().count();
     let deadline = Instant::now() + PATIENCE;
     // On a busy machine it may be over before anybody looks.

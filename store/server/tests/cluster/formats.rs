@@ -13,6 +13,7 @@ use quorate_api::etcdserverpb::lease_client::LeaseClient;
 use quorate_core::feature;
 
 use crate::member::{Member, authorized};
+use crate::users::{DENIED, log_in, with};
 
 /// What the member answered before it was killed: its rows are etcd's, and so is their hash.
 const HASH: u32 = 2_139_110_694;
@@ -77,4 +78,29 @@ async fn what_is_new_is_used_at_a_word_where_members_do_not_decide() {
     let request = authorized(admin::RaiseFeatureLevelRequest { level: feature::KNOWN });
     member.admin().raise_feature_level(request).await.unwrap();
     member.until(|state| state.feature_level == feature::KNOWN).await;
+}
+
+/// Like the fixture of format 1, this member was killed after its last write. Authentication is on.
+#[tokio::test]
+async fn a_directory_of_commit_3559fd1b_opens_with_its_keys_lease_and_users() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut member = Member::static_cluster(folder.path(), 1).remove(0);
+    unpack("3559fd1b/data.tar.gz", &member.data_dir());
+    // The first start converts the directory.
+    for _ in 0..2 {
+        member.start();
+        let state = member.until(|state| state.revision == 5 && state.leader_id != 0).await;
+        assert_eq!((state.member_id, state.cluster_id), (5_603_253_467_132_692_370, 18_047_773_223_219_508_536));
+        let root = log_in(&member, "root").await;
+        let hashed = member.maintenance().hash_kv(with(&root, pb::HashKvRequest { revision: 5 })).await.unwrap();
+        assert_eq!(hashed.into_inner().hash, 543_540_957);
+        let lease = pb::LeaseTimeToLiveRequest { id: 0x2a86_1eb6_1a10_0b2a, keys: true };
+        assert_eq!(member.lease().lease_time_to_live(with(&root, lease)).await.unwrap().into_inner().keys, ["leased"]);
+        let user = log_in(&member, "u").await;
+        let get = |key: &'static str| with(&user, pb::RangeRequest { key: key.into(), ..Default::default() });
+        assert_eq!(member.kv().range(get("a")).await.unwrap().into_inner().kvs[0].value, "3");
+        assert_eq!(member.kv().range(get("b")).await.unwrap_err().message(), DENIED);
+        member.kill();
+        assert!(member.member_dir().join("db").is_dir());
+    }
 }

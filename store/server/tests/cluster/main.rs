@@ -21,6 +21,7 @@ mod large;
 mod lead;
 mod live;
 mod member;
+mod member_dir;
 mod peer_metrics;
 mod peer_planes;
 #[path = "../common/ports.rs"]

@@ -146,6 +146,10 @@ impl Member {
         self.folder.join("data")
     }
 
+    pub fn member_dir(&self) -> PathBuf {
+        self.data_dir().join("member")
+    }
+
     pub fn log(&self) -> String {
         std::fs::read_to_string(self.folder.join("log")).unwrap_or_default()
     }

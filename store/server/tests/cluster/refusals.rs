@@ -22,7 +22,7 @@ async fn stopped(folder: &Path) -> Member {
 }
 
 fn segments(member: &Member) -> Vec<PathBuf> {
-    let entries = fs::read_dir(member.data_dir().join("wal")).unwrap();
+    let entries = fs::read_dir(member.member_dir().join("wal")).unwrap();
     let paths = entries.map(|entry| entry.unwrap().path());
     let mut found: Vec<PathBuf> = paths.filter(|path| path.extension().is_some_and(|end| end == "wal")).collect();
     found.sort();
@@ -79,7 +79,7 @@ async fn a_log_without_one_of_its_segments_is_refused() {
     fs::rename(&segments[segments.len() - 1], folder.path().join("kept")).unwrap();
     refused(&mut member, &["applied", "rebuild"]);
     fs::rename(folder.path().join("kept"), &segments[segments.len() - 1]).unwrap();
-    fs::remove_dir_all(member.data_dir().join("wal")).unwrap();
+    fs::remove_dir_all(member.member_dir().join("wal")).unwrap();
     refused(&mut member, &["wal", "--wal-dir"]);
 }
 
@@ -87,7 +87,7 @@ async fn a_log_without_one_of_its_segments_is_refused() {
 async fn the_log_of_another_member_is_refused_by_a_new_one() {
     let folder = tempfile::tempdir().unwrap();
     let first = stopped(folder.path()).await;
-    let log = first.data_dir().join("wal");
+    let log = first.member_dir().join("wal");
     let mut new = Member::static_cluster(&folder.path().join("new"), 1).remove(0);
     new = new.with_flag(&format!("--wal-dir={}", log.display()));
     let segment = segments(&first).remove(0);
@@ -98,12 +98,12 @@ async fn the_log_of_another_member_is_refused_by_a_new_one() {
 async fn formats_of_a_later_version_are_refused() {
     let folder = tempfile::tempdir().unwrap();
     let mut member = stopped(folder.path()).await;
-    let format = member.data_dir().join("FORMAT");
+    let format = member.member_dir().join("FORMAT");
     let now = fs::read(&format).unwrap();
     fs::write(&format, "quorate-data 99\n").unwrap();
     refused(&mut member, &["99", "version"]);
     fs::write(&format, now).unwrap();
-    let file = member.data_dir().join("member.json");
+    let file = member.member_dir().join("member.json");
     let text = fs::read_to_string(&file).unwrap();
     fs::write(&file, text.replacen("\"format\": 1", "\"format\": 99", 1)).unwrap();
     refused(&mut member, &["member.json", "99", "version"]);

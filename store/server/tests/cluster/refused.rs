@@ -65,13 +65,13 @@ fn contents(folder: &Path) -> Vec<(PathBuf, Vec<u8>)> {
 async fn a_directory_of_a_later_version_is_told_with_file_and_remedy_and_left_as_it_is() {
     let folder = tempfile::tempdir().unwrap();
     let member = stopped(folder.path()).await;
-    fs::write(member.data_dir().join("FORMAT"), "quorate-data 99\n").unwrap();
-    let before = contents(&member.data_dir());
+    fs::write(member.member_dir().join("FORMAT"), "quorate-data 99\n").unwrap();
+    let before = contents(&member.member_dir());
     let port = ports::free_port();
     let mut member = member.with_flag(&format!("--listen-metrics-urls=http://127.0.0.1:{port}"));
     member.start();
     let state = member.until_phase(Phase::Refused).await;
-    let data = member.data_dir();
+    let data = member.member_dir();
     assert_eq!(
         state.refusal,
         format!(
@@ -120,7 +120,7 @@ async fn a_directory_of_a_later_version_is_told_with_file_and_remedy_and_left_as
 async fn damage_is_told_and_is_over_when_it_is_repaired() {
     let folder = tempfile::tempdir().unwrap();
     let mut member = stopped(folder.path()).await;
-    let data = member.data_dir();
+    let data = member.member_dir();
 
     let file = data.join("member.json");
     let text = fs::read_to_string(&file).unwrap();

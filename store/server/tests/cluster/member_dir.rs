@@ -1,0 +1,69 @@
+//! etcd's runbooks work: removing `member` wipes a member, and moving or copying a `member` into place restores one.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use quorate_api::etcdserverpb as pb;
+
+use crate::member::Member;
+
+async fn restore(member: &Member, file: &Path, into: &Path) {
+    let mut stream = member.maintenance().snapshot(pb::SnapshotRequest {}).await.unwrap().into_inner();
+    let mut bytes = Vec::new();
+    while let Some(part) = stream.message().await.unwrap() {
+        bytes.extend_from_slice(&part.blob);
+    }
+    fs::write(file, bytes).unwrap();
+    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    let output = command.args(["snapshot", "restore"]).arg(file).arg("--data-dir").arg(into).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+}
+
+/// Starts the member, writes the key `probe`, and counts the other keys.
+async fn keys_after_start(member: &mut Member) -> i64 {
+    member.start();
+    member.put("probe", "v").await;
+    member.count().await.0 - 1
+}
+
+#[tokio::test]
+async fn member_is_wiped_by_removing_it_and_restored_by_moving_or_copying_one() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut member = Member::static_cluster(dir.path(), 1).remove(0);
+    let (restored, member_dir) = (member.data_dir().join("restored"), member.member_dir());
+    member.start();
+    member.put("saved", "v").await;
+    restore(&member, &dir.path().join("snapshot"), &restored).await;
+    member.put("later", "v").await;
+    member.kill();
+
+    let mut copy = Member::static_cluster(&dir.path().join("copy"), 1).remove(0);
+    fs::create_dir(copy.data_dir()).unwrap();
+    assert!(Command::new("cp").arg("-r").arg(&member_dir).arg(copy.data_dir()).status().unwrap().success());
+    assert_eq!(keys_after_start(&mut copy).await, 2);
+
+    fs::remove_dir_all(&member_dir).unwrap();
+    assert_eq!(keys_after_start(&mut member).await, 0);
+    member.kill();
+
+    fs::remove_dir_all(&member_dir).unwrap();
+    fs::rename(restored.join("member"), &member_dir).unwrap();
+    assert_eq!(keys_after_start(&mut member).await, 1);
+}
+
+#[tokio::test]
+async fn a_member_that_is_replaced_while_it_runs_exits_and_leaves_the_replacement_intact() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut member = Member::static_cluster(dir.path(), 1).remove(0);
+    let restored = dir.path().join("restored");
+    member.start();
+    member.put("saved", "v").await;
+    restore(&member, &dir.path().join("snapshot"), &restored).await;
+    member.put("later", "v").await;
+    fs::rename(member.member_dir(), member.data_dir().join("member.old")).unwrap();
+    fs::rename(restored.join("member"), member.member_dir()).unwrap();
+    assert_eq!(member.until_exit().await, Some(1), "{}", member.log());
+    assert!(member.log().contains("was removed or replaced while this member was running"), "{}", member.log());
+    assert_eq!(keys_after_start(&mut member).await, 1);
+}
