@@ -335,6 +335,9 @@ spec:
                   backup:
                     description: A backup of a Quorate cluster.
                     properties:
+                      allowIncomplete:
+                        description: Restores the last state before missing or corrupt objects, instead of failing. Defaults to false.
+                        type: boolean
                       destination:
                         description: Where it is stored; where spec.backup of this cluster says when absent.
                         properties:
@@ -565,6 +568,12 @@ spec:
                       time:
                         description: What there was at this time.
                         format: date-time
+                        type: string
+                      timeline:
+                        description: The timeline to restore from, as `quoratectl backup list` shows it. Defaults to the current timeline and its ancestors.
+                        maxLength: 16
+                        minLength: 16
+                        pattern: ^[0-9a-f]+$
                         type: string
                     type: object
                     x-kubernetes-validations:

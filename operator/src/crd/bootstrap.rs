@@ -44,6 +44,13 @@ pub struct BackupSourceSpec {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("x-kubernetes-validations" = rules(&[("self >= 1", "bootstrap.backup.revision must be 1 or more")])))]
     pub revision: Option<i64>,
+    /// The timeline to restore from, as `quoratectl backup list` shows it. Defaults to the current timeline and its ancestors.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 16, max = 16), pattern("^[0-9a-f]+$"))]
+    pub timeline: Option<String>,
+    /// Restores the last state before missing or corrupt objects, instead of failing. Defaults to false.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub allow_incomplete: Option<bool>,
 }
 
 /// Where a snapshot is.

@@ -211,11 +211,13 @@ pub fn restore(desired: &Desired, destination: &DestinationSpec) -> Value {
             arguments.extend([format!("{}/{}", url(destination), snapshot.path), "--etcd-snapshot".to_owned()]);
         }
         None => {
-            let BackupSourceSpec { name, time, revision, .. } = backup.unwrap_or_default();
+            let BackupSourceSpec { name, time, revision, timeline, allow_incomplete, .. } = backup.unwrap_or_default();
             arguments.push(url(destination));
             arguments.extend(name);
             arguments.extend(time.map(|time| format!("--to-time={}", time.0)));
             arguments.extend(revision.map(|revision| format!("--to-revision={revision}")));
+            arguments.extend(timeline.map(|timeline| format!("--timeline={timeline}")));
+            arguments.extend((allow_incomplete == Some(true)).then(|| "--allow-incomplete".to_owned()));
         }
     }
     arguments.extend([

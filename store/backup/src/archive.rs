@@ -9,7 +9,9 @@
 //! | `damaged/ID` | parts, and segments of the log, that were found to be damaged: the next backup writes such parts again |
 //! | `disks/ID` | members that the cluster has had ([`crate::history`]) |
 //! | `verified/NAME` | the result of restoring a backup |
-//! | `log/…` | changes between backups, in segments that are merged later ([`crate::merged`]) |
+//! | `changes/TIMELINE/…` | segments of the change log ([`crate::changes::segment`]) |
+//! | `timelines/TIMELINE` | where a timeline has forked, and how far it was stored ([`crate::changes::timeline::Head`]) |
+//! | `log/…` | segments of the legacy log ([`crate::merged`]) |
 //! | `etcd/NAME.db` | a snapshot in etcd's own format, if one was asked for; neither sealed nor encrypted |
 //! | `cleaning/…` | marks of processes that are deleting |
 //! | `following/…` | signs of processes that ship the log ([`crate::owner`]) |
@@ -22,6 +24,7 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use crate::Error;
+use crate::changes::segment::{SEGMENTS, SegmentName};
 use crate::choice::{self, Chosen, Full, Stretch, Target, choose};
 use crate::log::SEGMENT_REVISIONS_MAX;
 use crate::manifest::{FORMAT, Manifest};
@@ -199,6 +202,16 @@ impl Archive {
         read
     }
 
+    /// Reads all parts of a backup and notes each corrupt one, so that the next backup rewrites them all.
+    ///
+    /// # Errors
+    /// The manifest cannot be read.
+    pub async fn check_parts(&self, name: &str) -> Result<(), Error> {
+        let parts = self.manifest(name).await?.parts;
+        stream::iter(&parts).for_each_concurrent(READS_MAX, async |part| drop(self.part(&part.id).await)).await;
+        Ok(())
+    }
+
     /// Deletes a mark. Some places refuse that, for a time or for ever. No mark counts for long, so this is no failure.
     pub(crate) async fn unmark(&self, path: &str) {
         if let Err(error) = self.place.delete(&self.path(path)).await {
@@ -282,7 +295,10 @@ impl Archive {
         let backups = self.place.list(&self.path("full")).await?;
         let backup = backups.iter().filter_map(|found| Manifest::read_name(&found.name)).max();
         let log = self.log().await?.into_iter().map(|stretch| (stretch.until, stretch.last));
-        Ok(backup.map(|backup| log.fold(backup, Ord::max)))
+        let changes = self.place.list(&self.path(SEGMENTS)).await?;
+        let changes = changes.iter().filter_map(|found| SegmentName::parse_path(&found.name));
+        let changes = changes.map(|name| (name.last.time(), name.last.revision));
+        Ok(backup.map(|backup| log.chain(changes).fold(backup, Ord::max)))
     }
 
     /// The result of the last restore; `None` also if it cannot be read.
@@ -309,7 +325,7 @@ impl Archive {
         self.put(&format!("verified/{name}"), json).await
     }
 
-    /// The readable backups.
+    /// The readable backups without a timeline, on which the legacy log builds.
     ///
     /// # Errors
     /// The place's, also if the newest backup is not at hand: no older one may take its place.
@@ -318,6 +334,7 @@ impl Archive {
         for backup in self.backups().await? {
             let is_damaged = backup.verdict() == Verdict::Damaged;
             match backup.manifest {
+                Ok(Manifest { anchor: Some(_), .. }) => {}
                 Ok(Manifest { time, revision, compact_revision, .. }) => {
                     fulls.push(Full { name: backup.name, time, revision, compact_revision, is_damaged });
                 }
@@ -373,7 +390,9 @@ pub async fn highest_revision(place: &Place) -> Result<i64, Error> {
         let backups = backups.iter().filter_map(|found| Manifest::read_name(&found.name)).map(|(_, revision)| revision);
         let log = place.list(&format!("{folder}/log")).await?;
         let log = log.iter().filter_map(|found| Stretch::parse(&found.name)).map(|stretch| stretch.last);
-        highest = backups.chain(log).fold(highest, i64::max);
+        let changes = place.list(&format!("{folder}/{SEGMENTS}")).await?;
+        let changes = changes.iter().filter_map(|found| SegmentName::parse_path(&found.name));
+        highest = backups.chain(log).chain(changes.map(|name| name.last.revision)).fold(highest, i64::max);
     }
     Ok(highest)
 }
@@ -383,7 +402,21 @@ fn revision_of(name: &str) -> i64 {
     Manifest::read_name(name).map_or(0, |(_, revision)| revision)
 }
 
-/// Finds what restores a target, in all archives that the key can read. If several clusters have used this place one after the other, the
+/// Without a key only a named backup is restored from a destination with encrypted archives, because those may be newer.
+///
+/// # Errors
+/// `NoKey`, or an error of the destination.
+pub async fn require_key(place: &Place, key: Option<&Key>, target: &Target) -> Result<(), Error> {
+    if key.is_none() && !matches!(target, Target::Name(_)) {
+        let folders = place.folders().await?;
+        if folders.iter().filter_map(|name| Folder::parse(name)).any(|folder| folder.key.is_some()) {
+            return Err(Error::NoKey { url: place.url().to_owned() });
+        }
+    }
+    Ok(())
+}
+
+/// Finds what restores a target with the legacy log, in all archives that the key can read. If several clusters have used this place one after the other, the
 /// last one that can restore the target is used. The newest state is always that of the last cluster.
 ///
 /// # Errors
@@ -392,13 +425,7 @@ fn revision_of(name: &str) -> i64 {
 pub async fn find(place: &Arc<Place>, key: Option<&Key>, target: &Target) -> Result<(Archive, Chosen), Error> {
     let mut candidates = Vec::new();
     let archives = Archive::all(place, key).await?;
-    if key.is_none() && !matches!(target, Target::Name(_)) {
-        let folders = place.folders().await?;
-        // The encrypted ones may be newer.
-        if folders.iter().filter_map(|name| Folder::parse(name)).any(|folder| folder.key.is_some()) {
-            return Err(Error::NoKey { url: place.url().to_owned() });
-        }
-    }
+    require_key(place, key, target).await?;
     for archive in archives {
         let names = archive.place.list(&archive.path("full")).await?;
         let (backups, log) = (archive.fulls().await?, archive.log().await?);

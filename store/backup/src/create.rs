@@ -9,10 +9,13 @@ use futures::{Stream, StreamExt};
 use jiff::Timestamp;
 use prost::Message;
 use quorate_api::admin::state_block::Content;
-use quorate_api::admin::{StateBlock, StateRow, StateRows};
+use quorate_api::admin::{ChangeRecord, Position, StateBlock, StateRow, StateRows};
+use quorate_api::changes::BUCKET;
 use tokio::task::JoinSet;
 
 use crate::archive::{Archive, Parts};
+use crate::changes::catalog::Catalog;
+use crate::changes::timeline::{self, Anchor, Head, Timeline};
 use crate::history::{archive_of, enter};
 use crate::log::KEYS;
 use crate::manifest::{FORMAT, Manifest, Part, main_revision};
@@ -59,9 +62,13 @@ pub async fn create(
     enter(&archive, &begin).await?;
     archive.place.remove_leftovers(&archive.path(""), UNUSED_KEPT).await;
     let mut writer = Writer::new(archive.clone(), archive.parts().await?);
+    let mut oldest = Oldest::default();
     let end = loop {
         match next().await? {
-            Content::Rows(rows) => writer.add(rows).await?,
+            Content::Rows(rows) => {
+                oldest.note(&rows, begin.compact_revision);
+                writer.add(rows).await?;
+            }
             Content::End(end) => break end,
             Content::Begin(_) => return Err(Error::Unfinished),
         }
@@ -69,6 +76,18 @@ pub async fn create(
     };
     writer.finish().await?;
     let Writer { parts, parts_written, bytes_written, .. } = writer;
+    let (mut anchor, mut head) = (None, None);
+    if let Some((timeline, position)) = Timeline::of(&begin) {
+        let catalog = Catalog::load(place, key).await?;
+        let generation = catalog.next_generation();
+        let (oldest, oldest_revision) = oldest.position.zip(oldest.revision).unwrap_or((position, position.revision));
+        anchor = Some(Anchor { timeline, generation, position, oldest, oldest_revision });
+        let stored = catalog.get(timeline.id).filter(|stored| stored.cluster == archive.cluster());
+        let tip = stored.map_or(position.into(), |stored| stored.tip.max(position.into()));
+        head = Some(Head { timeline, generation, tip });
+    }
+    // Commit times come from the members' clocks, so the time of a backup does too.
+    let time = if begin.time_ms > 0 { timeline::time(begin.time_ms) } else { time };
     let manifest = Manifest {
         format: FORMAT,
         time,
@@ -78,6 +97,7 @@ pub async fn create(
         hash: end.hash,
         keys: end.keys,
         parts,
+        anchor,
     };
     let name = manifest.name();
     let json = serde_json::to_vec(&manifest).expect("a struct of numbers and texts serialises");
@@ -90,12 +110,36 @@ pub async fn create(
             archive.place.delete(&archive.path(&format!("verified/{name}"))).await?;
         }
         archive.put(&format!("full/{name}"), json).await?;
+        if let Some(head) = head {
+            head.store(&archive).await;
+        }
     }
     archive.unmark(&making).await;
     if vanished > 0 {
         return Err(Error::Vanished { count: vanished });
     }
     Ok(Created { archive, name, manifest, parts_written, bytes_written })
+}
+
+/// How far back the change records in a state lead.
+#[derive(Default)]
+struct Oldest {
+    revision: Option<i64>,
+    /// The first position that is not compacted.
+    position: Option<Position>,
+}
+
+impl Oldest {
+    fn note(&mut self, rows: &StateRows, compact_revision: i64) {
+        if rows.bucket != BUCKET || self.position.is_some() {
+            return;
+        }
+        let mut positions = rows.rows.iter().filter_map(|row| ChangeRecord::decode(row.value.clone()).ok()?.position);
+        self.position = positions.find(|position| {
+            self.revision.get_or_insert(position.revision.max(compact_revision));
+            position.revision >= compact_revision
+        });
+    }
 }
 
 /// The number of parts that are missing or damaged. A process that deletes parts reads the manifests first, and may have done so before

@@ -1,5 +1,6 @@
 //! Why a backup cannot be made, found, read or deleted.
 
+use crate::changes::plan;
 use crate::{choice, place, seal};
 
 #[derive(Debug, thiserror::Error)]
@@ -10,6 +11,21 @@ pub enum Error {
     Seal(#[from] seal::Error),
     #[error(transparent)]
     Choice(#[from] choice::Error),
+    #[error(transparent)]
+    Plan(#[from] plan::Error),
+    #[error(
+        "{url} has position {sequence} (revision {revision}) of this cluster's timeline, but the cluster has never been there: its data \
+         directories were rolled back, or a copy of them writes to the same destination. Use another prefix, so that both histories can be restored"
+    )]
+    RolledBack { url: String, sequence: u64, revision: i64 },
+    #[error(
+        "the changes that the member sent for position {sequence} do not match its hash: check that member for corruption"
+    )]
+    StreamHash { sequence: u64 },
+    #[error("the changes at position {sequence} exceed the limit of {bytes_max} bytes for one entry of the log")]
+    EntryTooLarge { sequence: u64, bytes_max: usize },
+    #[error("backup {name} was replaced while it was being read: run the command again")]
+    Replaced { name: String },
     /// An error of the cluster.
     #[error("{0}")]
     Source(Box<dyn std::error::Error + Send + Sync>),

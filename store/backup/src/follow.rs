@@ -159,6 +159,12 @@ pub async fn reached(archive: &Archive) -> Result<Option<i64>, Error> {
     // The newest state is that of the highest revision. What the log has before that is not needed.
     let newest = backups.iter().filter(|backup| !backup.is_damaged).map(|backup| backup.revision).max();
     let Some(newest) = newest else { return Ok(None) };
+    // After a downgrade the legacy log needs a backup that is newer than those of the timelines, or retention would delete its start.
+    let made = backups.iter().map(|backup| backup.time).max();
+    let all = archive.backups().await?.into_iter().filter_map(|backup| backup.manifest.ok());
+    if all.filter(|manifest| manifest.anchor.is_some()).any(|manifest| Some(manifest.time) > made) {
+        return Ok(None);
+    }
     let log = archive.whole(archive.log_beyond(newest).await?).await?;
     let Ok(chosen) = choose(&Target::Newest, &backups, &log) else { return Ok(None) };
     let revision = backups.iter().find(|backup| backup.name == chosen.name).map(|backup| backup.revision);

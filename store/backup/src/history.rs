@@ -65,7 +65,10 @@ pub async fn archive_of(
     if is_new && key.is_some() {
         refuse_plain(place, &folders).await?;
     }
-    refuse_set_back(&archive, begin.revision, time).await?;
+    // With a change log, hashes show this (`changes::ship`), and a new timeline may have lower revisions.
+    if begin.position.is_none() {
+        refuse_set_back(&archive, begin.revision, time).await?;
+    }
     Ok(archive)
 }
 

@@ -3,17 +3,18 @@
 //! A backup is the state of a cluster at one revision, in the rows of etcd's database. It is cut into **parts**, which are named by their
 //! content. So what has not changed since an earlier backup is already stored, and is not written again. A **manifest** lists the parts. It
 //! is written last, so a backup without a manifest does not exist. Between two backups there is the **log**: every change since, in
-//! segments.
+//! segments. [`changes`] has that log, its timelines, and the restore to any point of it.
 //!
-//! The modules that decide do no I/O: [`cut`] (where parts end), [`manifest`], [`log`] (the content of its segments), [`merged`] (which of
-//! them become one), [`choice`] (which backup and which part of the log restore a moment), [`late`] (which moments are not known), [`retention`] (what may be deleted) and [`bump`]
-//! (how far revisions are raised). The others store and read: [`place`] (a bucket or a folder), [`seal`] (compression, checksums,
-//! encryption), [`archive`] (the backups of one cluster), [`history`] (which archive belongs to a cluster) and [`owner`] (to which cluster a
-//! place belongs). The operations are [`create`], [`follow`] (ships the log), [`merger`] (merges it), [`state`] (what a restore receives),
-//! [`proof`] (checks the log) and [`prune`].
+//! Backups: [`cut`] (where parts end), [`manifest`], [`create`], [`retention`] (what may be deleted), [`prune`] and [`bump`] (how far a
+//! restore raises revisions). Storage: [`place`] (a bucket or a directory), [`seal`] (compression, checksums, encryption), [`archive`] (the
+//! backups of one cluster), [`history`] (which archive belongs to a cluster) and [`owner`] (to which cluster a destination belongs).
+//!
+//! A cluster below feature level 6 has no change log. Its **legacy log** is assembled from a watch and the client's clock, and cannot prove
+//! its order or completeness: [`log`], [`follow`], [`merged`], [`merger`], [`choice`], [`late`], [`proof`] and [`state`].
 
 pub mod archive;
 pub mod bump;
+pub mod changes;
 pub mod choice;
 pub mod create;
 pub mod cut;

@@ -93,6 +93,12 @@ impl Small {
         }
     }
 
+    /// Sets one row, or deletes it if the value is empty. The row is copied, so that it does not keep its whole segment in memory.
+    pub(crate) fn set(&mut self, bucket: &str, key: &[u8], value: &[u8]) {
+        let row = StateRow { key: Bytes::copy_from_slice(key), value: Bytes::copy_from_slice(value) };
+        self.take(StateRows { bucket: bucket.to_owned(), rows: vec![row] });
+    }
+
     /// The rows of a bucket.
     pub fn rows(&self, bucket: &str) -> Vec<StateRow> {
         let rows = self.0.get(bucket).into_iter().flatten();

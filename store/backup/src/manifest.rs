@@ -3,6 +3,8 @@
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
+use crate::changes::timeline::Anchor;
+
 /// The format of manifests, and of rows in parts.
 pub const FORMAT: u32 = 1;
 
@@ -23,6 +25,9 @@ pub struct Manifest {
     pub keys: u64,
     /// In the order of buckets and rows.
     pub parts: Vec<Part>,
+    /// Its position in the change log; absent below feature level 6. Earlier versions ignore it, and restore the backup alone.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub anchor: Option<Anchor>,
 }
 
 /// Consecutive rows of one bucket.
@@ -81,6 +86,7 @@ mod tests {
             hash: 7,
             keys: 3,
             parts: vec![part("auth", 0), part("key", 2)],
+            anchor: None,
         };
         let json = serde_json::to_string(&manifest).unwrap();
         assert_eq!(serde_json::from_str::<Manifest>(&json).unwrap(), manifest);

@@ -13,6 +13,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::archive::{Archive, Folder};
 use crate::bump::is_raised;
+use crate::changes::timeline::HEADS;
 use crate::choice::CLOCKS_APART_SECONDS;
 use crate::history::{disks_of, has_known};
 use crate::prune::token;
@@ -154,7 +155,11 @@ async fn goes_on(other: &Other, pause: Duration) -> Result<bool, Error> {
 /// The time of the last sign, or of the last change in the log behind the newest backup. Merging changes nothing of it.
 async fn shipped_until(other: &Other) -> Result<Option<Timestamp>, Error> {
     let log = other.archive.log_beyond(other.newest.1).await?;
-    let signs = other.archive.place.list(&other.archive.path(SIGNS)).await?;
+    let mut signs = other.archive.place.list(&other.archive.path(SIGNS)).await?;
+    if !signs.is_empty() {
+        // While changes arrive, a head is renewed more often than a sign.
+        signs.extend(other.archive.place.list(&other.archive.path(HEADS)).await?);
+    }
     Ok(log.iter().map(|stretch| stretch.until).chain(signs.iter().map(|found| found.modified)).max())
 }
 

@@ -11,6 +11,9 @@ use ring::rand::{SecureRandom, SystemRandom};
 use tokio::time::timeout;
 
 use crate::archive::Archive;
+use crate::changes::catalog::Catalog;
+use crate::changes::timeline::Head;
+use crate::changes::{merge, segment};
 use crate::choice::Stretch;
 use crate::merged::{Listed, due};
 use crate::merger::superfluous;
@@ -62,6 +65,14 @@ fn is_old(modified: Timestamp, now: Timestamp) -> bool {
     now.as_second().saturating_sub(modified.as_second()) > UNUSED_KEPT.as_secs().cast_signed()
 }
 
+/// The generation of a backup. One without a timeline, or with an unreadable manifest, gets that of the newest backup that it follows.
+fn generation(backup: &Known, manifests: &[(String, Manifest)]) -> u64 {
+    let own = manifests.iter().find(|(name, _)| *name == backup.name).and_then(|(_, manifest)| manifest.anchor);
+    let before = manifests.iter().filter(|(_, other)| other.time <= backup.time && other.revision <= backup.revision);
+    let inherited = || before.filter_map(|(_, other)| Some(other.anchor?.generation)).max().unwrap_or(0);
+    own.map_or_else(inherited, |anchor| anchor.generation)
+}
+
 struct Cleaner<'a> {
     archive: &'a Archive,
     began: Instant,
@@ -109,7 +120,41 @@ impl Cleaner<'_> {
         self.sweep(given_up).await;
         let parts = self.sweep(parts).await;
         let segments = self.sweep(log).await + self.delete_merged(&kept, now).await;
+        let segments = segments + self.clean_timelines(now).await?;
         Ok(Pruned { backups: deleted, parts, segments })
+    }
+
+    /// Deletes the segments before the first backup of each timeline, those that were merged, and former timelines without a backup.
+    /// Returns the number of deleted segments.
+    async fn clean_timelines(&self, now: Timestamp) -> Result<usize, Error> {
+        let archive = self.archive;
+        let catalog = Catalog::of(std::slice::from_ref(archive)).await?;
+        // A backup that cannot be read now may need any segment.
+        let is_all_known = archive.backups().await?.iter().all(|backup| backup.manifest.is_ok());
+        let (mut segments, mut heads) = (Vec::new(), Vec::new());
+        for (rank, stored) in catalog.timelines.iter().enumerate() {
+            let id = stored.timeline.id;
+            let needed_after = match stored.bases.first() {
+                Some(first) if is_all_known => first.anchor.position.sequence,
+                // The first backup of the current timeline may still be running.
+                None if is_all_known && rank > 0 => {
+                    heads.push(Head::path(id));
+                    u64::MAX
+                }
+                _ => 0,
+            };
+            let listed = segment::list(archive, id, 0).await?.into_iter();
+            let (kept, old): (Vec<_>, Vec<_>) = listed.partition(|listed| listed.name.last.sequence > needed_after);
+            segments.extend(old.iter().map(|listed| listed.name.path()));
+            if let Ok(replaced) = timeout(self.left(), merge::replaced(archive, kept, now)).await {
+                segments.extend(replaced?);
+            }
+        }
+        let (count, deleted) = (segments.len(), self.sweep(segments).await);
+        if deleted == count {
+            self.sweep(heads).await;
+        }
+        Ok(deleted)
     }
 
     /// The parts of backups that are being made. Adds those that were given up to `given_up`.
@@ -153,7 +198,7 @@ impl Cleaner<'_> {
                 (Err(source), None) => return Err(Error::Unreadable { name, source: Box::new(source) }),
             }
         }
-        let gone = retention.superfluous(known, now);
+        let gone = retention.superfluous_by(known, now, |backup| generation(backup, &manifests));
         if let Some((name, source)) = unread.into_iter().find(|(name, _)| !gone.contains(name)) {
             return Err(Error::Unreadable { name, source: Box::new(source) });
         }

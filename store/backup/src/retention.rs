@@ -27,14 +27,26 @@ pub struct Known {
 impl Retention {
     /// The names of the backups that may be deleted. The newest good one and the newest verified one always stay. Nothing is deleted while
     /// no good backup is known.
-    pub fn superfluous(self, mut backups: Vec<Known>, now: Timestamp) -> Vec<String> {
+    pub fn superfluous(self, backups: Vec<Known>, now: Timestamp) -> Vec<String> {
+        self.superfluous_by(backups, now, |_| 0)
+    }
+
+    /// The same for backups of several timelines, which `generation` orders.
+    pub(crate) fn superfluous_by(
+        self,
+        mut backups: Vec<Known>,
+        now: Timestamp,
+        generation: impl Fn(&Known) -> u64,
+    ) -> Vec<String> {
         let Retention { count, age } = self;
         let is_any_good = backups.iter().any(|backup| backup.verdict != Verdict::Damaged);
         if !is_any_good || (count.is_none() && age.is_none()) {
             return Vec::new();
         }
-        // Revisions of one cluster only increase, while a clock may have been wrong.
-        backups.sort_by(|a, b| (b.revision, b.time, &b.name).cmp(&(a.revision, a.time, &a.name)));
+        // Generations, and the revisions of one timeline, only increase, while a clock may have been wrong.
+        backups.sort_by_cached_key(|backup| {
+            std::cmp::Reverse((generation(backup), backup.revision, backup.time, backup.name.clone()))
+        });
         let (mut good, mut verified) = (0, 0);
         backups.retain(|backup| {
             let is_good = backup.verdict != Verdict::Damaged;

@@ -1,7 +1,5 @@
 //! Reads what a restore needs: the state at the chosen moment, in the order that `quorate snapshot restore -` expects.
 
-use std::collections::VecDeque;
-
 use bytes::Bytes;
 use futures::stream::{self, BoxStream, Stream, StreamExt, TryStreamExt};
 use prost::Message;
@@ -16,14 +14,14 @@ use crate::merged::{self, Contents};
 use crate::{Error, place, seal};
 
 /// Parts and segments that are read at the same time.
-const READS_MAX: usize = 4;
+pub(crate) const READS_MAX: usize = 4;
 /// TTL for a lease that had already ended when the leases were read, although keys still belonged to it at the restored moment.
 const LOST_LEASE_SECONDS: i64 = 60;
 /// This bucket is needed first, and is read by its keys.
 const META: &str = "meta";
 
 /// Decodes the rows of a part.
-fn rows(id: &str, content: Vec<u8>) -> Result<Vec<StateRow>, Error> {
+pub(crate) fn rows(id: &str, content: Vec<u8>) -> Result<Vec<StateRow>, Error> {
     let (mut content, mut rows) = (Bytes::from(content), Vec::new());
     while !content.is_empty() {
         let row = StateRow::decode_length_delimited(&mut content);
@@ -32,7 +30,7 @@ fn rows(id: &str, content: Vec<u8>) -> Result<Vec<StateRow>, Error> {
     Ok(rows)
 }
 
-fn block(content: Content) -> StateBlock {
+pub(crate) fn block(content: Content) -> StateBlock {
     StateBlock { content: Some(content) }
 }
 
@@ -46,6 +44,26 @@ pub async fn read(
     chosen: &Chosen,
 ) -> Result<BoxStream<'static, Result<StateBlock, Error>>, Error> {
     let Chosen { log, small: told, end, .. } = chosen.clone();
+    let (mut small, meta) = small_buckets(archive, manifest).await?;
+    let is_told = !told.is_empty();
+    let mut told =
+        stream::iter(told).map(|stretch| async move { segment(archive, &stretch).await }).buffered(READS_MAX);
+    while let Some(contents) = told.next().await {
+        take_small(&mut small, contents?, end);
+    }
+    // If the state ends before the backup's revision, its hash is not known.
+    let is_whole = !matches!(end, End::Revision(end) if end < manifest.revision);
+    let lost_lease_seconds = if is_whole && log.is_empty() && !is_told { 0 } else { LOST_LEASE_SECONDS };
+    let first = first_blocks(StateBegin { lost_lease_seconds, ..begin(manifest) }, meta, &small);
+    let last = self::end(manifest, is_whole);
+    let keys = keys(archive.clone(), manifest, end);
+    let changes = changes(archive.clone(), manifest.revision, log, end);
+    let last = stream::iter([Ok(block(Content::End(last)))]);
+    Ok(stream::iter(first).map(Ok).chain(keys).chain(changes).chain(last).boxed())
+}
+
+/// The leases and users of a backup, and the rows of its bucket `meta`.
+pub(crate) async fn small_buckets(archive: &Archive, manifest: &Manifest) -> Result<(Small, Vec<StateRow>), Error> {
     let (mut small, mut meta) = (Small::default(), Vec::new());
     for part in manifest.parts.iter().filter(|part| part.bucket == META || SMALL.contains(&part.bucket.as_str())) {
         let rows = rows(&part.id, archive.part(&part.id).await?)?;
@@ -55,35 +73,32 @@ pub async fn read(
             small.take(StateRows { bucket: part.bucket.clone(), rows });
         }
     }
-    let is_told = !told.is_empty();
-    let mut told =
-        stream::iter(told).map(|stretch| async move { segment(archive, &stretch).await }).buffered(READS_MAX);
-    while let Some(contents) = told.next().await {
-        take_small(&mut small, contents?, end);
-    }
-    // If the state ends before the backup's revision, its hash is not known.
-    let is_whole = !matches!(end, End::Revision(end) if end < manifest.revision);
-    let begin = StateBegin {
-        revision: manifest.revision,
-        compact_revision: manifest.compact_revision,
-        version: manifest.version.clone(),
+    Ok((small, meta))
+}
+
+pub(crate) fn begin(manifest: &Manifest) -> StateBegin {
+    let Manifest { revision, compact_revision, ref version, .. } = *manifest;
+    StateBegin {
+        revision,
+        compact_revision,
+        version: version.clone(),
         bytes: manifest.bytes(),
-        lost_lease_seconds: if is_whole && log.is_empty() && !is_told { 0 } else { LOST_LEASE_SECONDS },
         ..StateBegin::default()
-    };
-    let mut first = VecDeque::from([block(Content::Begin(begin))]);
-    let small = SMALL.map(|name| (name, small.rows(name)));
-    for (name, rows) in [(META, meta)].into_iter().chain(small).filter(|(_, rows)| !rows.is_empty()) {
-        first.push_back(block(Content::Rows(StateRows { bucket: name.to_owned(), rows })));
     }
-    let last = match is_whole {
-        true => StateEnd { hash_revision: manifest.revision, hash: manifest.hash, keys: manifest.keys },
-        false => StateEnd::default(),
-    };
-    let keys = keys(archive.clone(), manifest, end);
-    let changes = changes(archive.clone(), manifest.revision, log, end);
-    let last = stream::iter([Ok(block(Content::End(last)))]);
-    Ok(stream::iter(first).map(Ok).chain(keys).chain(changes).chain(last).boxed())
+}
+
+/// The blocks before the keys.
+pub(crate) fn first_blocks(begin: StateBegin, meta: Vec<StateRow>, small: &Small) -> Vec<StateBlock> {
+    let buckets = [(META, meta)].into_iter().chain(SMALL.map(|name| (name, small.rows(name))));
+    let buckets = buckets.filter(|(_, rows)| !rows.is_empty());
+    let rows = buckets.map(|(name, rows)| Content::Rows(StateRows { bucket: name.to_owned(), rows }));
+    [Content::Begin(begin)].into_iter().chain(rows).map(block).collect()
+}
+
+/// The end of a state. The backup's HashKV can be checked only if all of its keys are restored.
+pub(crate) fn end(manifest: &Manifest, has_all_keys: bool) -> StateEnd {
+    let Manifest { revision, hash, keys, .. } = *manifest;
+    if has_all_keys { StateEnd { hash_revision: revision, hash, keys, check: None } } else { StateEnd::default() }
 }
 
 /// Whether a stretch continues after the wanted moment.
@@ -166,7 +181,11 @@ async fn within_merged(archive: &Archive, stretch: &Stretch) -> Result<Option<Bl
 }
 
 /// The rows of keys in the backup, up to the wanted revision.
-fn keys(archive: Archive, manifest: &Manifest, end: End) -> impl Stream<Item = Result<StateBlock, Error>> + use<> {
+pub(crate) fn keys(
+    archive: Archive,
+    manifest: &Manifest,
+    end: End,
+) -> impl Stream<Item = Result<StateBlock, Error>> + use<> {
     let until = if let End::Revision(end) = end { end } else { i64::MAX };
     let parts = manifest.parts.iter().filter(|part| part.bucket == KEYS && part.first_revision <= until);
     let ids: Vec<String> = parts.map(|part| part.id.clone()).collect();

@@ -65,7 +65,7 @@ fn sent(last: i64, value_bytes: usize) -> Vec<Content> {
         rows("key", (2..=last).map(|revision| (row_key(revision), value(revision))).collect()),
         rows("lease", vec![(b"lease one".to_vec(), vec![1])]),
         rows("meta", vec![(b"term".to_vec(), vec![1])]),
-        Content::End(StateEnd { hash_revision: last, hash: 7, keys: 1 }),
+        Content::End(StateEnd { hash_revision: last, hash: 7, keys: 1, check: None }),
     ]
 }
 

@@ -74,6 +74,10 @@ pub enum Request {
         /// The cluster version to show from then on.
         target: String,
     },
+    /// The commit time of the entry, from feature level 6 on. The leader puts it before the other commands.
+    CommitTime {
+        unix_ms: i64,
+    },
 }
 
 impl Request {
@@ -83,6 +87,7 @@ impl Request {
             Request::MemberDisk { .. } => feature::MEMBER_DISKS,
             Request::Auth(_) => feature::USERS,
             Request::Downgrade { .. } => feature::DOWNGRADES,
+            Request::CommitTime { .. } => feature::CHANGE_LOG,
             _ => feature::FOUNDING,
         }
     }
@@ -100,7 +105,7 @@ impl Request {
             Request::Auth(change) => change.name(),
             Request::MemberAttributes { .. } => "ClusterMemberAttrSet",
             Request::Downgrade { .. } => "DowngradeInfoSet",
-            Request::FeatureLevel(_) | Request::MemberDisk { .. } => return None,
+            Request::FeatureLevel(_) | Request::MemberDisk { .. } | Request::CommitTime { .. } => return None,
         })
     }
 }
@@ -113,6 +118,19 @@ pub struct Command {
     /// The auth revision under which the caller was authenticated; 0 with auth off or for one who was not, the highest for a member itself.
     pub auth_revision: u64,
     pub request: Request,
+}
+
+impl Command {
+    /// The command with which the leader stamps an entry.
+    pub fn stamp(unix_ms: i64) -> Command {
+        let request = Request::CommitTime { unix_ms };
+        Command { id: CommandId::default(), user: String::new(), auth_revision: 0, request }
+    }
+
+    /// Whether this is a leader's stamp. No client waits for it, and its id is not unique.
+    pub fn is_stamp(&self) -> bool {
+        matches!(self.request, Request::CommitTime { .. }) && self.id == CommandId::default()
+    }
 }
 
 /// Why an entry cannot be read. It is committed, so the member stops: if it skipped a command, its state would differ from that of the
@@ -146,9 +164,13 @@ const KIND_MEMBER_DISK: u8 = 10;
 const KIND_AUTH: u8 = 11;
 /// From feature level 5 on.
 const KIND_DOWNGRADE: u8 = 12;
+/// From feature level 6 on.
+const KIND_COMMIT_TIME: u8 = 13;
 
 /// Bytes before a command's payload: id (24), auth revision (8), kind (1), user length (2), payload length (4).
 const HEAD_BYTES: usize = 39;
+/// The encoded size of [`Command::stamp`].
+pub(crate) const STAMP_BYTES: usize = HEAD_BYTES + 8;
 
 /// The size of an encoded command as etcd compares it with its limit: that of the request in a raft message. The message's header has the
 /// caller and the id of the request, which begins with the last 16 bits of the member's id.
@@ -251,6 +273,7 @@ fn kind_and_length(request: &Request) -> (u8, usize) {
         Request::MemberDisk { member: _, disk_id } => (KIND_MEMBER_DISK, 8 + disk_id.len()),
         Request::Auth(change) => (KIND_AUTH, change.encoded_len()),
         Request::Downgrade { target } => (KIND_DOWNGRADE, target.len()),
+        Request::CommitTime { .. } => (KIND_COMMIT_TIME, 8),
     }
 }
 
@@ -285,6 +308,7 @@ fn encode_payload(request: &Request, data: &mut BytesMut) {
         }
         Request::Auth(change) => change.encode(data),
         Request::Downgrade { target } => data.put_slice(target.as_bytes()),
+        Request::CommitTime { unix_ms } => data.put_i64(*unix_ms),
     }
 }
 
@@ -409,6 +433,8 @@ fn decode_payload(kind: u8, mut payload: Bytes) -> Result<Request, Error> {
             let target = String::from_utf8(payload.to_vec());
             Request::Downgrade { target: target.map_err(|error| Error::Payload { kind, reason: error.to_string() })? }
         }
+        KIND_COMMIT_TIME if payload.len() == 8 => Request::CommitTime { unix_ms: payload.get_i64() },
+        KIND_COMMIT_TIME => return Err(Error::Payload { kind, reason: format!("{} bytes, not 8", payload.len()) }),
         kind => return Err(Error::Kind { kind }),
     })
 }
@@ -487,6 +513,12 @@ mod tests {
             b"alice3.6.0",
         ];
         assert_eq!(encode(&command(1, Request::Downgrade { target: "3.6.0".into() })), bytes.concat());
+    }
+
+    #[test]
+    fn a_commit_time_keeps_its_encoding() {
+        let bytes = [&[0; 32][..], &[13, 0, 0, 0, 0, 0, 8], &[0, 0, 0, 0, 0, 0, 3, 232]].concat();
+        assert_eq!((encode(&Command::stamp(1_000)), STAMP_BYTES), (bytes.clone().into(), bytes.len()));
     }
 
     #[test]

@@ -13,8 +13,10 @@ pub const MEMBER_DISKS: u32 = 3;
 pub const USERS: u32 = 4;
 /// From here on a downgrade can be enabled.
 pub const DOWNGRADES: u32 = 5;
+/// From here on entries have a commit time, and members keep a change log.
+pub const CHANGE_LOG: u32 = 6;
 /// The last of the levels above.
-const NEWEST: u32 = DOWNGRADES;
+const NEWEST: u32 = CHANGE_LOG;
 /// The highest level that this version knows. The build that stands for the next minor version in tests knows one more.
 pub const KNOWN: u32 = if cfg!(feature = "next-minor") { NEWEST + 1 } else { NEWEST };
 /// The highest level that the version before this one knows: a downgrade goes back to it.

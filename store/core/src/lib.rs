@@ -3,7 +3,8 @@
 //! In reading order:
 //! - the replicated data: `log`, `command`, `feature` (which commands a cluster may propose), `validate` (the form of requests)
 //! - how entries are committed, and the order of effects: `node`, `replica` (wraps the raft crate), `wal_format`
-//! - the effect of a committed command: `apply`, `mvcc` (keys and their versions), `auth`, `membership`, `alarms`, `integrity` (a hash of it all)
+//! - the effect of a committed command: `apply`, `mvcc` (keys and their versions), `auth`, `membership`, `alarms`, `integrity` (a hash of it all),
+//!   `changes` (the ordered log of all effects)
 //! - what follows from that: `lease` (when leases expire), `watch` (who gets which events), `compactor` (when history is compacted)
 //! - the storage: `backend` (its interface), `memory` (that of tests and of the simulator)
 //!
@@ -14,6 +15,7 @@ pub mod alarms;
 pub mod apply;
 pub mod auth;
 pub mod backend;
+pub mod changes;
 pub mod command;
 pub mod compactor;
 pub mod feature;

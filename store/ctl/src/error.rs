@@ -169,6 +169,8 @@ pub enum Error {
     CutOff { attempts: usize, source: Box<Error> },
     #[error("another cluster answers at the endpoints now")]
     OtherCluster,
+    #[error("the cluster at the endpoints is on a new timeline")]
+    TimelineEnded,
     /// What etcdutl does with a data directory, and what to do instead.
     #[error("{0}")]
     NotOffline(&'static str),
@@ -218,6 +220,7 @@ impl Error {
                 Backup::Taken { .. }
                 | Backup::SetBack { .. }
                 | Backup::OtherHistory { .. }
+                | Backup::RolledBack { .. }
                 | Backup::NoKey { .. }
                 | Backup::Plain { .. },
             ) => 65,
@@ -258,6 +261,7 @@ impl Error {
             | E::NoBackups
             | E::NotRoot(_)
             | E::CutOff { .. }
+            | E::TimelineEnded
             | E::OtherCluster
             | E::Reported => 1,
         }

@@ -16,3 +16,8 @@ pub fn since_1970() -> Duration {
 pub fn unix_seconds() -> u64 {
     since_1970().as_secs()
 }
+
+/// Milliseconds since 1970.
+pub(crate) fn unix_millis() -> i64 {
+    i64::try_from(since_1970().as_millis()).unwrap_or(i64::MAX)
+}

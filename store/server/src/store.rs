@@ -16,10 +16,10 @@ use quorate_core::integrity::Report;
 use quorate_core::membership::Membership;
 use quorate_core::node::{Event, Payload, Proposal};
 use tokio::runtime::Handle;
-use tokio::sync::{Mutex, watch};
+use tokio::sync::{Mutex, broadcast, watch};
 
 use crate::access::Access;
-use crate::backend::Backend;
+use crate::backend::{Backend, Snapshot};
 use crate::inbox::{Inbox, Input, Offered};
 use crate::lessor::Lessor;
 use crate::memory::{Budget, Room};
@@ -54,6 +54,9 @@ pub use state::{DiskFull, Identity, Limits, ReadView, Status, Timers};
 /// How much longer than two election timeouts a proposal may take (etcd's `ReqTimeout`).
 const REQUEST_TIMEOUT_BASE: Duration = Duration::from_secs(5);
 
+/// Views that wait for a stream of the change log. Each keeps compacted rows on the disk.
+pub(crate) const COMPACTED_VIEWS_MAX: usize = 4;
+
 /// Everything that the handle reaches; made once by `member`.
 pub struct Inner {
     pub identity: Identity,
@@ -86,6 +89,8 @@ pub struct Inner {
     pub learners_max: u32,
     pub watch_hub: WatchHub,
     pub witness: Witness,
+    /// A view from just after each compaction, before its sweep. A stream of the change log that lags slightly reads on from there.
+    pub(crate) compacted_views: broadcast::Sender<Arc<Snapshot>>,
     pub lessor: Lessor,
     pub access: Access,
     pub peers: Peers,

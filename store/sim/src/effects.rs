@@ -20,6 +20,7 @@ impl Cluster {
             let Some(process) = &mut host.process else { return };
             let events = std::mem::take(&mut process.events);
             let node = &mut process.node;
+            node.set_clock(self.now.cast_signed(), process.machine.feature_level());
             let effects =
                 if host.log.lock().is_damaged() { guard::catch(|| node.turn(events)) } else { Ok(node.turn(events)) };
             let effects = match effects {

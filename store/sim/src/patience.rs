@@ -78,7 +78,8 @@ impl Cluster {
         let is_new = |entry: &&Entry| entry.term == status.term && entry.kind == EntryKind::Normal;
         for entry in entries.iter().filter(|_| status.role == Role::Leader).filter(is_new) {
             // What does not decode is found when it is applied.
-            for command in command::decode(entry.data.clone()).unwrap_or_default() {
+            let commands = command::decode(entry.data.clone()).unwrap_or_default();
+            for command in commands.iter().filter(|command| !command.is_stamp()) {
                 self.world.patience.proposed(self.now, command.id);
             }
         }

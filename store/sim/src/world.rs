@@ -144,7 +144,10 @@ impl World {
         self.entries.insert(entry.index, (entry.term, entry.data.clone()));
         if entry.kind == EntryKind::Normal {
             match command::decode(entry.data.clone()) {
-                Ok(commands) => commands.iter().for_each(|command| self.execute(entry, command)),
+                Ok(commands) => {
+                    let proposed = commands.iter().filter(|command| !command.is_stamp());
+                    proposed.for_each(|command| self.execute(entry, command));
+                }
                 Err(error) => self.violate(format!("entry {} does not decode: {error}", entry.index)),
             }
         }

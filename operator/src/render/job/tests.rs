@@ -77,12 +77,13 @@ fn restored_member_is_the_one_that_the_record_will_name() {
     let place = destination(json!({"s3": {"bucket": "b"}, "encryptionKeySecret": "key"}));
     let source =
         BackupSourceSpec { destination: Some(place.clone()), revision: Some(7), ..BackupSourceSpec::default() };
+    let source = BackupSourceSpec { timeline: Some("00000000000000ab".into()), allow_incomplete: Some(true), ..source };
     desired.bootstrap = Some(BootstrapSpec { backup: Some(source), etcd_snapshot: None });
     assert_eq!(super::source(&desired), Some(&place));
     let job = restore(&desired, &place);
     let said = arguments(&job).join(" ");
     for expected in [
-        "restore s3://b --to-revision=7 --once",
+        "restore s3://b --to-revision=7 --timeline=00000000000000ab --allow-incomplete --once",
         "--initial-cluster=main-0=https://main-0.main-peers.team.svc:2380 --initial-cluster-token=uid-1",
         "--wal-dir=/var/lib/quorate-wal/wal",
         "--encryption-key-file=/etc/quorate/key/key",

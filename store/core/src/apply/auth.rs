@@ -82,7 +82,9 @@ impl Turn<'_> {
             Change::AuthDisable(_) => Some(TokenChange::RevokedAll),
             _ => None,
         };
+        let before = self.machine.auth.clone();
         let touched = Arc::make_mut(&mut self.machine.auth).apply(change)?;
+        self.record_auth(&before, &touched);
         self.store_auth(&touched);
         self.tokens.extend(revoked);
         Ok(Response::Auth(self.header()))

@@ -24,6 +24,7 @@ impl Turn<'_> {
             Error::malformed(crate::backend::Family::Meta, key, "a compaction frees more than the database holds")
         })?;
         core.state.compact_revision = request.revision;
+        self.record_compaction(request.revision);
         self.compactions.push(Compaction { previous: compact_revision, revision: request.revision });
         Ok(Response::Compact(pb::CompactionResponse { header: self.header() }))
     }

@@ -7,6 +7,7 @@
 
 use bytes::{Buf, BufMut, Bytes};
 use quorate_api::Error as ApiError;
+use quorate_api::admin::timeline::Cause;
 
 use super::checks::Refusal;
 use super::{Response, Turn};
@@ -76,6 +77,8 @@ impl Turn<'_> {
         #[cfg(feature = "next-minor")]
         self.rows.delete(Family::Members, Bytes::from_static(crate::next_minor::ROW));
         self.store_downgrade();
+        // The previous version does not maintain the change log.
+        self.end_timeline(Cause::Start);
         Ok(Response::Done)
     }
 

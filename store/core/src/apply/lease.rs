@@ -158,6 +158,7 @@ impl Turn<'_> {
         let lease = Lease { ttl_seconds: ttl, grant_index: self.machine.applied.index };
         self.machine.leases.insert(id, lease);
         self.rows.put(Family::Lease, row_key(id), lease.encode());
+        self.record_lease(id, None, Some(lease));
         self.leases.push(LeaseChange::Granted { id, ttl_seconds: ttl, grant_index: lease.grant_index });
         let response = pb::LeaseGrantResponse { header: self.header(), id, ttl, error: String::new() };
         self.answer(over, Response::LeaseGrant(response))
@@ -201,6 +202,7 @@ impl Turn<'_> {
         writer.finish();
         self.machine.leases.remove(&id);
         self.rows.delete(Family::Lease, row_key(id));
+        self.record_lease(id, lease, None);
         self.leases.push(LeaseChange::Revoked { id });
         Ok(Response::LeaseRevoke(pb::LeaseRevokeResponse { header: self.header() }))
     }

@@ -7,6 +7,7 @@
 mod adopt;
 mod alarm;
 mod auth;
+mod changes;
 mod checks;
 mod compact;
 mod downgrade;
@@ -40,6 +41,7 @@ use quorate_api::etcdserverpb as pb;
 
 use crate::auth::Auth;
 use crate::backend::{self, View, WriteBatch};
+use crate::changes::ChangeLog;
 use crate::command::{self, Command, CommandId, Request};
 use crate::feature;
 use crate::integrity::{self, Chain};
@@ -48,6 +50,7 @@ use crate::membership::{Membership, Proposed, Refused, RowError};
 use crate::mvcc::rows::Core;
 use crate::mvcc::size::Superseded;
 use crate::mvcc::{self, Event, LeftOut, State};
+use changes::EntryChanges;
 use checks::Refusal;
 use overlay::Overlay;
 use parts::{Answers, Told};
@@ -102,6 +105,7 @@ pub struct Machine {
     membership: Membership,
     downgrade: Option<Downgrade>,
     integrity: Chain,
+    change_log: ChangeLog,
 }
 
 impl Machine {
@@ -132,6 +136,7 @@ impl Machine {
             auth: Arc::new(Auth::load(view)?),
             membership: Membership::load(view)?,
             downgrade: Downgrade::load(view)?,
+            change_log: ChangeLog::load(view)?,
         })
     }
 
@@ -226,6 +231,7 @@ impl Machine {
             no_space: false,
             keys_change: 0,
             compactions: Vec::new(),
+            entry: EntryChanges::default(),
         }
     }
 }
@@ -262,6 +268,7 @@ pub struct Turn<'a> {
     size_peak_bytes: u64,
     keys_change: i64,
     compactions: Vec<Compaction>,
+    entry: EntryChanges,
 }
 
 /// The answer to one command.
@@ -376,8 +383,9 @@ impl Turn<'_> {
     /// The store's, or an entry that this version cannot read.
     pub fn entry(&mut self, index: Index, term: Term, data: Bytes) -> Result<(), Error> {
         self.advance(index, term);
+        self.begin_changes();
         for command in command::decode(data).map_err(|source| Error::Command { index, source })? {
-            let (id, kind) = (command.id, command.request.etcds_name());
+            let (id, kind, is_stamp) = (command.id, command.request.etcds_name(), command.is_stamp());
             self.rows.answers.begin(self.limits.answers_to.is_none_or(|to| to == (id.member, id.boot)));
             let result = match self.command(command) {
                 Ok(_) if self.rows.answers.is_lost() => Err(self.lost_answer()),
@@ -386,8 +394,11 @@ impl Turn<'_> {
                 Err(Refusal::Fatal(error)) => return Err(error.into()),
                 Err(Refusal::Level(level)) => return Err(Error::FeatureLevel { level, known: feature::KNOWN }),
             };
-            self.outcomes.push(Outcome { id, kind, result });
+            if !is_stamp {
+                self.outcomes.push(Outcome { id, kind, result });
+            }
         }
+        self.commit_changes();
         Ok(())
     }
 
@@ -455,6 +466,10 @@ impl Turn<'_> {
                 Ok(Response::Done)
             }
             Request::Downgrade { target } => self.downgrade(target),
+            Request::CommitTime { unix_ms } => {
+                self.set_commit_time(unix_ms);
+                Ok(Response::Done)
+            }
         }
     }
 
@@ -489,6 +504,7 @@ impl Turn<'_> {
             size_peak_bytes,
             keys_change,
             compactions,
+            entry: _,
         } = self;
         let Told { events, put_bytes, left_out, .. } = told;
         assert!(events.is_sorted_by(|a, b| a.revision < b.revision), "revisions ascend");

@@ -54,6 +54,7 @@ impl Turn<'_> {
             | Request::MemberAttributes { .. }
             | Request::MemberDisk { .. }
             | Request::FeatureLevel(_)
+            | Request::CommitTime { .. }
             | Request::Downgrade { .. } => (false, false),
         };
         if writes && alarms.is_raised(pb::AlarmType::Corrupt) {

@@ -1,4 +1,6 @@
-//! What a recovery changes in the replicated state: all of the configuration, and none of the data.
+//! What a recovery changes in the replicated state: the configuration and the timeline, but none of the data.
+
+use quorate_api::admin::timeline::Cause;
 
 use super::Turn;
 use crate::alarms::row_key;
@@ -12,6 +14,7 @@ impl Turn<'_> {
     pub fn recover(&mut self, index: Index, term: Term, survivor: Member) {
         assert!(self.outcomes.is_empty() && self.change.is_none(), "a recovery has a turn of its own");
         self.advance(index, term);
+        self.end_timeline(Cause::Recovery);
         let id = survivor.id;
         let membership = &mut self.machine.membership;
         if membership.is_removed(id) {

@@ -1,5 +1,6 @@
 //! Commands against a store in memory: each rule that etcd's clients see, and random histories against a naive model.
 
+mod changes;
 mod count_index;
 mod downgrade;
 mod etcd;

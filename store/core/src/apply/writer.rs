@@ -2,6 +2,7 @@
 
 use bytes::{BufMut, Bytes};
 use prost::Message;
+use quorate_api::admin::Position;
 use quorate_api::etcdserverpb as pb;
 use quorate_api::mvccpb::KeyValue;
 
@@ -23,6 +24,7 @@ pub(super) struct Writer<'t, 'a> {
     core: &'t mut Core,
     superseded: &'t mut Superseded,
     integrity: &'t mut Chain,
+    position: &'t mut Position,
     told: &'t mut Told,
     /// Keys that were created, minus those that were deleted.
     keys_change: &'t mut i64,
@@ -39,6 +41,7 @@ impl<'a> Turn<'a> {
             core: &mut machine.core,
             superseded: &mut machine.superseded,
             integrity: &mut machine.integrity,
+            position: &mut self.entry.position,
             told: &mut self.told,
             keys_change: &mut self.keys_change,
             changes: 0,
@@ -177,6 +180,7 @@ impl Writer<'_, '_> {
         let log_row = self.rows.make(log.bytes(), |out| log.encode(out));
         let log_key = self.rows.make(keys::REVISION_BYTES, |out| out.put_slice(&keys::log_key(revision)));
         self.integrity.add(revision, &log_key, &log_row);
+        self.position.add_key(row_crc);
         self.rows.put(Family::Values, value_key, value);
         self.rows.put(Family::Log, log_key, log_row);
         self.core.logical_bytes += u64::from(row_bytes);

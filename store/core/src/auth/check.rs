@@ -171,6 +171,7 @@ impl Auth {
             Request::LeaseRevoke { expiry: Some(_), .. }
             | Request::MemberAttributes { .. }
             | Request::MemberDisk { .. }
+            | Request::CommitTime { .. }
             | Request::FeatureLevel(_) => Ok(()),
         }
     }

@@ -245,6 +245,8 @@ pub struct Node {
     /// Ticks in a row, unfenced, at which no leader was known.
     leaderless_ticks: u64,
     alone: Option<alone::Alone>,
+    /// The commit time for new entries; `None` while the feature level has no commit times.
+    commit_time_ms: Option<i64>,
 }
 
 impl Node {
@@ -266,6 +268,7 @@ impl Node {
             fenced: false,
             leaderless_ticks: 0,
             alone: None,
+            commit_time_ms: None,
             replica,
         }
     }
@@ -273,6 +276,11 @@ impl Node {
     /// Makes the first campaign wait for a whole election timeout. Without this call a starting member waits for a part of it.
     pub fn await_leader(&mut self) {
         self.replica.await_leader();
+    }
+
+    /// Sets the wall clock for the entries that the next turns append, with the feature level that this member has applied.
+    pub fn set_clock(&mut self, unix_ms: i64, feature_level: u32) {
+        self.commit_time_ms = (feature_level >= crate::feature::CHANGE_LOG).then_some(unix_ms);
     }
 
     /// Takes events in order and returns what to do. The first turn, without events, returns the committed entries that are not applied

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use bytes::Bytes;
 
 use super::{Effect, Node};
-use crate::command::{BatchBuilder, CommandId};
+use crate::command::{BatchBuilder, Command, CommandId, STAMP_BYTES};
 use crate::log::{MemberId, Term};
 use crate::membership::{Change, Proposed};
 use crate::replica::{Dropped, Role};
@@ -288,7 +288,7 @@ impl Node {
     fn propose_batch(&mut self) -> Result<(), Dropped> {
         let queue = &self.proposals;
         // The number of waiting proposals that are taken or skipped, and the bytes of those that are taken.
-        let (mut passed, mut bytes) = (0, 0);
+        let (mut passed, mut bytes) = (0, self.commit_time_ms.map_or(0, |_| STAMP_BYTES));
         let mut commands = Vec::new();
         for waiting in &queue.waiting {
             if !queue.is_given_up(waiting) {
@@ -302,6 +302,9 @@ impl Node {
             passed += 1;
         }
         let mut batch = BatchBuilder::with_room(bytes);
+        if let Some(unix_ms) = self.commit_time_ms {
+            batch.push(&Command::stamp(unix_ms));
+        }
         commands.into_iter().for_each(|data| batch.push_encoded(data));
         self.replica.propose(batch.finish())?;
         for _ in 0..passed {

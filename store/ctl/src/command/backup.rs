@@ -1,6 +1,7 @@
 //! The command `backup`: backups in a bucket or a folder, without Kubernetes. `quorate-backup` defines what a backup is and what may be
 //! deleted. The files here connect it with the cluster, with the server's program that restores, and with the user.
 
+mod changes;
 mod create;
 mod follow;
 mod prune;
@@ -9,11 +10,13 @@ mod restore;
 mod scratch;
 mod snapshot;
 mod source;
+mod verify;
 
 use std::path::Path;
 use std::sync::Arc;
 
 use quorate_api::Error as Api;
+use quorate_backup::changes::catalog::Catalog;
 use quorate_backup::{Access, Archive, Key, Place};
 use tonic::Code;
 
@@ -21,7 +24,7 @@ use super::{Context, connect, text, write};
 use crate::Error;
 use crate::commands::{self, Command, leaf};
 use crate::flags::{Flag, Kind, flag};
-use crate::render::backup::Listing;
+use crate::render::backup::{Listing, Timelines};
 
 const ENCRYPTION_KEY_FILE: Flag =
     flag("encryption-key-file", Kind::Text(""), "encrypt with the key in this file: 64 hexadecimal digits");
@@ -32,6 +35,9 @@ const INSTANCE_CREDENTIALS: Flag = flag(
 );
 const PATIENCE: Flag =
     flag("patience", Kind::Duration(180), "how long a request to the place that fails is tried again");
+
+const TIMELINES: Flag =
+    flag("timelines", Kind::Bool(false), "list the timelines and their recoverable windows instead");
 
 /// Flags of all these commands.
 pub const FLAGS: &[Flag] = &[ENCRYPTION_KEY_FILE, INSTANCE_CREDENTIALS, PATIENCE, report::REPORT];
@@ -70,7 +76,11 @@ pub const COMMANDS: &[Command] = &[
         leaf("follow", "Ships every change until interrupted", "<url>", follow::FLAGS, action(Action::Follow)),
         follow::DETAILS,
     ),
-    leaf("list", "Lists the backups", "<url>", &[], action(Action::List)),
+    command(
+        leaf("list", "Lists the backups and their timelines", "<url>", &[TIMELINES], action(Action::List)),
+        "The backups are written to standard output. The timelines, with the revisions and times that can be restored on each, follow on standard
+error; with --timelines they are the output. The first timeline is the current one.",
+    ),
     command(
         leaf("prune", "Deletes backups that are not kept", "<url>", prune::FLAGS, action(Action::Prune)),
         prune::DETAILS,
@@ -81,9 +91,9 @@ pub const COMMANDS: &[Command] = &[
     ),
     command(
         leaf("verify", "Restores a backup to see whether it is good", "<url> [backup]", restore::VERIFY, action(Action::Verify)),
-        "Restores the newest backup, or the one that is named, into an empty directory, which is deleted again. The backup is good when its keys have
-the hash that the cluster had; that stands in the list. What `backup follow` has shipped behind it, up to the next backup, is read and restored
-with it: the command fails when something of that is damaged or missing, and says up to which revision and time a restore can go.",
+        "Restores the newest backup, or the named one, into a temporary directory, and replays the log after it up to the next backup or to its end.
+The result must have the hashes of keys, leases and users that the cluster reported. The command fails if anything is corrupt or missing, and
+prints up to which revision and time a restore is possible.",
     ),
 ];
 
@@ -107,7 +117,7 @@ pub async fn run(action: Action, context: &Context) -> Result<(), Error> {
         Action::List => list(context).await.map(nothing),
         Action::Prune => prune::run(context).await,
         Action::Restore => restore::run(context).await,
-        Action::Verify => restore::verify(context).await,
+        Action::Verify => verify::run(context).await,
     };
     report::write(context, done.map_err(asking_for_a_user))
 }
@@ -148,11 +158,17 @@ fn opened_at(context: &Context, url: &str) -> Result<(Arc<Place>, Option<Key>), 
 
 async fn list(context: &Context) -> Result<(), Error> {
     let (place, key) = opened(context)?;
+    let timelines = Timelines(Catalog::load(&place, key.as_ref()).await?.timelines);
+    if context.parsed.bool(&TIMELINES) {
+        return context.print(&timelines);
+    }
     let mut backups = Vec::new();
     for archive in Archive::all(&place, key.as_ref()).await? {
         backups.extend(archive.backups().await?.into_iter().map(|backup| (archive.cluster().to_owned(), backup)));
     }
     // Their names begin with the time.
     backups.sort_by(|(_, one), (_, other)| one.name.cmp(&other.name));
-    context.print(&Listing(backups))
+    context.print(&Listing(backups))?;
+    eprint!("{}", timelines.summary());
+    Ok(())
 }

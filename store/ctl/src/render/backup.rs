@@ -1,6 +1,7 @@
 //! Shows the backups in a place.
 
 use quorate_backup::archive::Verification;
+use quorate_backup::changes::plan::{Stored, Window};
 use quorate_backup::create::Created;
 use quorate_backup::{Backup, Manifest};
 
@@ -49,6 +50,7 @@ fn numbers(object: Object, manifest: &Manifest) -> Object {
         .always("hash", manifest.hash)
         .always("keys", manifest.keys)
         .always("bytes", manifest.bytes())
+        .optional("timeline", manifest.anchor.map(|anchor| string(&anchor.timeline.id.to_string())))
 }
 
 impl Render for Listing {
@@ -76,6 +78,70 @@ impl Render for Listing {
 
     fn table(&self) -> Option<Table> {
         Some(Table::new(&HEADINGS, self.rows()))
+    }
+}
+
+/// Timelines with their recoverable windows, the current one first.
+pub struct Timelines(pub Vec<Stored>);
+
+const TIMELINE_HEADINGS: [&str; 6] = ["timeline", "cluster", "cause", "forked from", "revisions", "times"];
+
+impl Timelines {
+    /// One row for each window, and one for a timeline without any.
+    fn rows(&self) -> Vec<[String; 6]> {
+        let mut rows = Vec::new();
+        for stored in &self.0 {
+            let timeline = stored.timeline;
+            let fork =
+                timeline.fork.map_or("none".to_owned(), |(parent, at)| format!("{parent} at revision {}", at.revision));
+            let mut windows: Vec<(String, String)> = stored.windows().iter().map(Window::describe).collect();
+            if windows.is_empty() {
+                windows.push(("none".to_owned(), "none".to_owned()));
+            }
+            for (revisions, times) in windows {
+                let (id, cause) = (timeline.id.to_string(), timeline.cause.name().to_owned());
+                rows.push([id, stored.cluster.clone(), cause, fork.clone(), revisions, times]);
+            }
+        }
+        rows
+    }
+
+    /// The same as sentences.
+    pub fn summary(&self) -> String {
+        let line = |[id, _, cause, fork, revisions, times]: [String; 6]| {
+            format!("Timeline {id} ({cause}, forked from {fork}): revisions {revisions}, times {times}\n")
+        };
+        self.rows().into_iter().map(line).collect()
+    }
+}
+
+impl Render for Timelines {
+    fn simple(&self, _: Style, out: &mut Vec<u8>) {
+        for row in self.rows() {
+            out.extend_from_slice(format!("{}\n", row.join(", ")).as_bytes());
+        }
+    }
+
+    fn json(&self, _: Style) -> String {
+        let window = |Window { revisions: (first, last), times: (from, until) }| {
+            let object = Object::new().always("firstRevision", first).always("lastRevision", last);
+            object.always("from", string(&from.to_string())).always("until", string(&until.to_string())).finish()
+        };
+        array(self.0.iter().map(|stored| {
+            let timeline = stored.timeline;
+            Object::new()
+                .always("timeline", string(&timeline.id.to_string()))
+                .always("cluster", string(&stored.cluster))
+                .always("cause", string(timeline.cause.name()))
+                .optional("parent", timeline.fork.map(|(parent, _)| string(&parent.to_string())))
+                .optional("forkRevision", timeline.fork.map(|(_, at)| at.revision))
+                .always("windows", array(stored.windows().into_iter().map(window)))
+                .finish()
+        }))
+    }
+
+    fn table(&self) -> Option<Table> {
+        Some(Table::new(&TIMELINE_HEADINGS, self.rows().into_iter().map(Vec::from).collect()))
     }
 }
 

@@ -6,29 +6,12 @@ use std::process::{Command, Output};
 use std::time::Instant;
 
 use nix::sys::signal::Signal;
-use quorate_backup::choice::Stretch;
 use serde_json::Value;
 
 use super::place::{PATIENCE, Place, assert_same, revision};
 use super::s3::S3;
 use super::side::{Side, new_folder, quoratectl};
 use super::small_disk::SmallDisk;
-
-/// Waits until this holds for the log in a bucket with one cluster.
-fn await_log(s3: &S3, holds: impl Fn(&[Stretch]) -> bool) {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
-        let clusters = std::fs::read_dir(s3.objects().join("some/prefix")).unwrap();
-        let segments = clusters.flat_map(|cluster| std::fs::read_dir(cluster.unwrap().path().join("log")).unwrap());
-        let names = segments.map(|segment| segment.unwrap().file_name().into_string().unwrap());
-        let log: Vec<Stretch> = names.filter_map(|name| Stretch::parse(&name)).collect();
-        if holds(&log) {
-            return;
-        }
-        assert!(Instant::now() < deadline, "{log:?}");
-        std::thread::yield_now();
-    }
-}
 
 /// Text that cannot be compressed much.
 fn noise(seed: u64, bytes: usize) -> String {
@@ -159,8 +142,8 @@ fn an_older_revision_comes_back_with_keys_whose_leases_have_ended_since() {
     assert_eq!((restored.output(&["get", "", "--prefix"]), revision(&restored)), ("a\nthen\nleased\nv\n".into(), then));
     assert!(restored.output(&["lease", "list"]).starts_with("found 1 leases"), "nobody would ever delete the key");
     for (target, expected) in [
-        ("--to-revision=99", "revision 99 cannot be restored: there is 1 to "),
-        ("--to-time=2020-01-01T00:00:00Z", "nothing is known of 2020-01-01T00:00:00Z: the first good backup is of "),
+        ("--to-revision=99", "revision 99 cannot be restored on timeline "),
+        ("--to-time=2020-01-01T00:00:00Z", "2020-01-01T00:00:00Z cannot be restored. These can:"),
         ("--to-time=yesterday", "--to-time takes a time as "),
         ("nonexistent", "there is no backup \"nonexistent\""),
     ] {
@@ -177,11 +160,10 @@ fn a_time_after_all_that_is_stored_is_refused_with_the_newest_one_that_comes_bac
     server.output(&["put", "a", "lost"]);
     let refused = |time: &str| place.try_restore(&server, &[&format!("--to-time={time}")]).unwrap_err();
     let future = refused("2999-01-01T00:00:00Z");
-    assert!(future.contains("is in the future") && future.contains("Was it meant in another time zone?"), "{future}");
+    assert!(future.contains("is in the future") && future.contains("another time zone"), "{future}");
     let unknown = refused(&jiff::Timestamp::now().to_string());
-    let (_, newest) = unknown.split_once("what can be restored ends at ").unwrap();
-    let (newest, remedy) = newest.split_once(". ").unwrap();
-    assert!(remedy.contains("as --to-time"), "{unknown}");
+    let window = unknown.lines().find(|line| line.contains("--timeline=")).unwrap();
+    let (_, newest) = window.rsplit_once(" to ").unwrap();
     let restored = place.restore(&server, &[&format!("--to-time={newest}")]);
     assert_eq!(restored.output(&["get", "a"]), "a\nstored\n");
 }
@@ -272,7 +254,7 @@ fn a_cluster_that_ships_its_changes_does_not_lose_its_place_to_one_that_was_rest
         assert!(status.code() == Some(65) && said.contains("belongs to another cluster"), "{status}: {said}");
     }
     let clusters = std::fs::read_dir(place.folder.path()).unwrap().map(|cluster| cluster.unwrap().path());
-    assert_eq!(clusters.filter(|cluster| cluster.join("log").exists()).count(), 1, "nothing else is shipped there");
+    assert_eq!(clusters.filter(|cluster| cluster.join("changes").exists()).count(), 1, "nothing else is shipped there");
     place.make(&server, &[]);
 }
 
@@ -534,17 +516,7 @@ fn every_moment_comes_back_from_a_log_that_is_shipped_and_a_slow_bucket_holds_no
     assert_eq!(place.restore_soon(&server, &[&at_first]).output(&["get", "a"]), "a\nfirst\n");
     let time = format!("--to-time={}", jiff::Timestamp::now());
 
-    // A change of users ends what is merged, so these small segments become one at once.
-    for number in 0..4 {
-        server.output(&["put", "a", &number.to_string()]);
-        let last: i64 = revision(&server).parse().unwrap();
-        await_log(&s3, |log| log.iter().any(|stretch| stretch.last == last));
-    }
     server.output(&["user", "add", "u:p"]);
-    server.output(&["put", "a", "merged"]);
-    let has = |merged: &Stretch, input: &Stretch| merged.after <= input.after && input.last <= merged.last;
-    await_log(&s3, |log| log.iter().any(|merged| log.iter().filter(|input| has(merged, input)).count() > 4));
-
     s3.signal(Signal::SIGSTOP);
     for number in 0..20 {
         server.output(&["put", "a", &number.to_string()]);

@@ -1,5 +1,5 @@
-//! `backup follow` under a supervisor: it tells how far the place is behind, and ends when that refuses the credentials. Moments that it has missed are
-//! refused.
+//! `backup follow` under a supervisor: it tells how far the place is behind, and ends when that refuses the credentials. It catches up on
+//! what it has missed.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -66,7 +66,7 @@ fn following_tells_how_far_it_is_and_ends_when_its_credentials_are_refused() {
 }
 
 #[test]
-fn no_moment_comes_back_at_which_nobody_followed_and_something_was_changed() {
+fn a_time_at_which_nobody_followed_is_restored_unless_it_was_compacted() {
     for is_compacted in [false, true] {
         let (server, place) = (Side::quorate(), Place::folder());
         server.output(&["put", "a", "before"]);
@@ -79,12 +79,16 @@ fn no_moment_comes_back_at_which_nobody_followed_and_something_was_changed() {
         server.output(&["put", "a", "after"]);
         let last = revision(&server);
         if is_compacted {
-            server.output(&["compaction", &last]);
+            server.output(&["compaction", "--physical", &last]);
         }
         let _second = follow();
         std::fs::remove_dir_all(place.restored_soon(&server, &[&format!("--to-revision={last}")])).unwrap();
-        let refused = place.try_restore(&server, &[&time]).unwrap_err();
-        assert!(refused.contains("what there was at"), "{refused}");
+        if is_compacted {
+            let refused = place.try_restore(&server, &[&time]).unwrap_err();
+            assert!(refused.contains("cannot be restored on timeline"), "{refused}");
+        } else {
+            assert_eq!(place.restore(&server, &[&time]).output(&["get", "a"]), "a\nunheard\n");
+        }
     }
 }
 
@@ -126,12 +130,14 @@ fn changes_wait_while_the_volume_of_their_folder_is_not_mounted() {
     place.url = format!("file://{}", volume.display());
     server.output(&["put", "a", "before"]);
     place.make(&server, &[]);
-    let address = free_address();
+    let only = |directory: &Path| std::fs::read_dir(directory).unwrap().next().unwrap().unwrap().path();
+    let head = only(&only(&volume).join("timelines"));
+    let (address, before) = (free_address(), std::fs::read(&head).unwrap());
     let _follow = start(&server, &place, &address);
     server.output(&["put", "a", "stored"]);
     let newest: i64 = revision(&server).parse().unwrap();
-    // After that nothing is on its way to the folder.
-    await_answer(&address, "/status", |_, said| said["revision"] == newest);
+    // The head is written after the segment. After that nothing is on its way to the directory.
+    await_answer(&address, "/status", |_, said| said["revision"] == newest && std::fs::read(&head).unwrap() != before);
     std::fs::rename(&volume, &unmounted).unwrap();
     std::fs::create_dir(&volume).unwrap();
     server.output(&["put", "a", "unmounted"]);

@@ -20,6 +20,7 @@ mod side;
 #[path = "../../../server/tests/cluster/small_disk.rs"]
 mod small_disk;
 mod snapshot;
+mod timelines;
 
 use std::net::TcpListener;
 use std::process::Command;

@@ -101,7 +101,7 @@ impl Side {
 
     fn start_on(name: &str, program: &Path, client: &Path, folder: PathBuf) -> Side {
         let address = free_address();
-        let server = Side::spawn(program, &folder, &address);
+        let server = Side::spawn(program, &folder, &address, &[]);
         let (program, client) = (program.to_owned(), client.to_owned());
         let side = Side { program, server, folder, client, address, lease: String::new() };
         let deadline = Instant::now() + READY_TIMEOUT;
@@ -111,7 +111,7 @@ impl Side {
         side
     }
 
-    fn spawn(program: &Path, folder: &Path, address: &str) -> Child {
+    fn spawn(program: &Path, folder: &Path, address: &str, flags: &[&str]) -> Child {
         let url = format!("http://{address}");
         Command::new(program)
             .args(["--name=a", "--data-dir"])
@@ -119,6 +119,7 @@ impl Side {
             .args(["--listen-client-urls", &url, "--advertise-client-urls", &url])
             .args(["--listen-peer-urls", "http://127.0.0.1:0", "--initial-advertise-peer-urls", PEER])
             .args(["--initial-cluster", &format!("a={PEER}")])
+            .args(flags)
             .env_clear()
             .stdout(Stdio::null())
             .stderr(Stdio::null())
@@ -133,10 +134,15 @@ impl Side {
 
     /// The same; in between this is done with the data.
     pub fn restart_after(&mut self, change: impl FnOnce(&Path)) {
+        self.restart_with(&[], change);
+    }
+
+    /// The same with more flags.
+    pub fn restart_with(&mut self, flags: &[&str], change: impl FnOnce(&Path)) {
         self.server.kill().unwrap();
         self.server.wait().unwrap();
         change(&self.folder);
-        self.server = Side::spawn(&self.program, &self.folder, &self.address);
+        self.server = Side::spawn(&self.program, &self.folder, &self.address, flags);
     }
 
     /// The server's data directory.

@@ -6,10 +6,12 @@ use std::fs::File;
 
 use bytes::Bytes;
 use prost::Message;
+use quorate_api::admin::{Position, StateCheck};
 use quorate_api::leasepb;
 use quorate_api::mvccpb::KeyValue;
 use quorate_bolt::{Bucket, Progress, Rows};
 use quorate_core::apply::{self, AdoptError, Adopted, Applied, Limits, Machine, Turn};
+use quorate_core::changes;
 use quorate_core::membership::Founding;
 use quorate_core::mvcc::{self, Revision};
 
@@ -36,6 +38,10 @@ pub enum Error {
          backup"
     )]
     Hash { revision: i64, expected: u32, found: u32 },
+    #[error(
+        "the restored state does not have the {what} that the cluster reported at revision {revision}: use another backup"
+    )]
+    Mismatch { what: &'static str, revision: i64 },
     #[error("the snapshot cannot be taken over: {0}")]
     Adopt(#[from] AdoptError),
     #[error(
@@ -85,6 +91,16 @@ pub trait Source {
     /// The TTL of leases that keys refer to but the source does not contain; 0 if such keys get no lease.
     fn lost_lease_seconds(&self) -> i64 {
         0
+    }
+
+    /// The position of the state in the change log of its cluster, if it is known.
+    fn position(&self) -> Option<Position> {
+        None
+    }
+
+    /// What the cluster has reported of this state; available after the last row.
+    fn check(&self) -> Option<StateCheck> {
+        None
     }
 
     /// The expected hash, after the last row, if it is known.
@@ -227,6 +243,15 @@ pub fn adopt(
     let auth_revision = source.value("auth", "authRevision")?.and_then(|value| value.first_chunk().copied());
     let auth_revision = auth_revision.map_or(0, u64::from_be_bytes);
     turn(database, &mut machine, |turn| Ok(turn.adopt_auth(is_enabled, auth_revision)?))?;
+    if let Some(check) = source.check()
+        && let Some(what) = changes::mismatch(&database.live(), &machine, &check)?
+    {
+        return Err(Error::Mismatch { what, revision: check.revision });
+    }
+    turn(database, &mut machine, |turn| {
+        turn.adopt_timeline(source.position());
+        Ok(())
+    })?;
     let scheduled_compaction = revision(source, "scheduledCompactRev")?.unwrap_or(0);
     turn(database, &mut machine, |turn| Ok(turn.adopt_end(Adopted { scheduled_compaction, bump, mark_compacted })?))?;
     // The entries that every member of a founded cluster begins its log with.

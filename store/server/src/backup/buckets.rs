@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
 
 use prost::Message;
-use quorate_api::leasepb;
 use quorate_bolt::{Layout, Plan, Writer};
 use quorate_core::apply::{self, Alarms, AppliedIndex, each_lease};
 use quorate_core::auth::Auth;
 use quorate_core::backend::View;
+use quorate_core::changes::{auth_rows, lease_row};
 use quorate_core::log::ConfState;
 use quorate_core::membership::{self, Membership};
 use quorate_core::mvcc::{self, State, Wanted, versions};
@@ -145,8 +145,8 @@ pub(super) fn fill<T: Target>(view: &dyn View, version: &str, target: &mut T) ->
     }
     target.bucket("lease")?;
     each_lease(view, |id, lease| {
-        let value = leasepb::Lease { id, ttl: lease.ttl_seconds, remaining_ttl: 0 }.encode_to_vec();
-        Ok::<(), Error>(target.row(&id.to_be_bytes(), value.len(), &value)?)
+        let (key, value) = lease_row(id, lease);
+        Ok::<(), Error>(target.row(&key, value.len(), &value)?)
     })?;
     rows(target, "members", &members(&membership))?;
     let removed = membership.removed().map(|id| (format!("{id:x}"), "removed"));
@@ -177,15 +177,11 @@ fn alarms(view: &dyn View) -> Result<BTreeMap<Vec<u8>, &'static str>, Error> {
 
 /// Whether authentication is on, how often users and roles changed, and both of them.
 fn auth(target: &mut impl Target, auth: &Auth) -> Result<(), Error> {
-    let mut state = BTreeMap::from([("authRevision", auth.revision().to_be_bytes().to_vec())]);
-    if auth.is_enabled() {
-        state.insert("authEnabled", vec![1]);
-    }
-    rows(target, "auth", &state)?;
-    let roles = auth.roles().filter_map(|name| Some((name, auth.to_role(name)?.encode_to_vec())));
-    rows(target, "authRoles", &roles.collect::<BTreeMap<_, _>>())?;
-    let users = auth.users().filter_map(|name| Some((name, auth.to_user(name)?.encode_to_vec())));
-    rows(target, "authUsers", &users.collect::<BTreeMap<_, _>>())
+    let all = auth_rows(auth);
+    ["auth", "authRoles", "authUsers"].into_iter().try_for_each(|name| {
+        let of_bucket = all.iter().filter(|(bucket, ..)| *bucket == name).map(|(_, key, value)| (key, value));
+        rows(target, name, &of_bucket.collect::<BTreeMap<_, _>>())
+    })
 }
 
 fn members(membership: &Membership) -> BTreeMap<String, Vec<u8>> {

@@ -7,7 +7,7 @@ use std::io::{self, BufRead, Read};
 use bytes::Bytes;
 use prost::Message;
 use quorate_api::admin::state_block::Content;
-use quorate_api::admin::{StateBegin, StateBlock, StateEnd, StateRow, StateRows};
+use quorate_api::admin::{Position, StateBegin, StateBlock, StateCheck, StateEnd, StateRow, StateRows};
 
 use super::adopt::{self, Expected, Source};
 
@@ -142,8 +142,16 @@ impl<R: BufRead> Source for Handed<R> {
         self.begin.lost_lease_seconds
     }
 
+    fn position(&self) -> Option<Position> {
+        self.begin.position
+    }
+
+    fn check(&self) -> Option<StateCheck> {
+        self.end?.check
+    }
+
     fn end(&mut self) -> Result<Option<Expected>, adopt::Error> {
-        let Some(StateEnd { hash_revision, hash, keys: _ }) = self.end else {
+        let Some(StateEnd { hash_revision, hash, .. }) = self.end else {
             return Err(Error::Order(self.bucket.clone()).into());
         };
         Ok((hash_revision > 0).then_some(Expected { revision: hash_revision, hash }))
@@ -165,7 +173,7 @@ mod tests {
     }
 
     fn whole() -> Vec<u8> {
-        let end = StateEnd { hash_revision: 7, hash: 9, keys: 2 };
+        let end = StateEnd { hash_revision: 7, hash: 9, keys: 2, check: None };
         stream(vec![
             Content::Begin(StateBegin { bytes: 5, ..StateBegin::default() }),
             rows("meta", &["term"]),

@@ -4,12 +4,13 @@
 //! `buckets` says what stands in the file, `stream` sends it to a client; `arguments`, `source` and `restore` are the command
 //! `quorate snapshot restore`, which `interrupt` ends early, and `adopt` reads the file into a database. The file format itself is `quorate_bolt`'s.
 //!
-//! `quoratectl backup` uses the same rows without the file: `state` sends them, and `handed` receives them. `pace` lets writers
+//! `quoratectl backup` uses the same rows without the file: `state` sends them, `changes` streams the change log, and `handed` receives them. `pace` lets writers
 //! go first in both cases, `client` gives up who takes nothing, and `refusal` says what is no backup after all.
 
 mod adopt;
 mod arguments;
 mod buckets;
+mod changes;
 mod client;
 mod handed;
 mod interrupt;
@@ -20,6 +21,7 @@ mod source;
 mod state;
 mod stream;
 
+pub(crate) use changes::ChangeStreams;
 pub use restore::command;
 pub use state::States;
 pub use stream::Snapshots;

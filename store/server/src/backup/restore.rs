@@ -83,6 +83,7 @@ pub fn command(arguments: impl IntoIterator<Item = String>) -> ExitCode {
                 Error::Arguments(_) | Error::Command(_) => ExitCode::from(BAD_ARGUMENTS),
                 Error::Adopt(
                     adopt::Error::Hash { .. }
+                    | adopt::Error::Mismatch { .. }
                     | adopt::Error::Adopt(AdoptError::Malformed { .. })
                     | adopt::Error::Handed(handed::Error::Order(_)),
                 ) => ExitCode::from(NOT_THE_STATE),

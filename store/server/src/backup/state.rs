@@ -8,10 +8,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::Stream;
+use prost::Message;
 use quorate_api::Error as ApiError;
 use quorate_api::admin::state_block::Content;
-use quorate_api::admin::{StateBegin, StateBlock, StateEnd, StateRow, StateRows};
+use quorate_api::admin::{ReadStateRequest, StateBegin, StateBlock, StateEnd, StateRow, StateRows};
 use quorate_core::apply;
+use quorate_core::changes::{ChangeLog, uncompacted_records};
 use quorate_core::mvcc::{self, KeyCount, Wanted};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
@@ -21,6 +23,7 @@ use super::buckets::{self, Target, fill};
 use super::client::Client;
 use super::pace::{self, Unhurried};
 use super::refusal::{refusal, replaced};
+use crate::clock::unix_millis;
 use crate::store::{ReadView, Store, patience_left};
 use crate::version;
 
@@ -48,12 +51,22 @@ impl States {
     /// # Errors
     /// This member serves no data, or too many states are being sent.
     pub fn send(&self, store: &Store, with_keys: bool) -> Result<impl Stream<Item = Block> + use<>, ApiError> {
+        self.send_as_of(store, ReadStateRequest { without_keys: !with_keys, with_changes: false }, unix_millis())
+    }
+
+    /// As `send`, for a member that has applied everything that was acknowledged by `time_ms`.
+    pub(crate) fn send_as_of(
+        &self,
+        store: &Store,
+        request: ReadStateRequest,
+        time_ms: i64,
+    ) -> Result<impl Stream<Item = Block> + use<>, ApiError> {
         let permit = self.0.clone().try_acquire_owned().map_err(|_| ApiError::RequestTooManyRequests)?;
         let view = store.served_view()?.past_the_cache();
         let (blocks, waiting) = mpsc::channel(BLOCKS_WAITING_MAX);
         let (store, patience) = (store.clone(), patience_left());
         let client = Client::new(blocks.clone(), &store);
-        pace::spawn(blocks, move || send(&store, view, patience, client, with_keys, permit));
+        pace::spawn(blocks, move || send(&store, view, patience, client, (request, time_ms), permit));
         Ok(ReceiverStream::new(waiting))
     }
 }
@@ -63,12 +76,12 @@ fn send(
     view: ReadView,
     patience: Option<Duration>,
     client: Client<StateBlock>,
-    with_keys: bool,
+    (request, time_ms): (ReadStateRequest, i64),
     permit: OwnedSemaphorePermit,
 ) {
     let (began, revision) = (Instant::now(), view.state.revision);
-    let failure = match write(store, &view, patience, &mut Blocks::new(&client, with_keys)) {
-        Ok(None) if with_keys => {
+    let failure = match write(store, &view, patience, time_ms, &mut Blocks::new(&client, request)) {
+        Ok(None) if !request.without_keys => {
             let seconds = began.elapsed().as_secs_f64();
             tracing::info!(revision, seconds, "sent the state to a client that makes a backup");
             None
@@ -99,26 +112,36 @@ fn write(
     store: &Store,
     view: &ReadView,
     patience: Option<Duration>,
+    time_ms: i64,
     blocks: &mut Blocks<'_>,
 ) -> Result<Option<Status>, buckets::Error> {
     let mvcc::State { revision, compact_revision } = view.state;
     let cluster_id = store.identity().cluster_id;
     let version = version::ETCD_CLUSTER.to_owned();
     let disks = disks(store);
+    let (timeline, position) = ChangeLog::load(view)?.current().unzip();
     let begin = StateBegin { cluster_id, revision, compact_revision, version, disks, ..StateBegin::default() };
+    let begin = StateBegin { timeline, position, time_ms, ..begin };
     blocks.send(Content::Begin(begin))?;
     let client = blocks.client;
     let rows = Unhurried::new(view, store, patience, || client.is_there());
     fill(&rows, version::ETCD_CLUSTER, blocks)?;
+    if blocks.request.with_changes {
+        blocks.bucket(quorate_api::changes::BUCKET)?;
+        uncompacted_records(&rows, |sequence, record| {
+            let value = record.encode_to_vec();
+            Ok::<(), buckets::Error>(blocks.row(&sequence.to_be_bytes(), value.len(), &value)?)
+        })?;
+    }
     blocks.flush()?;
     let mut end = StateEnd::default();
-    if blocks.with_keys {
+    if blocks.wants_keys() {
         let hashed = mvcc::hash_kv(&rows, &view.state, revision)?;
         let keys = match KeyCount::load(&rows)? {
             Some(count) => Some(count.keys),
             None => KeyCount::walk(&rows, || client.is_there())?,
         };
-        end = StateEnd { hash_revision: hashed.hash_revision, hash: hashed.hash, keys: keys.unwrap_or(0) };
+        end = StateEnd { hash_revision: hashed.hash_revision, hash: hashed.hash, keys: keys.unwrap_or(0), check: None };
     }
     // A state without its end is invalid. So data that turned out to be wrong meanwhile never become a backup.
     let refusal = refusal(store, view);
@@ -140,15 +163,15 @@ fn disks(store: &Store) -> Vec<String> {
 /// Collects rows into messages. Its only error is a client that has disconnected, or takes nothing.
 struct Blocks<'a> {
     client: &'a Client<StateBlock>,
-    with_keys: bool,
+    request: ReadStateRequest,
     bucket: &'static str,
     rows: Vec<StateRow>,
     bytes: usize,
 }
 
 impl Blocks<'_> {
-    fn new(client: &Client<StateBlock>, with_keys: bool) -> Blocks<'_> {
-        Blocks { client, with_keys, bucket: "", rows: Vec::new(), bytes: 0 }
+    fn new(client: &Client<StateBlock>, request: ReadStateRequest) -> Blocks<'_> {
+        Blocks { client, request, bucket: "", rows: Vec::new(), bytes: 0 }
     }
 
     fn send(&self, content: Content) -> Result<(), quorate_bolt::Error> {
@@ -169,7 +192,7 @@ impl Target for Blocks<'_> {
     const WANTED: Wanted = Wanted::Values;
 
     fn wants_keys(&self) -> bool {
-        self.with_keys
+        !self.request.without_keys
     }
 
     fn bucket(&mut self, name: &'static str) -> Result<(), quorate_bolt::Error> {

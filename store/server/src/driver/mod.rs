@@ -36,7 +36,7 @@ use quorate_core::node::{Effect, Event, Node, Status as NodeStatus};
 use quorate_core::replica::Role;
 
 use crate::backend::Troubles;
-use crate::clock::millis;
+use crate::clock::{millis, unix_millis};
 use crate::directory::Directory;
 use crate::fatal::Fatal;
 use crate::inbox::{Awaited, Input, Inspection};
@@ -299,6 +299,7 @@ impl Loop {
     fn turn(&mut self) -> Result<(), Fatal> {
         loop {
             let events = std::mem::take(&mut self.events);
+            self.driver.node.set_clock(unix_millis(), self.driver.inner.status.load().feature_level);
             let mut effects: VecDeque<Effect> = self.driver.node.turn(events).into();
             self.publish_term();
             while let Some(effect) = effects.pop_front() {

@@ -414,6 +414,7 @@ fn build(
             metrics.watch.send_loop.clone(),
         ),
         witness: Witness::new(serve_from),
+        compacted_views: tokio::sync::broadcast::Sender::new(crate::store::COMPACTED_VIEWS_MAX),
         lessor: Lessor::new(leases, timers.election),
         access: Access::new(&config.access, machine.auth().clone(), serve_from)?,
         peers: peers.clone(),

@@ -109,6 +109,7 @@ mod tests {
             ("/etcdserverpb.Maintenance/HashKV", Need::Root),
             ("/etcdserverpb.Maintenance/Defragment", Need::Root),
             ("/quorate.v1.Backup/ReadState", Need::Root),
+            ("/quorate.v1.Backup/ReadChanges", Need::Root),
             ("/quorate.v1.Recovery/Rebuild", Need::Repairer),
             ("/a.later.Service/Call", Need::Root),
             ("/etcdserverpb.Cluster/MemberList", Need::User),

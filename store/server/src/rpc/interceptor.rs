@@ -9,11 +9,12 @@ use crate::metrics::Kind;
 use crate::store::{Status, Store};
 
 /// Calls that a learner serves; of Range only the serializable ones, which `kv` checks.
-const LEARNER_SERVES: [&str; 4] = [
+const LEARNER_SERVES: [&str; 5] = [
     "/etcdserverpb.Maintenance/Status",
     "/etcdserverpb.KV/Range",
     "/etcdserverpb.Maintenance/Snapshot",
     "/quorate.v1.Backup/ReadState",
+    "/quorate.v1.Backup/ReadChanges",
 ];
 
 /// Services whose answers are made of the data.

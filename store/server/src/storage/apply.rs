@@ -206,6 +206,10 @@ impl Storage {
         self.key_counter.changed(keys_change);
         let store = Store(inner.clone());
         inner.witness.compacted(&store, at.index, &compactions, &self.backend);
+        if !compactions.is_empty() {
+            // This fails while no stream of the change log is open.
+            let _ = inner.compacted_views.send(Arc::new(self.backend.snapshot().past_the_cache()));
+        }
         count_index::compacted(&store, &self.backend, &compactions, revision);
         inner.metrics.mvcc.applied(&outcomes);
         inner.metrics.mvcc.put_bytes.add(i64::try_from(put_bytes).unwrap_or(i64::MAX));

@@ -226,6 +226,7 @@ impl Model {
             | Request::MemberAttributes { .. }
             | Request::MemberDisk { .. }
             | Request::FeatureLevel(_)
+            | Request::CommitTime { .. }
             | Request::Downgrade { .. } => return Ok(None),
         }))
     }
@@ -304,6 +305,7 @@ pub fn writes(request: &Request) -> bool {
             | Request::MemberAttributes { .. }
             | Request::MemberDisk { .. }
             | Request::FeatureLevel(_)
+            | Request::CommitTime { .. }
             | Request::Downgrade { .. }
     )
 }

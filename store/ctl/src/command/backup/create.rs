@@ -16,9 +16,9 @@ use tonic::{Code, Streaming};
 
 use super::prune::{KEEP, KEEP_FOR, prune_archive, retention};
 use super::source::{Source, cut_off};
-use super::{Context, opened, snapshot};
+use super::{Context, changes, opened, snapshot};
 use crate::Error;
-use crate::client::Client;
+use crate::client::{Client, Options};
 use crate::flags::{Flag, Kind, flag};
 use crate::go::number::size;
 use crate::render::backup::Made;
@@ -58,7 +58,7 @@ pub async fn run(context: &Context) -> Result<String, Error> {
     let claim = Claim { before, unless_taken: context.parsed.bool(&UNLESS_TAKEN) };
     let mut source = Source::connect(context).await?;
     let created = loop {
-        match back_up(&source.client, &place, key.as_ref(), Some(claim)).await {
+        match back_up((&source.client, &source.options), &place, key.as_ref(), Some(claim)).await {
             Ok(created) => break created,
             Err(error) => {
                 if matches!(&error, Error::Backup(error) if error.is_full()) && retention != Retention::default() {
@@ -121,7 +121,7 @@ pub struct Claim<'a> {
 
 /// Makes a backup from the client's member, unless the place belongs to another cluster. Without a claim it is known that it does not.
 pub async fn back_up(
-    client: &Client,
+    (client, options): (&Client, &Options),
     place: &Arc<Place>,
     key: Option<&Key>,
     claim: Option<Claim<'_>>,
@@ -137,6 +137,10 @@ pub async fn back_up(
         }
         refuse_other(place, begin, before.of(begin.cluster_id)).await?;
     }
+    if let Some(Ok(StateBlock { content: Some(Content::Begin(begin)) })) = &first {
+        // This fails if the cluster was rolled back.
+        changes::resume((client, options), place, key, begin).await?;
+    }
     let blocks = stream::iter(first).chain(blocks);
     let blocks = blocks.map(|block| block.map_err(|status| cut_off(client, status)));
     let mut progress = Progress::default();
@@ -145,7 +149,7 @@ pub async fn back_up(
 
 /// The stream of a member's state.
 pub async fn state(client: &Client, without_keys: bool) -> Result<Streaming<StateBlock>, Error> {
-    match client.backup().read_state(ReadStateRequest { without_keys }).await {
+    match client.backup().read_state(ReadStateRequest { without_keys, with_changes: !without_keys }).await {
         Ok(blocks) => Ok(blocks.into_inner()),
         Err(status) if status.code() == Code::Unimplemented => Err(Error::NoBackups),
         Err(status) => Err(status.into()),

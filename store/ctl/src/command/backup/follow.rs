@@ -1,11 +1,12 @@
 //! `backup follow`: sends every change to a place soon after it was made, so that a restore can go to any moment.
 //!
-//! It reads a watch of all keys. If the place is slow or unreachable, only the log is delayed. The member keeps the missing events in its
-//! own history. What was written is merged beside that ([`quorate_backup::merger`]). [`lag`] is how far the place is behind, and [`status`]
-//! tells that to whoever watches over it.
+//! [`timeline`] reads the members' change log. Below feature level 6 there is none, and this file assembles the legacy log from a watch of
+//! all keys. A slow or unreachable destination delays only the log, because the member keeps the missing changes until they are compacted.
+//! [`lag`] is how far the destination is behind, and [`status`] reports that.
 
 mod lag;
 mod status;
+mod timeline;
 
 use std::cell::Cell;
 use std::pin::pin;
@@ -156,10 +157,11 @@ fn may_go_better(error: &Error, has_user: bool) -> bool {
                     | Backup::Unfinished
                     | Backup::Vanished { .. }
                     | Backup::Gap { .. }
+                    | Backup::StreamHash { .. }
             )
         }
         // The other cluster gets its own archive.
-        Error::OtherCluster => true,
+        Error::OtherCluster | Error::TimelineEnded => true,
         _ => false,
     }
 }
@@ -177,6 +179,10 @@ impl Follower {
             match self.follow(resumes, &mut has_begun).await {
                 Err(Error::Rpc(status)) if status.code() == Code::OutOfRange => {
                     eprintln!("Changes were compacted before they could be read: beginning anew, with another backup");
+                    resumes = false;
+                }
+                Err(Error::Backup(error @ Backup::EntryTooLarge { .. })) => {
+                    eprintln!("Restarting with another backup: {error}");
                     resumes = false;
                 }
                 Err(Error::Backup(error)) if self.is_supervised && is_refusal(&error) => return Err(error.into()),
@@ -201,6 +207,9 @@ impl Follower {
         let state = self.state().await?;
         let (now, time) = (state.begin.revision, Timestamp::now());
         self.told.lag().found(now);
+        if state.begin.position.is_some() {
+            return self.follow_timeline(&state.begin, resumes, has_begun).await;
+        }
         let archive = archive_of(&self.place, self.key.as_ref(), &state.begin, time).await?;
         let reached = if resumes { reached(&archive).await? } else { None };
         if reached.is_none() {
@@ -223,7 +232,8 @@ impl Follower {
         let mut shipper = Shipper::new(archive.clone(), after);
         let merger = shipper.merger();
         let (client, place, key, told) = (self.client.clone(), self.place.clone(), self.key.clone(), self.told.clone());
-        let looking = look(client.clone(), self.options.clone(), told.clone(), self.is_watched);
+        let options = self.options.clone();
+        let looking = look(client.clone(), options.clone(), told.clone(), self.is_watched);
         // The next `follow` merges what is left when this one ends.
         let sign = Sign::new(&archive)?;
         let beside = async { tokio::join!(looking, merger.run(), sign.renew()) };
@@ -232,7 +242,7 @@ impl Follower {
         let begin = async {
             let mut revision = reached.unwrap_or(0);
             while revision < after {
-                let created = back_up(&client, &place, key.as_ref(), None).await?;
+                let created = back_up((&client, &options), &place, key.as_ref(), None).await?;
                 eprintln!("Made backup {}", created.name);
                 revision = created.manifest.revision;
             }
@@ -334,6 +344,8 @@ impl Follower {
                     Ok(Ok(state)) if !is_same(&known.begin, &state.begin, shipper.last()) => {
                         return Err(Error::OtherCluster);
                     }
+                    // The cluster has reached feature level 6.
+                    Ok(Ok(state)) if state.begin.position.is_some() => Err(Error::TimelineEnded),
                     Ok(Ok(state)) => {
                         // Members are replaced one by one. Where this fails, the next backup notes them.
                         for disk in state.begin.disks.iter().filter(|disk| !known.begin.disks.contains(disk)) {
@@ -359,8 +371,14 @@ impl Follower {
 
     /// Reads the state apart from the keys, however long that takes.
     async fn state(&mut self) -> Result<State, Error> {
+        let mut has_logged_in = false;
         loop {
             match state_of(&self.client).await {
+                // An expired token must not interrupt a running backup.
+                Err(Error::Rpc(status)) if status.code() == Code::Unauthenticated && !has_logged_in => {
+                    has_logged_in = true;
+                    self.log_in().await?;
+                }
                 // The member may be busy sending its state to others.
                 Err(Error::Rpc(status)) if may_pass(&status) || status.code() == Code::ResourceExhausted => {
                     self.told.lag().failed("NoAnswer", status.message());
@@ -414,23 +432,43 @@ fn has_quiet_news(shipper: &Shipper, known: &State) -> bool {
 }
 
 async fn ship(shipper: &mut Shipper, known: &State, told: &Told, is_supervised: bool) -> Result<(), Error> {
-    // What was said last of why changes wait, and when.
-    let mut said: Option<(String, Instant)> = None;
-    let goes_on = |error: &Backup| {
-        let text = error.to_string();
-        told.lag().failed(report::reason_of_backup(error), &text);
-        if said.as_ref().is_none_or(|(before, at)| *before != text || at.elapsed() >= SAID_APART) {
-            eprintln!("Changes wait for the place: {text}");
-            said = Some((text, Instant::now()));
-        }
-        !(is_supervised && is_refusal(error))
-    };
-    let stretch = shipper.ship(known.small.clone(), goes_on).await?;
-    if said.is_some() {
-        eprintln!("The place takes changes again");
-    }
-    told.lag().shipped(stretch.last);
+    let mut outage = Outage::new(told, is_supervised);
+    let stretch = shipper.ship(known.small.clone(), |error| outage.retries(error)).await?;
+    outage.end(stretch.last);
     Ok(())
+}
+
+/// Reports the failed attempts to store one segment.
+struct Outage<'a> {
+    told: &'a Told,
+    is_supervised: bool,
+    /// The last error that was logged, and when.
+    logged: Option<(String, Instant)>,
+}
+
+impl Outage<'_> {
+    fn new(told: &Told, is_supervised: bool) -> Outage<'_> {
+        Outage { told, is_supervised, logged: None }
+    }
+
+    /// Whether another attempt follows this error.
+    fn retries(&mut self, error: &Backup) -> bool {
+        let text = error.to_string();
+        self.told.lag().failed(report::reason_of_backup(error), &text);
+        if self.logged.as_ref().is_none_or(|(before, at)| *before != text || at.elapsed() >= SAID_APART) {
+            eprintln!("Changes wait for the place: {text}");
+            self.logged = Some((text, Instant::now()));
+        }
+        !(self.is_supervised && is_refusal(error))
+    }
+
+    /// The segment is stored, up to this revision.
+    fn end(self, revision: i64) {
+        if self.logged.is_some() {
+            eprintln!("The place takes changes again");
+        }
+        self.told.lag().shipped(revision);
+    }
 }
 
 /// Asks the cluster again and again for its newest revision. The watch may not have brought it yet.

@@ -1,6 +1,7 @@
 //! `--report`: writes what came of a command to a file, as JSON, for a program that reads it after the end. Kubernetes keeps what a container
 //! has written to `/dev/termination-log`.
 
+use quorate_backup::changes::plan;
 use quorate_backup::{Error as Backup, place};
 use tonic::{Code, Status};
 
@@ -80,10 +81,10 @@ pub fn reason_of_backup(error: &Backup) -> &'static str {
         Backup::Place(place::Error::Failed { .. }) => "PlaceFails",
         Backup::Place(_) => "PlaceInvalid",
         Backup::NoKey { .. } | Backup::Plain { .. } | Backup::Seal(_) => "WrongKey",
-        Backup::Gap { .. } => "LogDamaged",
-        Backup::SetBack { .. } | Backup::OtherHistory { .. } => "SetBack",
+        Backup::Gap { .. } | Backup::Plan(plan::Error::Incomplete { .. }) => "LogDamaged",
+        Backup::SetBack { .. } | Backup::OtherHistory { .. } | Backup::RolledBack { .. } => "SetBack",
         Backup::Taken { .. } => "PlaceTaken",
-        Backup::Choice(_) | Backup::Empty { .. } => "NoSuchBackup",
+        Backup::Choice(_) | Backup::Plan(_) | Backup::Empty { .. } => "NoSuchBackup",
         Backup::Source(_) | Backup::Unfinished => "NoAnswer",
         _ => "Failed",
     }

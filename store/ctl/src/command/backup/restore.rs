@@ -1,26 +1,30 @@
-//! `backup restore` and `backup verify`. Both send a state to the server's program, which makes a data directory from it.
+//! `backup restore`: sends a state to the server binary, which makes a data directory from it.
 
 use std::ffi::{OsStr, OsString};
 use std::process::{ExitStatus, Stdio};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use futures::stream::BoxStream;
 use futures::{Stream, StreamExt, stream};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use prost::Message;
 use quorate_api::admin::StateBlock;
-use quorate_backup::archive::{Verification, find, highest_revision};
+use quorate_backup::archive::{find, highest_revision, require_key};
 use quorate_backup::bump::bump;
+use quorate_backup::changes::catalog::Catalog;
+use quorate_backup::changes::plan::{self, Plan, Request};
+use quorate_backup::changes::replay::Replay;
+use quorate_backup::changes::timeline::{Mark, TimelineId};
 use quorate_backup::choice::{Chosen, End};
-use quorate_backup::proof::{Proof, prove};
 use quorate_backup::{Archive, Key, Manifest, Place, Target, late, state};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::process::{Child, ChildStdin, Command};
 use tokio::time::timeout;
 
 use super::scratch::Scratch;
-use super::{Context, opened, opened_at, report, snapshot, text, write};
+use super::{Context, opened, opened_at, report, snapshot, text};
 use crate::Error;
 use crate::command::signals::Signals;
 use crate::command::snapshot::{SERVER, server_program};
@@ -28,8 +32,9 @@ use crate::flags::{Flag, Kind, flag};
 use crate::go::json::{Object, string};
 
 pub const DETAILS: &str = "\
-Restores the newest state that is there, with what `backup follow` has shipped; or the backup that is named, as it is; or what there was at a time or
-revision. A time up to which not all changes are known to be there is refused, with the nearest ones that can be restored.
+Restores the newest state, including the changes that `backup follow` has stored; or the named backup as it is; or the state at a commit time or
+revision. The result is exactly what the cluster had at that point, with leases and users, or the command fails and lists what can be restored.
+It follows the current timeline and its ancestors; --timeline selects another one.
 It never writes over existing data. For a cluster of several members run it on each, while nobody makes backups or follows, or with the same
 --to-revision.
 Revisions go on far above the old ones, and all old ones count as compacted, so that no client goes on with what it saw before; also none of a
@@ -38,8 +43,17 @@ The restored cluster goes on with its backups here, if the one before it has sto
 With --etcd-snapshot <url> is that of a snapshot in etcd's own format, such as s3://BUCKET/PREFIX/snapshot.db.
 It runs `quorate snapshot restore`, so the server's program must stand beside this one or in the PATH.";
 
-const TO_TIME: Flag = flag("to-time", Kind::Text(""), "restore what was there at this time, as 2026-12-24T03:00:00Z");
-const TO_REVISION: Flag = flag("to-revision", Kind::Int(0), "restore what was there at this revision");
+const TO_TIME: Flag =
+    flag("to-time", Kind::Text(""), "restore the state at this commit time, such as 2026-12-24T03:00:00Z");
+const TO_REVISION: Flag =
+    flag("to-revision", Kind::Int(0), "restore the state just before the next revision was committed");
+const TIMELINE: Flag =
+    flag("timeline", Kind::Text(""), "use this timeline of `backup list` (default the current one and its ancestors)");
+const ALLOW_INCOMPLETE: Flag = flag(
+    "allow-incomplete",
+    Kind::Bool(false),
+    "if newer objects are missing or corrupt, restore the last state before them instead of failing",
+);
 const BUMP_REVISION: Flag = flag(
     "bump-revision",
     Kind::Int(0),
@@ -58,7 +72,7 @@ const ONCE: Flag = flag(
     Kind::Bool(false),
     "begin anew where a restore into this directory was cut off, and do nothing where this very member was restored",
 );
-const SCRATCH_DIR: Flag = flag(
+pub const SCRATCH_DIR: Flag = flag(
     "scratch-dir",
     Kind::Text(""),
     "existing folder with room for the whole database (default that for temporary files)",
@@ -67,6 +81,8 @@ const SCRATCH_DIR: Flag = flag(
 pub const FLAGS: &[Flag] = &[
     TO_TIME,
     TO_REVISION,
+    TIMELINE,
+    ALLOW_INCOMPLETE,
     BUMP_REVISION,
     MARK_COMPACTED,
     ETCD_SNAPSHOT,
@@ -81,14 +97,19 @@ pub const FLAGS: &[Flag] = &[
     flag("initial-advertise-peer-urls", Kind::Text(""), "this member's peer URLs (default \"http://localhost:2380\")"),
 ];
 
-pub const VERIFY: &[Flag] = &[SCRATCH_DIR];
+pub const VERIFY: &[Flag] = &[TIMELINE, SCRATCH_DIR];
+
+/// The warning for a restore or verification that reads a log from before feature level 6.
+pub const LEGACY_LOG: &str = "Warning: this log was written without the cluster's change log (feature level 6). Its order and completeness \
+cannot be proved: leases and users may be from another moment than the keys, and a fork of the history is not detected. Check users and roles \
+after a restore.";
+const LEGACY_REWIND: &str = "Warning: this backup was made without the cluster's change log (feature level 6). The keys are those of the \
+requested revision, but it cannot be proved that leases and users are: they are those of the backup. Check users and roles after the restore.";
 
 /// In the place of a file: the program reads the state from its standard input.
-const STANDARD_INPUT: &str = "-";
+pub const STANDARD_INPUT: &str = "-";
 /// How far revisions are raised above those of a snapshot, of whose cluster nothing else is known.
 const SNAPSHOT_BUMP: i64 = 1_000_000_000;
-/// The exit code of `quorate snapshot restore` for a damaged state.
-const EXIT_CODE_DAMAGED: i32 = 65;
 /// How long the program may take to end and remove its files. It first finishes computing a hash, and this is enough for some GiB.
 const END_PATIENCE: Duration = Duration::from_secs(60);
 /// How long to wait for a killed process. It ends within this time, unless its disk hangs.
@@ -113,26 +134,89 @@ fn target(context: &Context) -> Result<Target, Error> {
     }
 }
 
+/// The timeline in the arguments.
+pub fn timeline(context: &Context) -> Result<Option<TimelineId>, Error> {
+    let given = Some(context.parsed.text(&TIMELINE)).filter(|id| !id.is_empty());
+    let wrong = || Error::Arguments("--timeline takes 16 hexadecimal digits, as `backup list` shows them");
+    given.map(|id| TimelineId::parse(id).ok_or_else(wrong)).transpose()
+}
+
+/// A state that is ready to be restored.
+struct Source {
+    archive: Archive,
+    name: String,
+    manifest: Manifest,
+    revision: i64,
+    /// A later revision that was stored but cannot be reached.
+    missing_revision: Option<i64>,
+    blocks: BoxStream<'static, Result<StateBlock, quorate_backup::Error>>,
+}
+
+impl Source {
+    async fn of_timeline(archive: &Archive, plan: Plan<'_>, request: &Request) -> Result<Source, Error> {
+        let replay = Replay::resolve(archive, plan, request).await?;
+        let (name, revision, stored) = (plan.base.name.clone(), replay.revision, plan.stored);
+        let log = if replay.is_backup_alone() { "" } else { " and the log" };
+        eprintln!(
+            "Restoring {name} of cluster {}, with {} keys, of {:.0}{log}, up to revision {revision} of timeline {} (commit time {})",
+            archive.cluster(),
+            replay.manifest.keys,
+            replay.manifest.time,
+            stored.timeline.id,
+            Mark::from(replay.position).time(),
+        );
+        replay.faults.iter().for_each(|fault| eprintln!("Warning: {fault}"));
+        let missing_revision = (!replay.faults.is_empty()).then_some(stored.tip.revision);
+        let (archive, blocks) = (archive.clone(), replay.blocks());
+        Ok(Source { archive, name, manifest: replay.manifest, revision, missing_revision, blocks })
+    }
+
+    async fn of_legacy_log(place: &Arc<Place>, key: Option<&Key>, request: &Request) -> Result<Source, Error> {
+        let (archive, chosen) = find(place, key, &request.target).await?;
+        let manifest = archive.manifest(&chosen.name).await?;
+        if let Some(revision) = chosen.unreached {
+            let reason = format!("there was revision {revision}, but something that leads there is missing or damaged");
+            if !request.allow_incomplete {
+                let incomplete = plan::Error::Incomplete { target: "the newest state".to_owned(), reason };
+                return Err(quorate_backup::Error::from(incomplete).into());
+            }
+            eprintln!("Warning: {reason}");
+        }
+        eprintln!("{}", described(&archive, &manifest, &chosen));
+        if !(chosen.log.is_empty() && chosen.small.is_empty()) {
+            eprintln!("{LEGACY_LOG}");
+        } else if matches!(chosen.end, End::Revision(_)) {
+            eprintln!("{LEGACY_REWIND}");
+        }
+        let revision = late::reached(&archive, &manifest, &chosen).await?;
+        let blocks = state::read(&archive, &manifest, &chosen).await?;
+        Ok(Source { archive, name: chosen.name, manifest, revision, missing_revision: chosen.unreached, blocks })
+    }
+}
+
 /// Restores, and returns what is reported of it.
 pub async fn run(context: &Context) -> Result<String, Error> {
     if context.parsed.bool(&ETCD_SNAPSHOT) {
         return run_snapshot(context).await;
     }
     let (place, key) = opened(context)?;
-    let (archive, chosen) = find(&place, key.as_ref(), &target(context)?).await?;
-    let manifest = archive.manifest(&chosen.name).await?;
-    eprintln!("{}", described(&archive, &manifest, &chosen));
-    let later = look_at_others(&place, key.as_ref(), &archive).await?.filter(|_| chosen.end == End::Whole);
+    let allow_incomplete = context.parsed.bool(&ALLOW_INCOMPLETE);
+    let request = Request { target: target(context)?, timeline: timeline(context)?, allow_incomplete };
+    require_key(&place, key.as_ref(), &request.target).await?;
+    let catalog = Catalog::load(&place, key.as_ref()).await?;
+    let source = match catalog.plan(&request).map_err(quorate_backup::Error::from)? {
+        Some(plan) => Source::of_timeline(catalog.archive(plan.stored), plan, &request).await?,
+        None => Source::of_legacy_log(&place, key.as_ref(), &request).await?,
+    };
+    let Source { archive, name, manifest, revision, missing_revision, blocks } = source;
+    let is_whole = matches!(request.target, Target::Newest | Target::Name(_));
+    let later = look_at_others(&place, key.as_ref(), &archive).await?.filter(|_| is_whole);
     if let Some(revision) = later {
         eprintln!("Another cluster has later changes there: --to-revision={revision} restores these");
     }
-    if let Some(revision) = chosen.unreached {
-        eprintln!("There was revision {revision}, but something that leads there is missing or damaged");
-    }
-    let from = if let End::Revision(revision) = chosen.end { revision } else { manifest.revision };
     let bump = match context.parsed.given(&BUMP_REVISION) {
         true => context.parsed.int(&BUMP_REVISION),
-        false => bump(from, highest_revision(&place).await?),
+        false => bump(revision, highest_revision(&place).await?),
     };
     let arguments = arguments(context, bump)?;
     if !context.parsed.given(&BUMP_REVISION) {
@@ -141,16 +225,14 @@ pub async fn run(context: &Context) -> Result<String, Error> {
             bump.saturating_mul(2)
         );
     }
-    let revision = late::reached(&archive, &manifest, &chosen).await?;
-    let blocks = state::read(&archive, &manifest, &chosen).await?;
     let program = server(OsStr::new(STANDARD_INPUT), arguments, report::is_wanted(context))?;
     judge(feed(program, blocks).await?)?;
-    let until = if let End::Time(time) = chosen.end { Some(string(&time.to_string())) } else { None };
-    // With changes behind the backup, or without its last ones, nobody has counted them.
-    let keys = (chosen.log.is_empty() && revision >= manifest.revision).then_some(manifest.keys);
-    let object = Object::new().always("name", string(&chosen.name)).always("revision", revision);
+    let until = if let Target::Time(time) = request.target { Some(string(&time.to_string())) } else { None };
+    // The keys are counted only at the backup's own revision.
+    let keys = (revision == manifest.revision).then_some(manifest.keys);
+    let object = Object::new().always("name", string(&name)).always("revision", revision);
     let object = object.always("newRevision", revision.saturating_add(bump)).optional("until", until);
-    let object = object.optional("missingRevision", chosen.unreached).optional("laterRevision", later);
+    let object = object.optional("missingRevision", missing_revision).optional("laterRevision", later);
     Ok(object.always("time", string(&manifest.time.to_string())).optional("keys", keys).finish())
 }
 
@@ -233,7 +315,8 @@ fn described(archive: &Archive, manifest: &Manifest, chosen: &Chosen) -> String 
 fn arguments(context: &Context, bump: i64) -> Result<Vec<OsString>, Error> {
     let parsed = &context.parsed;
     let mut arguments = Vec::new();
-    let is_servers = |flag: &&Flag| matches!(flag.kind, Kind::Text(_)) && ![TO_TIME, SCRATCH_DIR].contains(flag);
+    let is_servers =
+        |flag: &&Flag| matches!(flag.kind, Kind::Text(_)) && ![TO_TIME, TIMELINE, SCRATCH_DIR].contains(flag);
     for flag in FLAGS.iter().filter(is_servers).filter(|flag| parsed.given(flag)) {
         arguments.push(format!("--{}={}", flag.name, parsed.text(flag)).into());
     }
@@ -252,7 +335,7 @@ fn arguments(context: &Context, bump: i64) -> Result<Vec<OsString>, Error> {
 }
 
 /// Starts the server's program, which reads a state from a file or from its standard input. Its messages are shown to the user, or kept.
-fn server(source: &OsStr, arguments: Vec<OsString>, is_kept: bool) -> Result<Child, Error> {
+pub fn server(source: &OsStr, arguments: Vec<OsString>, is_kept: bool) -> Result<Child, Error> {
     let program = server_program().ok_or(Error::NoServer(SERVER))?;
     let mut command = Command::new(&program);
     command.args(["snapshot", "restore"]).arg(source).args(arguments).stdin(Stdio::piped());
@@ -264,19 +347,19 @@ fn server(source: &OsStr, arguments: Vec<OsString>, is_kept: bool) -> Result<Chi
 }
 
 /// The result of sending a state to the program.
-struct Fed {
+pub struct Fed {
     /// `None` if it did not end although it was killed.
-    status: Option<ExitStatus>,
+    pub status: Option<ExitStatus>,
     /// The messages of the program, if they were kept.
-    said: String,
+    pub said: String,
     /// Whether the state could be read to its end.
-    read: Result<(), quorate_backup::Error>,
-    is_interrupted: bool,
+    pub read: Result<(), quorate_backup::Error>,
+    pub is_interrupted: bool,
 }
 
 /// Sends the state, as far as the program accepts it and it can be read, and waits until the program ends. A signal also ends the program,
 /// which then removes its files.
-async fn feed(
+pub async fn feed(
     mut child: Child,
     blocks: impl Stream<Item = Result<StateBlock, quorate_backup::Error>> + Unpin,
 ) -> Result<Fed, Error> {
@@ -338,77 +421,4 @@ async fn end(child: &mut Child) -> Result<Option<ExitStatus>, Error> {
     eprintln!("The program that restores does not end, and is killed: remove the directory that it has begun");
     child.start_kill()?;
     Ok(timeout(KILL_PATIENCE, child.wait()).await.ok().transpose()?)
-}
-
-/// Restores into a temporary folder, and returns what is reported of it.
-pub async fn verify(context: &Context) -> Result<String, Error> {
-    let (place, key) = opened(context)?;
-    let target = context.args().get(1).map_or(Target::Newest, |name| Target::Name(text(name)));
-    let (archive, Chosen { name, .. }) = find(&place, key.as_ref(), &target).await?;
-    let Proof { chosen, revision, time, mut faults } = prove(&archive, &name).await?;
-    let mut signals = Signals::listen()?;
-    let scratch = Scratch::new(context.parsed.text(&SCRATCH_DIR))?;
-    let mut began = Instant::now();
-    let mut damage = restored(&archive, &chosen, &scratch, "whole").await?;
-    if damage.is_some() && !(chosen.log.is_empty() && chosen.small.is_empty()) {
-        // The log may be the damaged part.
-        began = Instant::now();
-        let alone = restored(&archive, &Chosen::alone(name.clone(), End::Whole), &scratch, "alone").await?;
-        let of_both = std::mem::replace(&mut damage, alone);
-        faults.extend(of_both.filter(|_| damage.is_none()));
-    }
-    let seconds = began.elapsed().as_secs_f64();
-    let verification = Verification { time: jiff::Timestamp::now(), seconds, damage };
-    // The place may be unreachable by now, and signals do not end this process while they are caught.
-    tokio::select! {
-        noted = archive.note(&name, &verification) => match noted {
-            // Whoever may only read can still see whether it is good.
-            Err(error) if error.is_read_only() => eprintln!("The list does not show the result: {error}"),
-            noted => noted?,
-        },
-        () = signals.received() => return Err(Error::Interrupted),
-    }
-    if let Some(damage) = verification.damage {
-        return Err(Error::BackupDamaged { name, damage });
-    }
-    let log = if chosen.log.is_empty() { "" } else { " with the log behind it" };
-    let text = format!(
-        "{name} is good: it was restored in {seconds:.1} s and has the hash of the cluster\nA restore{log} goes up to revision {revision}, of {time:.0}\n"
-    );
-    write(text.as_bytes())?;
-    if !faults.is_empty() {
-        return Err(Error::LogDamaged { name, faults });
-    }
-    let object = Object::new().always("name", string(&name)).always("seconds", format!("{seconds:.3}"));
-    Ok(object.always("revision", revision).always("time", string(&time.to_string())).finish())
-}
-
-/// Restores a backup into a folder with this name, and returns what is wrong with its state.
-///
-/// # Errors
-/// Also for damaged or missing parts. They are noted, until they are written again.
-async fn restored(archive: &Archive, chosen: &Chosen, scratch: &Scratch, name: &str) -> Result<Option<String>, Error> {
-    let read = async {
-        let manifest = archive.manifest(&chosen.name).await?;
-        state::read(archive, &manifest, chosen).await
-    };
-    let damaged = |error: quorate_backup::Error| match error.is_damage() {
-        true => Error::BackupDamaged { name: chosen.name.clone(), damage: error.to_string() },
-        false => error.into(),
-    };
-    let blocks = read.await.map_err(damaged)?;
-    let mut data = OsString::from("--data-dir=");
-    data.push(scratch.path(name));
-    let program = server(OsStr::new(STANDARD_INPUT), vec![data], true)?;
-    let Fed { status, said, read, is_interrupted } = feed(program, blocks).await?;
-    if is_interrupted {
-        return Err(Error::Interrupted);
-    }
-    read.map_err(damaged)?;
-    match status.and_then(|status| status.code()) {
-        Some(0) => Ok(None),
-        Some(EXIT_CODE_DAMAGED) => Ok(Some(said)),
-        Some(_) => Err(Error::NotVerified(said)),
-        None => Err(status.map_or(Error::NotVerified(said), Error::ServerKilled)),
-    }
 }

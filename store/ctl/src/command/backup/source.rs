@@ -19,7 +19,7 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// See the module.
 pub struct Source {
     pub client: Client,
-    options: Options,
+    pub options: Options,
     /// How long connecting may take.
     patience: Duration,
     attempts: usize,
@@ -43,7 +43,7 @@ fn is_cut_off(error: &Error) -> bool {
 
 /// Whether another member may answer where this one does not.
 fn may_answer_elsewhere(error: &Error) -> bool {
-    let Error::Rpc(status) = error else { return false };
+    let Error::Rpc(status) = error else { return matches!(error, Error::TimelineEnded) };
     // It may be busy sending its state to others, or its data may be damaged.
     may_pass(status) || matches!(status.code(), Code::ResourceExhausted | Code::DataLoss)
 }

@@ -1,0 +1,122 @@
+//! Lists what a destination holds of each timeline.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use jiff::Timestamp;
+
+use super::plan::{Base, Stored};
+use super::segment::{SEGMENTS, SegmentName};
+use super::timeline::{HEADS, Head, Mark, TimelineId};
+use crate::{Archive, Error, Key, Manifest, Place, Verdict};
+
+/// The timelines in a destination, and what it holds apart from them.
+#[derive(Default)]
+pub struct Catalog {
+    /// The current one first: that with the highest generation. A timeline is listed once for each archive that has a part of it: after all
+    /// data directories of a cluster were replaced, its timeline continues in another archive.
+    pub timelines: Vec<Stored>,
+    archives: BTreeMap<String, Archive>,
+    /// Time and revision of the newest backup without a timeline, with its cluster.
+    pub(crate) legacy: Option<(Timestamp, i64, String)>,
+    /// The same for the end of the legacy log. A `follow` of an earlier release may continue it next to a timeline.
+    pub(crate) legacy_log: Option<(Timestamp, i64, String)>,
+}
+
+impl Catalog {
+    /// Reads all archives that the key can read.
+    ///
+    /// # Errors
+    /// The destination's, or it has no such archive.
+    pub async fn load(place: &Arc<Place>, key: Option<&Key>) -> Result<Catalog, Error> {
+        Catalog::of(&Archive::all(place, key).await?).await
+    }
+
+    pub(crate) async fn of(archives: &[Archive]) -> Result<Catalog, Error> {
+        let mut catalog = Catalog::default();
+        for archive in archives {
+            catalog.add(archive).await?;
+        }
+        catalog.timelines.sort_by_key(|stored| Reverse((stored.generation, stored.timeline.start.time_ms)));
+        let mut tips: BTreeMap<TimelineId, Mark> = BTreeMap::new();
+        for stored in &mut catalog.timelines {
+            // The end of an earlier part is not the end of the timeline.
+            stored.tip = stored.tip.max(*tips.entry(stored.timeline.id).or_insert(stored.tip));
+        }
+        Ok(catalog)
+    }
+
+    /// The archive of one of its timelines.
+    pub fn archive(&self, stored: &Stored) -> &Archive {
+        &self.archives[&stored.cluster]
+    }
+
+    pub(crate) fn get(&self, id: TimelineId) -> Option<&Stored> {
+        self.timelines.iter().find(|stored| stored.timeline.id == id)
+    }
+
+    /// The generation for a new backup or timeline.
+    pub(crate) fn next_generation(&self) -> u64 {
+        self.timelines.first().map_or(1, |current| current.generation + 1)
+    }
+
+    /// Heads are read first. They are written after what they name, so that is in the listings unless it was lost.
+    async fn add(&mut self, archive: &Archive) -> Result<(), Error> {
+        let mut timelines: BTreeMap<TimelineId, Stored> = BTreeMap::new();
+        let new = |head: Head| Stored::new(head, archive.cluster());
+        for id in
+            archive.place.list(&archive.path(HEADS)).await?.iter().filter_map(|found| TimelineId::parse(&found.name))
+        {
+            timelines.extend(Head::load(archive, id).await?.map(|head| (id, new(head))));
+        }
+        let heads: Vec<TimelineId> = timelines.keys().copied().collect();
+        let legacy_log = archive.log().await?.into_iter().map(|segment| (segment.until, segment.last)).max();
+        let legacy_log = legacy_log.map(|(time, revision)| (time, revision, archive.cluster().to_owned()));
+        self.legacy_log = self.legacy_log.take().max(legacy_log);
+        let mut unreadable = Vec::new();
+        for backup in archive.backups().await? {
+            let is_corrupt = backup.verdict() == Verdict::Damaged;
+            match backup.manifest {
+                Ok(Manifest { anchor: Some(anchor), time, .. }) => {
+                    let head =
+                        Head { timeline: anchor.timeline, generation: anchor.generation, tip: anchor.position.into() };
+                    let stored = timelines.entry(anchor.timeline.id).or_insert_with(|| new(head));
+                    (stored.generation, stored.tip) =
+                        (stored.generation.max(head.generation), stored.tip.max(head.tip));
+                    stored.bases.push(Base { name: backup.name, time, anchor, is_corrupt });
+                }
+                Ok(Manifest { time, revision, .. }) => {
+                    self.legacy = self.legacy.take().max(Some((time, revision, archive.cluster().to_owned())));
+                }
+                Err(_) => unreadable.extend(Manifest::read_name(&backup.name)),
+            }
+        }
+        let corrupt = archive.damaged().await?;
+        for name in archive
+            .place
+            .list(&archive.path(SEGMENTS))
+            .await?
+            .iter()
+            .filter_map(|found| SegmentName::parse_path(&found.name))
+        {
+            let Some(stored) = timelines.get_mut(&name.timeline) else { continue };
+            stored.tip = stored.tip.max(name.last);
+            stored.segments.push(name);
+            stored.corrupt.extend(corrupt.contains(&name.marker()).then_some(name));
+        }
+        for mut stored in timelines.into_values() {
+            stored.has_head = heads.contains(&stored.timeline.id);
+            stored.bases.sort_by_key(|base| (base.anchor.position.sequence, base.time));
+            // The name of an unreadable manifest is all that is known of it.
+            let newest = stored.bases.iter().map(|base| base.time.as_second()).max().unwrap_or(i64::MIN);
+            let later = unreadable
+                .iter()
+                .filter(|(time, revision)| time.as_second() >= newest && *revision > stored.tip.revision);
+            stored.unreadable_revision = later.map(|(_, revision)| *revision).max();
+            self.timelines.push(stored);
+        }
+        self.archives.insert(archive.cluster().to_owned(), archive.clone());
+        Ok(())
+    }
+}

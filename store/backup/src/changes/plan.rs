@@ -1,0 +1,322 @@
+//! Chooses the timeline and the backup that restore a target. Nothing here does I/O.
+//!
+//! A revision or a time is restored only if the log shows the change after it, or if it is the last thing that the timeline has stored.
+//! Otherwise leases or users may have changed in between without a trace.
+
+use jiff::Timestamp;
+
+use super::catalog::Catalog;
+use super::segment::{SegmentName, chain};
+use super::timeline::{Anchor, Head, Mark, Timeline, TimelineId, time};
+use crate::Target;
+
+/// A backup of a timeline.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Base {
+    pub name: String,
+    /// The member's clock when it was read.
+    pub time: Timestamp,
+    pub(crate) anchor: Anchor,
+    pub(crate) is_corrupt: bool,
+}
+
+/// What a destination holds of one timeline.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Stored {
+    pub timeline: Timeline,
+    pub cluster: String,
+    /// The last position that is known to have been stored.
+    pub tip: Mark,
+    pub(crate) generation: u64,
+    /// In the order of their positions.
+    pub(crate) bases: Vec<Base>,
+    pub(crate) segments: Vec<SegmentName>,
+    /// The segments that were found to be corrupt before.
+    pub(crate) corrupt: Vec<SegmentName>,
+    /// The revision of a backup beyond `tip` whose manifest cannot be read.
+    pub(crate) unreadable_revision: Option<i64>,
+    /// Without a readable head, objects beyond `tip` may have been lost.
+    pub(crate) has_head: bool,
+}
+
+/// A range of revisions and commit times that can be restored, both ends included.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Window {
+    pub revisions: (i64, i64),
+    pub times: (Timestamp, Timestamp),
+}
+
+/// What to restore.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Request {
+    pub target: Target,
+    /// Use this timeline instead of the current one and its ancestors.
+    pub timeline: Option<TimelineId>,
+    /// Accept the last state before missing or corrupt objects.
+    pub allow_incomplete: bool,
+}
+
+/// The backup from which a restore starts.
+#[derive(Debug, Clone, Copy)]
+pub struct Plan<'c> {
+    pub stored: &'c Stored,
+    pub base: &'c Base,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Error {
+    #[error("there is no timeline {0}: `quoratectl backup list` shows the timelines")]
+    NoTimeline(TimelineId),
+    #[error("{target} cannot be restored{on}. These can: {windows}")]
+    NotCovered { target: String, on: String, windows: String },
+    #[error(
+        "{time} is in the future. If you meant another time zone, write it as 2026-12-24T03:00:00+01:00; for the newest state, omit the \
+         time. These can be restored: {windows}"
+    )]
+    Future { time: Timestamp, windows: String },
+    #[error(
+        "cannot restore {target}: {reason}. Choose another target from `quoratectl backup list`, or put the objects back and run `quoratectl \
+         backup verify` with the name of the backup. To accept an older state of this timeline, pass --allow-incomplete \
+         (spec.bootstrap.backup.allowIncomplete)"
+    )]
+    Incomplete { target: String, reason: String },
+}
+
+pub(crate) fn describe(target: &Target) -> String {
+    match target {
+        Target::Newest => "the newest state".to_owned(),
+        Target::Name(name) => format!("backup {name}"),
+        Target::Time(time) => format!("the state at {time}"),
+        Target::Revision(revision) => format!("revision {revision}"),
+    }
+}
+
+/// Whether a position is later than the target.
+pub(crate) fn is_beyond(mark: Mark, target: &Target) -> bool {
+    match target {
+        Target::Time(time) => mark.time() > *time,
+        Target::Revision(revision) => mark.revision > *revision,
+        Target::Newest | Target::Name(_) => false,
+    }
+}
+
+impl Stored {
+    pub(crate) fn new(Head { timeline, generation, tip }: Head, cluster: &str) -> Stored {
+        let (bases, segments, corrupt) = (Vec::new(), Vec::new(), Vec::new());
+        Stored {
+            timeline,
+            cluster: cluster.to_owned(),
+            tip,
+            generation,
+            bases,
+            segments,
+            corrupt,
+            unreadable_revision: None,
+            has_head: true,
+        }
+    }
+
+    fn good_bases(&self) -> impl DoubleEndedIterator<Item = &Base> {
+        self.bases.iter().filter(|base| !base.is_corrupt)
+    }
+
+    fn good_segments(&self) -> Vec<SegmentName> {
+        self.segments.iter().copied().filter(|name| !self.corrupt.contains(name)).collect()
+    }
+
+    /// Whether a restore can reach the tip, as far as names and earlier verifications show.
+    pub(crate) fn is_complete(&self) -> bool {
+        let reached = self.good_bases().next_back().map(|base| reach(base, &self.good_segments()));
+        reached == Some(self.tip) && self.is_tip_certain()
+    }
+
+    /// Whether nothing indicates that more than `tip` was stored.
+    pub(crate) fn is_tip_certain(&self) -> bool {
+        self.has_head && self.unreadable_revision.is_none()
+    }
+
+    /// Says what is lost after a position.
+    pub(crate) fn loss_after(&self, end: Mark) -> String {
+        let (id, Mark { revision, sequence, .. }) = (self.timeline.id, end);
+        if end == self.tip && !self.has_head {
+            return format!(
+                "the head of timeline {id} is missing or corrupt, so changes after revision {revision} may be lost"
+            );
+        }
+        let known = self.unreadable_revision.unwrap_or(self.tip.revision);
+        format!(
+            "timeline {id} was stored up to revision {known}, but objects after revision {revision} (position {sequence}) are missing or corrupt"
+        )
+    }
+
+    /// Whether the target is known to be the state at `end`, although no later change is known.
+    pub(crate) fn ends_at(&self, end: Mark, request: &Request) -> bool {
+        let is_last = (end == self.tip && self.is_tip_certain()) || request.allow_incomplete;
+        match request.target {
+            Target::Newest => is_last,
+            Target::Name(_) => true,
+            Target::Revision(revision) => is_last && revision == end.revision,
+            Target::Time(time) => {
+                (is_last && time == end.time()) || self.idle_until(end).is_some_and(|idle| time <= idle)
+            }
+        }
+    }
+
+    /// The time of the last backup that found the cluster at this position.
+    fn idle_until(&self, mark: Mark) -> Option<Timestamp> {
+        self.bases.iter().filter(|base| Mark::from(base.anchor.position) == mark).map(|base| base.time).max()
+    }
+
+    /// What can be restored, the oldest first.
+    pub fn windows(&self) -> Vec<Window> {
+        let segments = self.good_segments();
+        let mut spans: Vec<(Anchor, Mark)> =
+            self.good_bases().map(|base| (base.anchor, reach(base, &segments))).collect();
+        spans.sort_by_key(|(anchor, _)| (anchor.oldest.sequence, anchor.oldest_revision));
+        spans.dedup_by(|(next, next_end), (_, end)| {
+            let overlaps = next.oldest.sequence <= end.sequence;
+            if overlaps {
+                *end = (*end).max(*next_end);
+            }
+            overlaps
+        });
+        let window = |(anchor, end): (Anchor, Mark)| {
+            let open = i64::from(end != self.tip);
+            let until = time(end.time_ms - open).max(self.idle_until(end).unwrap_or(Timestamp::MIN));
+            Window {
+                revisions: (anchor.oldest_revision, end.revision - open),
+                times: (time(anchor.oldest.time_ms), until),
+            }
+        };
+        spans.into_iter().map(window).collect()
+    }
+
+    /// Rewinding a later backup reads no segments, so it is preferred.
+    fn base_for(&self, request: &Request) -> Option<&Base> {
+        let target = &request.target;
+        let rewinds = |base: &&Base| {
+            let Anchor { position, oldest, oldest_revision, .. } = base.anchor;
+            is_beyond(position.into(), target)
+                && !is_beyond(Mark { revision: oldest_revision, ..oldest.into() }, target)
+        };
+        self.good_bases().find(rewinds).or_else(|| {
+            let base = self.good_bases().rfind(|base| !is_beyond(base.anchor.position.into(), target))?;
+            let end = reach(base, &self.segments);
+            (is_beyond(end, target) || self.ends_at(end, request)).then_some(base)
+        })
+    }
+}
+
+/// The last position to which these segments lead from a backup.
+fn reach(base: &Base, segments: &[SegmentName]) -> Mark {
+    let position = base.anchor.position;
+    chain(segments, position.sequence).last().map_or(position.into(), |name| name.last)
+}
+
+impl Window {
+    /// The revisions and the times, for people.
+    pub fn describe(&self) -> (String, String) {
+        let Window { revisions: (first, last), times: (from, until) } = *self;
+        let revisions = if first <= last { format!("{first} to {last}") } else { "none".to_owned() };
+        (revisions, if from <= until { format!("{from} to {until}") } else { "none".to_owned() })
+    }
+}
+
+impl Catalog {
+    /// Chooses the backup; `None` if the target belongs to backups without a timeline.
+    ///
+    /// # Errors
+    /// The target cannot be restored exactly.
+    pub fn plan(&self, request: &Request) -> Result<Option<Plan<'_>>, Error> {
+        if let Target::Name(name) = &request.target {
+            let all =
+                self.timelines.iter().flat_map(|stored| stored.bases.iter().map(move |base| Plan { stored, base }));
+            let mut named = all.filter(|plan| plan.base.name == *name);
+            return Ok(named.find(|plan| request.timeline.is_none_or(|id| id == plan.stored.timeline.id)));
+        }
+        let stored = match request.timeline {
+            Some(id) => self.get(id).ok_or(Error::NoTimeline(id))?,
+            None => match self.timeline_for(request)? {
+                Some(stored) => stored,
+                None if self.legacy.is_some() || self.legacy_log.is_some() || self.timelines.is_empty() => {
+                    return Ok(None);
+                }
+                None => return Err(self.not_covered(&request.target, None)),
+            },
+        };
+        let mut parts = self.timelines.iter().filter(|part| part.timeline.id == stored.timeline.id);
+        match parts.find_map(|stored| Some(Plan { stored, base: stored.base_for(request)? })) {
+            Some(plan) => Ok(Some(plan)),
+            None if request.target == Target::Newest => Err(incomplete(stored)),
+            None => Err(self.not_covered(&request.target, Some(stored))),
+        }
+    }
+
+    fn timeline_for(&self, request: &Request) -> Result<Option<&Stored>, Error> {
+        let target = &request.target;
+        let had_started = |stored: &&Stored| !is_beyond(stored.timeline.start, target);
+        let mut found = self.timelines.iter().filter(had_started);
+        let found = match *target {
+            Target::Revision(revision) => {
+                // Abandoned timelines use the same revisions for other changes, so the ancestors of the current one come first.
+                let mut line = self.timelines.first();
+                for _ in 0..self.timelines.len() {
+                    let Some(child) = line.filter(|stored| !had_started(stored)) else { break };
+                    line = match child.timeline.fork.filter(|(_, fork)| revision <= fork.revision) {
+                        Some((parent, _)) => {
+                            Some(self.get(parent).ok_or_else(|| self.not_covered(target, Some(child)))?)
+                        }
+                        None => None,
+                    };
+                }
+                line.or_else(|| found.next())
+            }
+            _ => found.next(),
+        };
+        Ok(found.filter(|stored| !self.is_continued_by_legacy(stored, target)))
+    }
+
+    /// Whether the target is in later backups or segments without a timeline: from after a downgrade, or from an earlier release.
+    fn is_continued_by_legacy(&self, stored: &Stored, target: &Target) -> bool {
+        let last = stored.bases.iter().map(|base| base.time).fold(stored.tip.time(), Timestamp::max);
+        let is_later = |legacy: &Option<(Timestamp, i64, String)>, least_revision: i64| {
+            legacy.as_ref().is_some_and(|(time, revision, cluster)| {
+                *time > last && (*cluster != stored.cluster || *revision >= least_revision)
+            })
+        };
+        // The log of another cluster does not make that cluster the current one.
+        let log = self.legacy_log.clone().filter(|(.., cluster)| *cluster == stored.cluster);
+        (is_later(&self.legacy, stored.tip.revision) || is_later(&log, stored.tip.revision + 1))
+            && match *target {
+                Target::Time(time) => time > last,
+                Target::Revision(revision) => revision > stored.tip.revision,
+                Target::Newest | Target::Name(_) => true,
+            }
+    }
+
+    fn not_covered(&self, target: &Target, on: Option<&Stored>) -> Error {
+        let described = self.timelines.iter().flat_map(|stored| {
+            stored.windows().into_iter().map(move |window| {
+                let (revisions, times) = window.describe();
+                format!("\n  --timeline={}: revisions {revisions}, times {times}", stored.timeline.id)
+            })
+        });
+        let windows = described.chain(["\n  any good backup, by its name".to_owned()]).collect();
+        match *target {
+            Target::Time(time) if time > Timestamp::now() => Error::Future { time, windows },
+            _ => {
+                let on = on.map_or(String::new(), |stored| format!(" on timeline {}", stored.timeline.id));
+                Error::NotCovered { target: describe(target), on, windows }
+            }
+        }
+    }
+}
+
+fn incomplete(stored: &Stored) -> Error {
+    let id = stored.timeline.id;
+    let reason = match stored.good_bases().next_back() {
+        None => format!("there is no good backup on timeline {id}; --timeline selects an earlier one"),
+        Some(base) => stored.loss_after(reach(base, &stored.segments)),
+    };
+    Error::Incomplete { target: describe(&Target::Newest), reason }
+}

@@ -1,0 +1,102 @@
+//! Decides whether a cluster may add to its timeline in an archive, and where its log continues.
+
+use std::sync::Arc;
+
+use quorate_api::admin::{Position, StateBegin};
+
+use super::catalog::Catalog;
+use super::segment::{self, Builder, chain};
+use super::timeline::{Head, Mark, Timeline};
+use crate::{Archive, Error, Key, Place};
+
+/// What a cluster says about a position of its timeline (`Backup.ReadChanges`).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Lookup {
+    /// The cluster was at this position, and has the changes after it.
+    Found(Position),
+    /// The cluster was at this position, but has compacted the changes after it.
+    Compacted,
+    /// The cluster has never been at this position.
+    Diverged,
+}
+
+/// How the log of a timeline continues.
+#[derive(Debug)]
+pub struct Resume {
+    pub builder: Builder,
+    /// Whether the stored backups and segments lead to the builder's position. If not, the log needs a new backup.
+    pub is_restorable: bool,
+    /// The head to store, with the tip as it is now.
+    pub head: Head,
+}
+
+impl Resume {
+    /// Compares the cluster's history with the archive's. `lookup` asks the cluster about the last stored position. `None` below feature
+    /// level 6.
+    ///
+    /// # Errors
+    /// `RolledBack` if the cluster does not have the stored history; or an error of the destination or of `lookup`.
+    pub async fn of<E: From<Error>>(
+        place: &Arc<Place>,
+        key: Option<&Key>,
+        begin: &StateBegin,
+        lookup: impl AsyncFnOnce(Position) -> Result<Lookup, E>,
+    ) -> Result<Option<Resume>, E> {
+        let Some((timeline, position)) = Timeline::of(begin) else { return Ok(None) };
+        let catalog = match Catalog::load(place, key).await {
+            Err(Error::Empty { .. }) => Catalog::default(),
+            catalog => catalog?,
+        };
+        let head = Head { timeline, generation: catalog.next_generation(), tip: position.into() };
+        let restart = Resume { builder: Builder::new(position, true), is_restorable: false, head };
+        let Some(stored) = catalog.get(timeline.id) else { return Ok(Some(restart)) };
+        let after = match lookup(stored.tip.on(timeline.id)).await? {
+            Lookup::Found(after) => after,
+            Lookup::Compacted => return Ok(Some(restart)),
+            Lookup::Diverged => return Err(rolled_back(place, stored.tip).into()),
+        };
+        let archive = crate::history::archive_of(place, key, begin, jiff::Timestamp::now()).await?;
+        // A cluster that has lost the destination to another cluster continues in its own archive.
+        let current = catalog.timelines.iter().find(|other| other.cluster == archive.cluster());
+        let is_restorable = current.is_some_and(|current| current.timeline.id == timeline.id) && stored.is_complete();
+        let generation = if is_restorable { stored.generation } else { head.generation };
+        let is_first = !stored.segments.iter().any(|name| name.last == stored.tip);
+        let head = Head { timeline, generation, tip: stored.tip };
+        Ok(Some(Resume { builder: Builder::new(after, is_first), is_restorable, head }))
+    }
+}
+
+/// The error for a cluster that has never been at this stored position.
+pub fn rolled_back(place: &Place, stored: Mark) -> Error {
+    Error::RolledBack { url: place.url().to_owned(), sequence: stored.sequence, revision: stored.revision }
+}
+
+/// Checks that the segments after the backup at sequence number `after` are still there. Returns the last position that any process has stored.
+///
+/// # Errors
+/// `Gap` if no backup and segments lead to `head.tip` any more, or an error of the destination.
+pub async fn audit(archive: &Archive, head: &Head, after: u64) -> Result<Mark, Error> {
+    let listed = segment::list(archive, head.timeline.id, after).await?;
+    let names: Vec<_> = listed.into_iter().map(|listed| listed.name).collect();
+    let reached = chain(&names, after).last().map_or(after, |name| name.last.sequence);
+    let tip = names.iter().map(|name| name.last).fold(head.tip, Mark::max);
+    if reached >= head.tip.sequence && !archive.place.list(&archive.path("full")).await?.is_empty() {
+        return Ok(tip);
+    }
+    // The segments before a newer backup may have been pruned.
+    let catalog = Catalog::of(std::slice::from_ref(archive)).await?;
+    match catalog.get(head.timeline.id) {
+        Some(stored) if stored.is_complete() && stored.tip.sequence >= head.tip.sequence => Ok(tip),
+        _ => Err(Error::Gap { url: archive.place.url().to_owned() }),
+    }
+}
+
+/// The sequence number of the newest good backup of a timeline; 0 if there is none.
+///
+/// # Errors
+/// The destination's.
+pub async fn newest_backup(archive: &Archive, head: &Head) -> Result<u64, Error> {
+    let catalog = Catalog::of(std::slice::from_ref(archive)).await?;
+    let base = catalog.get(head.timeline.id).and_then(|stored| stored.bases.iter().rfind(|base| !base.is_corrupt));
+    Ok(base.map_or(0, |base| base.anchor.position.sequence))
+}

@@ -1,0 +1,271 @@
+//! Follows one timeline of a cluster that has a change log: stores its changes as segments, and maintains what is stored.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use jiff::Timestamp;
+use quorate_api::admin::state_block::Content;
+use quorate_api::admin::{ChangeBatch, Position, StateBegin, StateBlock};
+use quorate_backup::changes::merge::{delete_replaced, merge};
+use quorate_backup::changes::segment::Builder;
+use quorate_backup::changes::ship::{Lookup, Resume, audit, newest_backup, rolled_back};
+use quorate_backup::changes::timeline::Head;
+use quorate_backup::history::{archive_of, enter, note_disk};
+use quorate_backup::owner::{Sign, refuse_other};
+use quorate_backup::{Archive, Error as Backup};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tonic::{Code, Streaming};
+
+use super::{Follower, IDLE, KEPT_INTERVAL, LAST_PATIENCE, Outage, PAUSE, SEGMENT_BYTES_MAX, is_asked, look};
+use crate::Error;
+use crate::client::{Client, may_pass, reconnect};
+use crate::command::backup::changes::{self, is_diverged, lookup};
+use crate::command::backup::create::{back_up, state};
+
+/// Minimum time between two updates of the head. Buckets charge for each.
+const HEAD_INTERVAL: Duration = Duration::from_secs(10);
+/// Time between two merges. After a backup every six hours, a restore reads 36 merged segments and the small ones of ten minutes.
+const MERGE_INTERVAL: Duration = Duration::from_secs(600);
+/// Pause between two attempts to store a segment. Each attempt takes as long as the destination's own retries.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+impl Follower {
+    /// Continues where the archive ends if `resumes` is set and that is possible; otherwise it starts with a backup.
+    pub(super) async fn follow_timeline(
+        &self,
+        begin: &StateBegin,
+        resumes: bool,
+        has_begun: &mut bool,
+    ) -> Result<(), Error> {
+        let (place, key) = (&self.place, self.key.as_ref());
+        let archive = archive_of(place, key, begin, Timestamp::now()).await?;
+        let resume = changes::resume((&self.client, &self.options), place, key, begin).await?;
+        let (Resume { mut builder, mut is_restorable, head }, position) =
+            resume.zip(begin.position).ok_or(Error::TimelineEnded)?;
+        if !resumes {
+            (builder, is_restorable) = (Builder::new(position, true), false);
+        }
+        if !is_restorable {
+            // Nobody would ever delete the log of a cluster that has no backup there.
+            refuse_other(place, begin, None).await?;
+        }
+        enter(&archive, begin).await?;
+        if !is_restorable {
+            head.store(&archive).await;
+        }
+        let after = builder.committed().revision;
+        self.told.lag().begin(after, is_restorable);
+        self.told.lag().found(begin.revision);
+        eprintln!("Following cluster {} from revision {after} on, timeline {}", archive.cluster(), head.timeline.id);
+        *has_begun = true;
+        let (stored, heads) = watch::channel(head);
+        let (sign, is_backed_up) = (Sign::new(&archive)?, Cell::new(is_restorable));
+        let looking = look(self.client.clone(), self.options.clone(), self.told.clone(), self.is_watched);
+        let maintenance = async {
+            let (heads, merges) = (store_heads(&archive, heads.clone()), merge_segments(&archive, head));
+            tokio::join!(looking, sign.renew(), heads, merges, self.note_disks(&archive, begin))
+        };
+        // The backup is made while changes are shipped, so that the log has no gap after it.
+        let backup = async {
+            if !is_restorable {
+                let client = self.logged_in().await;
+                eprintln!("Made backup {}", back_up((&client, &self.options), place, key, None).await?.name);
+                is_backed_up.set(true);
+                self.told.lag().backed_up();
+            }
+            Err(self.until_lost(&archive, &heads).await)
+        };
+        let shipped = tokio::select! {
+            shipped = self.ship_changes(&archive, builder, &stored) => shipped,
+            failed = backup => failed,
+            _ = maintenance => Ok(()),
+        };
+        let last = *heads.borrow();
+        if last != head {
+            let _ = timeout(LAST_PATIENCE, last.store(&archive)).await;
+        }
+        sign.remove().await;
+        // Without a backup the log is of no use.
+        if is_backed_up.get() { shipped } else { shipped.and(Err(Error::NotShipped)) }
+    }
+
+    /// A client with a fresh token, because tokens may expire sooner than the client renews them.
+    async fn logged_in(&self) -> Client {
+        match self.options.credentials {
+            Some(_) => Client::connect(&self.options).await.unwrap_or_else(|_| self.client.clone()),
+            None => self.client.clone(),
+        }
+    }
+
+    /// Stores changes until the process is asked to exit, reconnecting to other members as needed.
+    async fn ship_changes(
+        &self,
+        archive: &Archive,
+        mut builder: Builder,
+        stored: &watch::Sender<Head>,
+    ) -> Result<(), Error> {
+        let (mut client, mut options, mut ends) = (self.client.clone(), self.options.clone(), self.ends.clone());
+        loop {
+            let opened = tokio::select! {
+                biased;
+                opened = changes::open(&client, &options, builder.committed()) => opened,
+                () = async { is_asked(&mut ends).await; sleep(LAST_PATIENCE).await } => break,
+            };
+            let received = match opened {
+                Ok((_, batches)) => self.receive(archive, batches, &mut builder, stored).await,
+                Err(error) => Err(error),
+            };
+            if !matches!(received, Err(Error::Backup(Backup::Place(_)))) {
+                self.flush(archive, &mut builder, stored).await?;
+            }
+            builder.rewind();
+            match received {
+                Ok(()) => break,
+                Err(Error::Rpc(status)) if is_diverged(&status) => {
+                    return Err(rolled_back(&self.place, builder.committed().into()).into());
+                }
+                Err(Error::Rpc(status)) if may_pass(&status) || status.code() == Code::ResourceExhausted => {
+                    if *ends.borrow() {
+                        break;
+                    }
+                    self.told.lag().failed("NoAnswer", status.message());
+                    sleep(PAUSE).await;
+                    reconnect(&mut client, &mut options).await;
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        eprintln!("Everything up to revision {} is shipped", builder.committed().revision);
+        Ok(())
+    }
+
+    /// Reads one stream. Returns `Ok` when the process is asked to exit and has received all that was committed by then.
+    async fn receive(
+        &self,
+        archive: &Archive,
+        mut batches: Streaming<ChangeBatch>,
+        builder: &mut Builder,
+        stored: &watch::Sender<Head>,
+    ) -> Result<(), Error> {
+        let (mut ends, mut last, mut due) = (self.ends.clone(), None, None);
+        while last.is_none_or(|last| builder.committed().sequence < last) {
+            tokio::select! {
+                biased;
+                () = is_asked(&mut ends), if last.is_none() => {
+                    let head = timeout(LAST_PATIENCE, async { first_block(&self.logged_in().await).await?.position }).await;
+                    let head: Option<Position> = head.ok().flatten().filter(|head| head.timeline == builder.committed().timeline);
+                    last = Some(head.map_or(0, |head| head.sequence));
+                }
+                () = sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => {
+                    self.flush(archive, builder, stored).await?;
+                    due = None;
+                }
+                batch = batches.message() => {
+                    let batch = batch.map_err(changes::error)?.ok_or_else(changes::ended)?;
+                    batch.changes.iter().try_for_each(|change| builder.push(change))?;
+                    if builder.bytes() >= SEGMENT_BYTES_MAX {
+                        self.flush(archive, builder, stored).await?;
+                    }
+                    due = (builder.bytes() > 0).then(|| due.unwrap_or_else(|| Instant::now() + self.interval));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Stores the whole entries that have arrived. It retries until the destination accepts them, which delays nothing but the log.
+    async fn flush(&self, archive: &Archive, builder: &mut Builder, stored: &watch::Sender<Head>) -> Result<(), Error> {
+        let Some(segment) = builder.finish() else { return Ok(()) };
+        let mut outage = Outage::new(&self.told, self.is_supervised);
+        while let Err(error) = segment.store(archive).await {
+            if !matches!(error, Backup::Place(_)) || !outage.retries(&error) {
+                return Err(error.into());
+            }
+            sleep(RETRY_PAUSE).await;
+        }
+        outage.end(segment.name.last.revision);
+        stored.send_modify(|head| head.tip = head.tip.max(segment.name.last));
+        Ok(())
+    }
+
+    /// Returns when stored objects have disappeared, or when a copy of the cluster writes another history to the same timeline. Other
+    /// errors are left to the shipping, which meets and reports them too.
+    async fn until_lost(&self, archive: &Archive, heads: &watch::Receiver<Head>) -> Error {
+        let (mut backup, mut audits) = (None, 0_u32);
+        loop {
+            let head = *heads.borrow();
+            sleep(KEPT_INTERVAL).await;
+            // Reading all manifests is expensive, so the newest backup is looked up once an hour.
+            if audits.is_multiple_of(12) || backup.is_none() {
+                backup = newest_backup(archive, &head).await.ok();
+            }
+            audits = audits.wrapping_add(1);
+            let Some(after) = backup else { continue };
+            match audit(archive, &head, after).await {
+                Ok(tip) => {
+                    if let Ok(Lookup::Diverged) = lookup(&self.client, &self.options, tip.on(head.timeline.id)).await {
+                        return rolled_back(&self.place, tip).into();
+                    }
+                }
+                Err(error @ Backup::Gap { .. }) => return error.into(),
+                Err(_) => {}
+            }
+        }
+    }
+
+    /// Notes the data directories of new members, by which the archive is found after all others were replaced. Where this fails, the
+    /// next backup notes them.
+    async fn note_disks(&self, archive: &Archive, begin: &StateBegin) {
+        let (mut known, mut client, mut options) = (begin.disks.clone(), self.client.clone(), self.options.clone());
+        let timeline = |begin: &StateBegin| begin.position.map(|position| position.timeline);
+        loop {
+            sleep(IDLE).await;
+            match first_block(&client).await {
+                Some(now) if timeline(&now) == timeline(begin) => {
+                    for disk in now.disks.iter().filter(|disk| !known.contains(disk)) {
+                        let _ = note_disk(archive, disk).await;
+                    }
+                    known = now.disks;
+                }
+                Some(_) => {}
+                None => reconnect(&mut client, &mut options).await,
+            }
+        }
+    }
+}
+
+async fn first_block(client: &Client) -> Option<StateBegin> {
+    match state(client, true).await.ok()?.message().await {
+        Ok(Some(StateBlock { content: Some(Content::Begin(begin)) })) => Some(begin),
+        _ => None,
+    }
+}
+
+async fn store_heads(archive: &Archive, mut heads: watch::Receiver<Head>) {
+    while heads.changed().await.is_ok() {
+        let head = *heads.borrow_and_update();
+        head.store(archive).await;
+        sleep(HEAD_INTERVAL).await;
+    }
+}
+
+/// Merges the segments since the newest backup, including those of an earlier process.
+async fn merge_segments(archive: &Archive, head: Head) {
+    sleep(MERGE_INTERVAL).await;
+    let start = newest_backup(archive, &head).await.unwrap_or(head.tip.sequence);
+    let (mut merged, mut deleted) = (start, start);
+    loop {
+        let done = async {
+            merged = merge(archive, head.timeline.id, merged).await?;
+            // If the bucket keeps objects for a time, another attempt would fail too: `prune` makes one later.
+            let after = std::mem::replace(&mut deleted, merged);
+            deleted = delete_replaced(archive, head.timeline.id, after).await?;
+            Ok::<(), Backup>(())
+        };
+        if let Err(error) = done.await {
+            eprintln!("Small objects of the log remain for now, which does no harm: {error}");
+        }
+        sleep(MERGE_INTERVAL).await;
+    }
+}

@@ -1,0 +1,165 @@
+//! `backup verify`: restores a backup and the log after it into a temporary directory, and compares the result with the cluster's hashes.
+
+use std::ffi::{OsStr, OsString};
+use std::time::Instant;
+
+use futures::stream::BoxStream;
+use jiff::Timestamp;
+use quorate_api::admin::StateBlock;
+use quorate_backup::archive::{Verification, find, require_key};
+use quorate_backup::changes::catalog::Catalog;
+use quorate_backup::changes::plan::{Plan, Request};
+use quorate_backup::changes::replay::Replay;
+use quorate_backup::changes::timeline::Mark;
+use quorate_backup::choice::{Chosen, End};
+use quorate_backup::proof::{Proof, prove};
+use quorate_backup::{Archive, Error as Backup, Target, state};
+
+use super::restore::{Fed, LEGACY_LOG, SCRATCH_DIR, STANDARD_INPUT, feed, server, timeline};
+use super::scratch::Scratch;
+use super::{Context, opened, text, write};
+use crate::Error;
+use crate::command::signals::Signals;
+use crate::go::json::{Object, string};
+
+/// The exit code of `quorate snapshot restore` for a corrupt state.
+const EXIT_CODE_CORRUPT: i32 = 65;
+
+type Blocks = BoxStream<'static, Result<StateBlock, Backup>>;
+
+/// A backup with the readable part of its log.
+struct Subject {
+    archive: Archive,
+    name: String,
+    /// How far they lead.
+    revision: i64,
+    time: Timestamp,
+    /// What is wrong with the log.
+    faults: Vec<String>,
+    /// The state with the log, if there is any, and that of the backup alone.
+    with_log: Option<Blocks>,
+    alone: Blocks,
+}
+
+impl Subject {
+    async fn of_timeline(archive: &Archive, plan: Plan<'_>) -> Result<Subject, Backup> {
+        let (replay, alone) = (Replay::whole_log(archive, plan).await?, Replay::of_backup(archive, plan).await?);
+        let with_log = (!replay.is_backup_alone()).then(|| replay.blocks());
+        let time = if with_log.is_some() { Mark::from(replay.position).time() } else { plan.base.time };
+        let (archive, name, alone) = (archive.clone(), plan.base.name.clone(), alone.blocks());
+        Ok(Subject { archive, name, revision: replay.revision, time, faults: replay.faults, with_log, alone })
+    }
+
+    async fn of_legacy_log(archive: Archive, name: String) -> Result<Subject, Backup> {
+        let Proof { chosen, revision, time, faults } = prove(&archive, &name).await?;
+        let manifest = archive.manifest(&name).await?;
+        let alone = state::read(&archive, &manifest, &Chosen::alone(name.clone(), End::Whole)).await?;
+        let mut with_log = None;
+        if !(chosen.log.is_empty() && chosen.small.is_empty()) {
+            eprintln!("{LEGACY_LOG}");
+            with_log = Some(state::read(&archive, &manifest, &chosen).await?);
+        }
+        Ok(Subject { archive, name, revision, time, faults, with_log, alone })
+    }
+}
+
+/// Verifies, and returns what is reported of it.
+pub async fn run(context: &Context) -> Result<String, Error> {
+    let (place, key) = opened(context)?;
+    let target = context.args().get(1).map_or(Target::Newest, |name| Target::Name(text(name)));
+    require_key(&place, key.as_ref(), &target).await?;
+    let catalog = Catalog::load(&place, key.as_ref()).await?;
+    // The newest good backup is verified even if the newest state is lost. The replay reports that loss.
+    let request = Request { target, timeline: timeline(context)?, allow_incomplete: true };
+    let plan = catalog.plan(&request).map_err(Backup::from)?;
+    let (archive, name) = match plan {
+        Some(plan) => (catalog.archive(plan.stored).clone(), plan.base.name.clone()),
+        None => find(&place, key.as_ref(), &request.target).await.map(|(archive, chosen)| (archive, chosen.name))?,
+    };
+    let subject = match plan {
+        Some(plan) => Subject::of_timeline(&archive, plan).await,
+        None => Subject::of_legacy_log(archive.clone(), name.clone()).await,
+    };
+    let verified = async { verify(context, subject.map_err(corrupt(&name))?).await }.await;
+    if matches!(verified, Err(Error::BackupDamaged { .. })) {
+        // A restore stops at the first corrupt part. The first error is the one to report.
+        let mut signals = Signals::listen()?;
+        tokio::select! {
+            _ = archive.check_parts(&name) => {}
+            () = signals.received() => {}
+        }
+    }
+    verified
+}
+
+async fn verify(context: &Context, subject: Subject) -> Result<String, Error> {
+    let Subject { archive, name, revision, time, mut faults, with_log, alone } = subject;
+    let mut signals = Signals::listen()?;
+    let scratch = Scratch::new(context.parsed.text(&SCRATCH_DIR))?;
+    let (mut began, has_log) = (Instant::now(), with_log.is_some());
+    let of_both = match with_log {
+        Some(blocks) => restored(&name, blocks, &scratch, "whole").await?,
+        None => None,
+    };
+    let mut damage = None;
+    if !has_log || of_both.is_some() {
+        // This shows whether the backup or the log is the corrupt part.
+        began = Instant::now();
+        damage = restored(&name, alone, &scratch, "alone").await?;
+        faults.extend(of_both.filter(|_| damage.is_none()));
+    }
+    let seconds = began.elapsed().as_secs_f64();
+    let verification = Verification { time: Timestamp::now(), seconds, damage };
+    // The destination may be unreachable by now, and signals do not end this process while they are caught.
+    tokio::select! {
+        noted = archive.note(&name, &verification) => match noted {
+            // Read-only credentials are enough to see the result.
+            Err(error) if error.is_read_only() => eprintln!("The list does not show the result: {error}"),
+            noted => noted?,
+        },
+        () = signals.received() => return Err(Error::Interrupted),
+    }
+    if let Some(damage) = verification.damage {
+        return Err(Error::BackupDamaged { name, damage });
+    }
+    let log = if has_log { " with the log behind it" } else { "" };
+    let verdict = if faults.is_empty() { "is good" } else { "alone is intact" };
+    let text = format!(
+        "{name} {verdict}: it was restored in {seconds:.1} s and has the hash of the cluster\nA restore{log} goes up to revision {revision}, of {time:.0}\n"
+    );
+    write(text.as_bytes())?;
+    if !faults.is_empty() {
+        return Err(Error::LogDamaged { name, faults });
+    }
+    let object = Object::new().always("name", string(&name)).always("seconds", format!("{seconds:.3}"));
+    Ok(object.always("revision", revision).always("time", string(&time.to_string())).finish())
+}
+
+/// Names the backup in an error about corrupt or missing parts.
+fn corrupt(name: &str) -> impl Fn(Backup) -> Error {
+    move |error| match error.is_damage() {
+        true => Error::BackupDamaged { name: name.to_owned(), damage: error.to_string() },
+        false => error.into(),
+    }
+}
+
+/// Restores a state into a directory with this name, and returns what is wrong with it.
+///
+/// # Errors
+/// Also for corrupt or missing parts. They are noted until they are written again.
+async fn restored(name: &str, blocks: Blocks, scratch: &Scratch, directory: &str) -> Result<Option<String>, Error> {
+    let mut data = OsString::from("--data-dir=");
+    data.push(scratch.path(directory));
+    let program = server(OsStr::new(STANDARD_INPUT), vec![data], true)?;
+    let Fed { status, said, read, is_interrupted } = feed(program, blocks).await?;
+    if is_interrupted {
+        return Err(Error::Interrupted);
+    }
+    read.map_err(corrupt(name))?;
+    match status.and_then(|status| status.code()) {
+        Some(0) => Ok(None),
+        Some(EXIT_CODE_CORRUPT) => Ok(Some(said)),
+        Some(_) => Err(Error::NotVerified(said)),
+        None => Err(status.map_or(Error::NotVerified(said), Error::ServerKilled)),
+    }
+}
