@@ -29,7 +29,7 @@ NAME=$(quoratectl backup list "$BACKUPS" | tail -n 1 | cut -d , -f 1)
 eval "exec $(cat page.follow)" &
 following=$!
 quoratectl put key followed
-until [ -n "$(ls /srv/backups/main/*/log 2>/dev/null)" ]; do sleep 0.1; done
+until [ -n "$(ls /srv/backups/main/*/changes/* 2>/dev/null)" ]; do sleep 0.1; done
 sleep 1.1 # times are given in whole seconds
 TIME=$(date -u +%Y-%m-%dT%H:%M:%SZ)
 sleep 1.1
