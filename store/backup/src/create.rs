@@ -76,7 +76,7 @@ pub async fn create(
     };
     writer.finish().await?;
     let Writer { parts, parts_written, bytes_written, .. } = writer;
-    let (mut anchor, mut head) = (None, None);
+    let (mut anchor, mut head, mut taken) = (None, None, Vec::new());
     if let Some((timeline, position)) = Timeline::of(&begin) {
         let catalog = Catalog::load(place, key).await?;
         let generation = catalog.next_generation();
@@ -85,6 +85,8 @@ pub async fn create(
         let stored = catalog.get(timeline.id).filter(|stored| stored.cluster == archive.cluster());
         let tip = stored.map_or(position.into(), |stored| stored.tip.max(position.into()));
         head = Some(Head { timeline, generation, tip });
+        let bases = catalog.timelines.iter().flat_map(|stored| &stored.bases);
+        taken.extend(bases.filter(|base| base.anchor.position != position).map(|base| base.name.clone()));
     }
     // Commit times come from the members' clocks, so the time of a backup does too.
     let time = if begin.time_ms > 0 { timeline::time(begin.time_ms) } else { time };
@@ -99,13 +101,13 @@ pub async fn create(
         parts,
         anchor,
     };
-    let name = manifest.name();
+    let name = manifest.free_name(&taken);
     let json = serde_json::to_vec(&manifest).expect("a struct of numbers and texts serialises");
     let making = format!("making/{name}");
     archive.put(&making, json.clone()).await?;
     let vanished = vanished(&archive, &name, &manifest).await?;
     if vanished == 0 {
-        // There is a result if a backup with the same name was made in the same second.
+        // There is a result if the same state was backed up in the same second.
         if archive.verification(&name).await?.is_some() {
             archive.place.delete(&archive.path(&format!("verified/{name}"))).await?;
         }

@@ -1,5 +1,7 @@
 //! The manifest of a backup: what it consists of.
 
+use std::time::Duration;
+
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
@@ -54,7 +56,17 @@ impl Manifest {
 
     /// The name of the backup: it sorts by time, and contains the revision.
     pub fn name(&self) -> String {
-        format!("{}-r{}", self.time.strftime("%Y%m%dT%H%M%SZ"), self.revision)
+        self.free_name(&[])
+    }
+
+    /// The first name from [`Manifest::name`] on, in steps of a second, that is not `taken`. Two states can have the same second and
+    /// revision, because changes of users and leases have no revision.
+    pub(crate) fn free_name(&self, taken: &[String]) -> String {
+        let mut names = (0..=taken.len()).map(|seconds| {
+            let time = self.time.saturating_add(Duration::from_secs(seconds as u64)).unwrap_or(self.time);
+            format!("{}-r{}", time.strftime("%Y%m%dT%H%M%SZ"), self.revision)
+        });
+        names.find(|name| !taken.contains(name)).unwrap_or_default()
     }
 
     /// The time and revision in the name of a backup; `None` if it is not such a name.

@@ -182,7 +182,11 @@ impl Cleaner<'_> {
         now: Timestamp,
     ) -> Result<(Vec<String>, Vec<Manifest>, HashSet<String>), Error> {
         let (mut known, mut manifests, mut unread) = (Vec::new(), Vec::new(), Vec::new());
-        for backup in self.archive.backups().await? {
+        // Parts are listed after the manifests, because they are written before them.
+        let (backups, stored) = (self.archive.backups().await?, self.archive.parts().await?.whole);
+        for mut backup in backups {
+            let parts = backup.manifest.iter().flat_map(|manifest| &manifest.parts);
+            backup.damaged_parts = parts.filter(|part| !stored.contains(&part.id)).count();
             let (name, verdict) = (backup.name.clone(), backup.verdict());
             match (backup.manifest, Manifest::read_name(&name)) {
                 (Ok(manifest), _) => {

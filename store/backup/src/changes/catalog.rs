@@ -40,9 +40,13 @@ impl Catalog {
         }
         catalog.timelines.sort_by_key(|stored| Reverse((stored.generation, stored.timeline.start.time_ms)));
         let mut tips: BTreeMap<TimelineId, Mark> = BTreeMap::new();
+        let forks: Vec<(TimelineId, Mark)> =
+            catalog.timelines.iter().filter_map(|stored| stored.timeline.fork).collect();
         for stored in &mut catalog.timelines {
             // The end of an earlier part is not the end of the timeline.
             stored.tip = stored.tip.max(*tips.entry(stored.timeline.id).or_insert(stored.tip));
+            stored.is_continued =
+                forks.iter().any(|(parent, fork)| *parent == stored.timeline.id && fork.sequence > stored.tip.sequence);
         }
         Ok(catalog)
     }

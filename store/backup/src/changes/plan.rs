@@ -37,6 +37,8 @@ pub struct Stored {
     pub(crate) unreadable_revision: Option<i64>,
     /// Without a readable head, objects beyond `tip` may have been lost.
     pub(crate) has_head: bool,
+    /// A child has forked after `tip`, so this timeline had changes that were never stored.
+    pub(crate) is_continued: bool,
 }
 
 /// A range of revisions and commit times that can be restored, both ends included.
@@ -113,6 +115,7 @@ impl Stored {
             corrupt,
             unreadable_revision: None,
             has_head: true,
+            is_continued: false,
         }
     }
 
@@ -145,15 +148,17 @@ impl Stored {
         }
         let known = self.unreadable_revision.unwrap_or(self.tip.revision);
         format!(
-            "timeline {id} was stored up to revision {known}, but objects after revision {revision} (position {sequence}) are missing or corrupt"
+            "timeline {id} was stored up to revision {known}, but objects after revision {revision} (position {sequence}) are missing or corrupt, \
+             or `follow` exited before it had closed a gap with a backup"
         )
     }
 
     /// Whether the target is known to be the state at `end`, although no later change is known.
     pub(crate) fn ends_at(&self, end: Mark, request: &Request) -> bool {
-        let is_last = (end == self.tip && self.is_tip_certain()) || request.allow_incomplete;
+        let is_tip = end == self.tip && self.is_tip_certain();
+        let is_last = (is_tip && !self.is_continued) || request.allow_incomplete;
         match request.target {
-            Target::Newest => is_last,
+            Target::Newest => is_tip || is_last,
             Target::Name(_) => true,
             Target::Revision(revision) => is_last && revision == end.revision,
             Target::Time(time) => {
@@ -181,7 +186,7 @@ impl Stored {
             overlaps
         });
         let window = |(anchor, end): (Anchor, Mark)| {
-            let open = i64::from(end != self.tip);
+            let open = i64::from(end != self.tip || self.is_continued);
             let until = time(end.time_ms - open).max(self.idle_until(end).unwrap_or(Timestamp::MIN));
             Window {
                 revisions: (anchor.oldest_revision, end.revision - open),

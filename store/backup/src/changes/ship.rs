@@ -48,11 +48,12 @@ impl Resume {
             catalog => catalog?,
         };
         let head = Head { timeline, generation: catalog.next_generation(), tip: position.into() };
-        let restart = Resume { builder: Builder::new(position, true), is_restorable: false, head };
-        let Some(stored) = catalog.get(timeline.id) else { return Ok(Some(restart)) };
+        let restart = |head: Head| Resume { builder: Builder::new(position, true), is_restorable: false, head };
+        let Some(stored) = catalog.get(timeline.id) else { return Ok(Some(restart(head))) };
         let after = match lookup(stored.tip.on(timeline.id)).await? {
             Lookup::Found(after) => after,
-            Lookup::Compacted => return Ok(Some(restart)),
+            // No object holds the cluster's position yet, so the head must not name it.
+            Lookup::Compacted => return Ok(Some(restart(Head { tip: stored.tip, ..head }))),
             Lookup::Diverged => return Err(rolled_back(place, stored.tip).into()),
         };
         let archive = crate::history::archive_of(place, key, begin, jiff::Timestamp::now()).await?;

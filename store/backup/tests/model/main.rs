@@ -48,6 +48,15 @@ struct History {
     backups: Vec<(Moment, i64)>,
 }
 
+/// A restore, and what the model expects of it.
+struct Expected {
+    request: Request,
+    timeline: u64,
+    correct: Vec<Moment>,
+    /// Whether it must succeed while no object was lost.
+    is_promised: bool,
+}
+
 /// How many restores were exact, and how many failed.
 #[derive(Debug, Default)]
 struct Counts {
@@ -67,7 +76,10 @@ struct World {
     histories: BTreeMap<u64, History>,
     /// The timeline of the last backup. From this revision on, everything that was stored of it must be restorable.
     current: Option<(u64, i64)>,
-    loses_objects: bool,
+    /// The names and states of the backups since the last `prune`.
+    names: Vec<(String, Moment)>,
+    /// The directories from which objects are lost. A head is never lost together with what it names, which cannot be detected.
+    losses: &'static [&'static str],
     has_lost_objects: bool,
 }
 
@@ -91,7 +103,12 @@ impl World {
         let clock_ms = 1_700_000_000_000;
         let (cluster, random) = (Cluster::new(0, clock_ms), ChaCha8Rng::seed_from_u64(seed));
         let (copy, followers, histories) = (cluster.clone(), Vec::new(), BTreeMap::new());
-        let loses_objects = seed.is_multiple_of(3);
+        let losses: &[&str] = match seed % 6 {
+            0 => &["/changes/", "/full/", "/parts/"],
+            2 => &["/timelines/"],
+            3 => &["/changes/"],
+            _ => &[],
+        };
         World {
             random,
             directory,
@@ -102,13 +119,14 @@ impl World {
             followers,
             histories,
             current: None,
-            loses_objects,
+            names: Vec::new(),
+            losses,
             has_lost_objects: false,
         }
     }
 
     async fn step(&mut self, counts: &mut Counts) {
-        self.clock_ms += self.random.random_range(1_000..3_000);
+        self.clock_ms += if self.random.random_bool(0.5) { 1 } else { self.random.random_range(1_000..3_000) };
         match self.random.random_range(0..100) {
             0..38 => {
                 let (count, revision) = (self.random.random_range(1..5), self.cluster.last().state.revision);
@@ -122,6 +140,13 @@ impl World {
             42..46 => {
                 if self.resume(counts).await.is_some() {
                     self.create().await;
+                    // Another state with the same time and revision.
+                    if self.random.random_bool(0.2) {
+                        let request = requests::request(&mut self.random, self.cluster.last().state.revision);
+                        self.cluster.commit(self.clock_ms, self.random.random(), vec![request]);
+                        self.create().await;
+                        self.check_name(counts).await;
+                    }
                 }
             }
             46..52 => self.start_follower(counts).await,
@@ -137,7 +162,11 @@ impl World {
                     self.cluster.force_new_cluster(self.clock_ms);
                 }
             }
-            65..67 if self.loses_objects => self.lose_object(),
+            65..67 | 73..75 if !self.losses.is_empty() => {
+                self.lose_object();
+                self.check(self.newest(), counts).await;
+            }
+            75..77 => self.check_name(counts).await,
             67..69 => {
                 if let Some((timeline, blocks, revision)) = self.check_restore(counts).await {
                     let (bump, disk) = (self.random.random_range(0..2) * 1_000, self.random.random());
@@ -187,7 +216,8 @@ impl World {
 
     async fn create(&mut self) {
         let blocks = stream::iter(self.cluster.blocks(self.clock_ms).into_iter().map(Ok));
-        create(&self.place, None, Timestamp::now(), blocks, |_| {}).await.unwrap();
+        let created = create(&self.place, None, Timestamp::now(), blocks, |_| {}).await.unwrap();
+        self.names.push((created.name, self.cluster.last().clone()));
         let backup = (self.cluster.last().clone(), self.clock_ms);
         self.note_stored().backups.push(backup);
         let oldest = self.cluster.moments[0].state.revision.max(self.cluster.database.machine.compact_revision());
@@ -201,6 +231,11 @@ impl World {
         enter(&archive, &begin).await.unwrap();
         if !resume.is_restorable {
             resume.head.store(&archive).await;
+            // `follow` is killed before its backup is complete.
+            if self.current.is_some_and(|(current, _)| current == self.cluster.timeline()) && self.random.random() {
+                self.check(self.newest(), counts).await;
+                return;
+            }
             self.create().await;
         }
         self.followers.truncate(1);
@@ -244,6 +279,7 @@ impl World {
         let retention = Retention { count: Some(self.random.random_range(1..4)), age: None };
         let pruned = prune(archive, retention, &AtomicBool::new(false)).await;
         assert!(pruned.is_ok() || self.has_lost_objects, "{pruned:?}");
+        self.names.clear();
         // A former timeline without backups is forgotten, and its followers are long gone.
         let catalog = Catalog::load(&self.place, None).await.unwrap();
         self.histories.retain(|id, history| {
@@ -262,15 +298,14 @@ impl World {
         self.followers.retain(|(_, resume)| resume.head.timeline.id.0 == timeline);
     }
 
-    /// Heads are spared: the loss of a head together with all that it names cannot be detected.
     fn lose_object(&mut self) {
         let mut paths = files(self.directory.path());
-        paths
-            .retain(|path| ["/changes/", "/full/", "/parts/"].iter().any(|kind| path.to_string_lossy().contains(kind)));
-        if paths.is_empty() {
-            return;
-        }
-        let path = &paths[self.random.random_range(0..paths.len())];
+        paths.retain(|path| self.losses.iter().any(|kind| path.to_string_lossy().contains(kind)));
+        // The loss of the newest segment leaves no gap between other objects, so it is drawn most often.
+        let current = format!("/changes/{}/", TimelineId(self.cluster.timeline()));
+        let newest = paths.iter().rfind(|path| path.to_string_lossy().contains(&current));
+        let any = paths.get(self.random.random_range(0..paths.len().max(1)));
+        let Some(path) = newest.filter(|_| self.random.random()).or(any) else { return };
         match self.random.random_bool(0.5) {
             true => std::fs::remove_file(path).unwrap(),
             false => std::fs::write(path, "corrupt").unwrap(),
@@ -284,8 +319,14 @@ impl World {
         Replay::resolve(catalog.archive(plan.stored), plan, request).await?.blocks().try_collect().await
     }
 
-    /// Draws a target. Returns it with its timeline, the states that are correct for it, and whether it must be restorable.
-    fn draw_target(&mut self) -> Option<(Request, u64, Vec<Moment>, bool)> {
+    fn newest(&self) -> Option<Expected> {
+        let (timeline, _) = self.current?;
+        let request = Request { target: Target::Newest, timeline: None, allow_incomplete: false };
+        let correct = vec![self.histories[&timeline].moments.last()?.clone()];
+        Some(Expected { request, timeline, correct, is_promised: true })
+    }
+
+    fn draw_target(&mut self) -> Option<Expected> {
         let (current, oldest) = self.current?;
         let any = *self.histories.keys().nth(self.random.random_range(0..self.histories.len()))?;
         let mut timeline = if self.random.random_bool(0.7) { current } else { any };
@@ -315,11 +356,26 @@ impl World {
             }
         };
         let request = Request { target, timeline: named.then_some(TimelineId(timeline)), allow_incomplete: false };
-        Some((request, timeline, correct, is_promised && !self.has_lost_objects))
+        Some(Expected { request, timeline, correct, is_promised })
     }
 
     async fn check_restore(&mut self, counts: &mut Counts) -> Option<(u64, Vec<StateBlock>, i64)> {
-        let (request, timeline, correct, is_promised) = self.draw_target()?;
+        let expected = self.draw_target();
+        self.check(expected, counts).await
+    }
+
+    /// Restores one of the last backups by its name.
+    async fn check_name(&mut self, counts: &mut Counts) {
+        let expected = self.names.iter().nth_back(self.random.random_range(0..3)).map(|(name, moment)| {
+            let request = Request { target: Target::Name(name.clone()), timeline: None, allow_incomplete: false };
+            Expected { request, timeline: 0, correct: vec![moment.clone()], is_promised: true }
+        });
+        self.check(expected, counts).await;
+    }
+
+    /// Returns the timeline, the blocks and the revision of a successful restore.
+    async fn check(&self, expected: Option<Expected>, counts: &mut Counts) -> Option<(u64, Vec<StateBlock>, i64)> {
+        let Expected { request, timeline, correct, is_promised } = expected?;
         match self.restore(&request).await {
             Ok(blocks) => {
                 let state = Database::restore(blocks.clone(), 0).state();
@@ -331,7 +387,7 @@ impl World {
                 Some((timeline, blocks, state.revision))
             }
             Err(error) => {
-                assert!(!is_promised, "{request:?} fails although nothing was lost: {error}");
+                assert!(!is_promised || self.has_lost_objects, "{request:?} fails although nothing was lost: {error}");
                 counts.failed += 1;
                 None
             }

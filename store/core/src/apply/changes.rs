@@ -4,6 +4,7 @@ use bytes::Bytes;
 use quorate_api::admin::change::Kind;
 use quorate_api::admin::timeline::Cause;
 use quorate_api::admin::{Change, ChangeRecord, Position, RowChange, Timeline};
+use quorate_api::changes::row_hash;
 
 use super::{AppliedIndex, Lease, Turn};
 use crate::auth::{Auth, Touched};
@@ -24,26 +25,32 @@ pub(super) struct EntryChanges {
     pub position: Position,
     changes: Vec<Change>,
     time_ms: Option<i64>,
+    /// The hash of the entry's commands, if the entry may start a timeline. Their ids contain the microsecond at which their member
+    /// started, so two clusters get different timelines even if both start one at the same index in the same millisecond.
+    seed: u64,
 }
 
 impl Turn<'_> {
-    pub(super) fn begin_changes(&mut self) {
-        self.entry = EntryChanges { position: self.machine.change_log.head, ..EntryChanges::default() };
+    pub(super) fn begin_changes(&mut self, commands: &[u8]) {
+        let seed = if self.awaits_timeline() { row_hash("", &[], commands) } else { 0 };
+        self.entry = EntryChanges { position: self.machine.change_log.head, seed, ..EntryChanges::default() };
     }
 
     /// The first commit time in an entry counts. It starts a timeline if none is open.
     pub(super) fn set_commit_time(&mut self, unix_ms: i64) {
         let time_ms = *self.entry.time_ms.get_or_insert(unix_ms);
-        if self.is_recording() || self.machine.feature_level() < feature::CHANGE_LOG {
+        if !self.awaits_timeline() {
             return;
         }
         let (head, AppliedIndex { index, term }) = (self.machine.change_log.head, self.machine.applied);
         let (revision, rows_hash) = (self.machine.revision(), rows_hash(self.machine));
         let (sequence, time_ms) = (head.sequence + 1, time_ms.max(head.time_ms));
-        let start = Position { sequence, index, term, time_ms, revision, rows_hash, ..head }.into_timeline_start();
+        let hash = head.hash ^ self.entry.seed;
+        let start =
+            Position { sequence, index, term, time_ms, revision, hash, rows_hash, ..head }.into_timeline_start();
         self.store_timeline(Timeline { start: Some(start), ..self.machine.change_log.timeline });
         self.append(start, Vec::new());
-        self.entry = EntryChanges { position: start, changes: Vec::new(), time_ms: Some(time_ms) };
+        self.entry = EntryChanges { position: start, time_ms: Some(time_ms), ..EntryChanges::default() };
     }
 
     /// Ends the timeline at its last record. The next commit time starts another one, with this cause.
@@ -82,7 +89,7 @@ impl Turn<'_> {
     /// Appends the record of the current entry, if it has changed anything. An entry has no commit time if its leader had not yet applied
     /// the feature level; it gets the time of the previous record.
     pub(super) fn commit_changes(&mut self) {
-        let EntryChanges { mut position, changes, time_ms } = std::mem::take(&mut self.entry);
+        let EntryChanges { mut position, changes, time_ms, .. } = std::mem::take(&mut self.entry);
         let (revision, AppliedIndex { index, term }) = (self.machine.revision(), self.machine.applied);
         if self.is_recording() && (revision != position.revision || !changes.is_empty()) {
             position.commit(index, term, time_ms.unwrap_or(position.time_ms), revision);
@@ -92,6 +99,10 @@ impl Turn<'_> {
 
     fn is_recording(&self) -> bool {
         self.machine.change_log.timeline.start.is_some()
+    }
+
+    fn awaits_timeline(&self) -> bool {
+        !self.is_recording() && self.machine.feature_level() >= feature::CHANGE_LOG
     }
 
     fn record(&mut self, kind: impl FnOnce() -> Kind) {

@@ -383,7 +383,7 @@ impl Turn<'_> {
     /// The store's, or an entry that this version cannot read.
     pub fn entry(&mut self, index: Index, term: Term, data: Bytes) -> Result<(), Error> {
         self.advance(index, term);
-        self.begin_changes();
+        self.begin_changes(&data);
         for command in command::decode(data).map_err(|source| Error::Command { index, source })? {
             let (id, kind, is_stamp) = (command.id, command.request.etcds_name(), command.is_stamp());
             self.rows.answers.begin(self.limits.answers_to.is_none_or(|to| to == (id.member, id.boot)));

@@ -53,6 +53,9 @@ fn a_rolled_back_member_is_rejected_until_a_forced_new_cluster_starts_a_timeline
     let (mut server, place, scratch) = (Side::quorate(), Place::folder(), tempfile::tempdir().unwrap());
     let lagging = scratch.path().join("copy");
     put(&server, "base");
+    // The log of the copy then has no membership change that is still to be applied.
+    server.restart_after(|_| {});
+    put(&server, "base");
     server.restart_after(|data| copy(data, &lagging));
     put(&server, "lost1");
     assert_eq!(follow(&server, &place, "lost2").end(Signal::SIGTERM).0, Some(0));
@@ -69,10 +72,10 @@ fn a_rolled_back_member_is_rejected_until_a_forced_new_cluster_starts_a_timeline
     let [current, parent] = &timelines(&server, &place)[..] else { panic!("not two timelines") };
     assert_eq!(
         (&current["parent"], &current["cause"], &current["forkRevision"]),
-        (&parent["timeline"], &"recovery".into(), &2.into())
+        (&parent["timeline"], &"recovery".into(), &3.into())
     );
     assert_eq!(keys(&place.restore(&server, &[])), "base new1");
-    assert!(place.try_restore(&server, &["--to-revision=4"]).unwrap_err().contains("--timeline="));
+    assert!(place.try_restore(&server, &["--to-revision=5"]).unwrap_err().contains("--timeline="));
     let abandoned = format!("--timeline={}", parent["timeline"].as_str().unwrap());
     assert_eq!(keys(&place.restore(&server, &[&abandoned])), "base lost1 lost2");
 }
@@ -140,6 +143,19 @@ fn one_verification_finds_all_corrupt_parts_for_the_next_backup_to_rewrite() {
     place.refused(&server, &["verify"]);
     place.make(&server, &[]);
     place.done(&server, &["verify"]);
+}
+
+#[test]
+fn a_backup_with_missing_parts_does_not_displace_the_last_complete_one() {
+    let (server, place) = (Side::quorate(), Place::folder());
+    put(&server, "a");
+    let first = place.make(&server, &[]);
+    let parts = place.parts();
+    put(&server, "b");
+    place.make(&server, &[]);
+    place.parts().iter().filter(|part| !parts.contains(part)).for_each(|part| std::fs::remove_file(part).unwrap());
+    place.done(&server, &["prune", "--keep=1"]);
+    assert_eq!(keys(&place.restore(&server, &[first["name"].as_str().unwrap()])), "a");
 }
 
 #[test]

@@ -86,6 +86,16 @@ fn a_rolled_back_history_is_detected_even_after_its_records_are_deleted() {
 }
 
 #[test]
+fn timelines_that_start_at_the_same_index_and_time_differ_by_their_first_commands() {
+    let timeline = |key: &str| {
+        let mut store = Store::new();
+        store.turn(vec![vec![Request::FeatureLevel(feature::CHANGE_LOG)], at(1_000, [delete(key, "")])]);
+        head(&store).timeline
+    };
+    assert_ne!(timeline("a"), timeline("b"));
+}
+
+#[test]
 fn a_downgrade_ends_the_timeline_and_the_next_one_records_the_fork() {
     let mut store = started();
     store.turn(vec![at(2_000, [put("a", "1")])]);
@@ -123,5 +133,5 @@ fn the_rows_of_the_change_log_keep_their_format() {
     store.turn(vec![at(2_000, [put("k", "v"), grant(7)])]);
     let rows = store.rows.rows(Family::Meta).filter(|(key, _)| key.starts_with(b"z"));
     let checksum = rows.fold(0, |crc, (key, value)| crc32c::crc32c_append(crc32c::crc32c_append(crc, key), value));
-    assert_eq!(checksum, 0x5b9d_f0f8);
+    assert_eq!(checksum, 0x907b_13ad);
 }

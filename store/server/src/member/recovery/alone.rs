@@ -85,10 +85,10 @@ impl Error {
     }
 }
 
-/// Carries out a recovery if the member-local file contains one or `--force-new-cluster` is set, and returns the database to use. As in
-/// etcd, the flag keeps the id of the cluster. It has no effect on a member that is alone already, that begins its log with this start
-/// (`had_log` is false), or whose last start had it, too: left in a unit file, it would drop everybody who has joined since, with all that
-/// they have acknowledged.
+/// Performs a recovery if the member-local file contains one or `--force-new-cluster` is set, and returns the database to use. As in
+/// etcd, the flag keeps the id of the cluster. On a member that is already alone it only starts a timeline, which a rolled-back data
+/// directory needs for its backups. The flag has no effect if this start creates the log (`had_log` is false), or if the last start had
+/// the flag too: left in a unit file, it would drop all members that have joined since, with the writes that they have acknowledged.
 ///
 /// # Errors
 /// Why it cannot be; a later start tries again.
@@ -110,16 +110,15 @@ pub fn carry_out(
             into = format!("{into:x}"),
             "this member goes on as the only one of a new cluster"
         );
-    } else if forced && !is_alone(&backend, &wal.reader(), bound.member_id)? {
-        if directory.is_marked_forced() {
+    } else if forced && !directory.is_marked_forced() {
+        tracing::warn!("--force-new-cluster is set: this member continues as the only one of its cluster");
+    } else {
+        if forced && !is_alone(&backend, &wal.reader(), bound.member_id)? {
             tracing::warn!(
                 "--force-new-cluster is ignored, because the last start had it, too: this member stays in its cluster. Remove the flag. If the \
                  quorum is lost again, start this member once without it, and then with it"
             );
-            return Ok(backend);
         }
-        tracing::warn!("--force-new-cluster is set: this member goes on as the only one of its cluster");
-    } else {
         return Ok(backend);
     }
     fail::fail_point!("recover::before_copy");
