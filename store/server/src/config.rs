@@ -15,6 +15,7 @@ mod table;
 pub mod tls;
 pub mod url;
 pub mod value;
+mod yaml;
 
 use std::fmt;
 use std::net::IpAddr;

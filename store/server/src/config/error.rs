@@ -39,6 +39,10 @@ pub enum Error {
     InvalidKey { key: String, text: String, source: value::Error },
     #[error("--config-file: {key} is not supported: leave it out")]
     UnsupportedKey { key: String },
+    #[error(
+        "--config-file: unknown key {key:?} in a security section, where a typing error could admit any client: correct or remove it"
+    )]
+    UnknownSecurityKey { key: String },
     #[error("{0}")]
     Bind(#[from] url::Error),
     #[error(

@@ -1,14 +1,16 @@
 //! `--config-file`: etcd's file of settings, turned into flags.
 //!
-//! Its keys are the names of the flags, except where etcd uses sections. Keys that etcd does not know are ignored with a warning, as in
-//! etcd. Keys that etcd knows in a section but that do not exist here are refused, because sections are mostly about access.
+//! Its keys are the names of the flags in any letter case, except where etcd uses sections. Unknown keys are ignored with a warning, except
+//! in a security section. Keys that etcd knows in a section but that do not exist here are rejected.
 
-use serde::Deserialize;
-use serde_yaml::{Deserializer, Mapping, Number, Value as Yaml};
+use std::collections::{BTreeMap, HashMap};
+
+use serde_yaml::{Mapping, Number, Value as Yaml};
 
 use super::error::Error;
 use super::table::{self, Flag};
 use super::value::Kind;
+use super::yaml;
 
 /// What a file says.
 #[derive(Debug, Default)]
@@ -64,6 +66,9 @@ const SECTIONS: &[Section] = &[
     },
 ];
 
+/// How the names of the sections with TLS settings and credentials end.
+const SECURITY_SECTIONS: [&str; 3] = ["-transport-security", ".secure", ".auth"];
+
 /// Flags that a file of etcd does not set, whatever it says: etcd's own sample has a value that its flag refuses.
 const NOT_IN_FILES: &[&str] = &["discovery-fallback", "config-file"];
 
@@ -72,37 +77,31 @@ const NOT_IN_FILES: &[&str] = &["discovery-fallback", "config-file"];
 /// # Errors
 /// It cannot be read, is neither YAML nor JSON, or says what has no meaning here and may not be passed over.
 pub fn read(path: &str) -> Result<Settings, Error> {
-    let refused = |reason: String| Error::File { path: path.to_owned(), reason };
-    let text = std::fs::read_to_string(path).map_err(|error| refused(error.to_string()))?;
-    let top = first_document(&text).map_err(|error| refused(error.to_string()))?;
-    settings(top.unwrap_or_default())
+    parse(path, &std::fs::read(path).map_err(|error| unreadable(path, &error))?)
 }
 
-/// etcd reads only the first document of a file.
-fn first_document(text: &str) -> Result<Option<Mapping>, serde_yaml::Error> {
-    let document = Deserializer::from_str(text).next().map_or(Ok(Yaml::Null), Yaml::deserialize)?;
-    serde_yaml::from_value(merged(document)?)
+/// Like [`read`], for the contents of the file.
+pub(crate) fn parse(path: &str, bytes: &[u8]) -> Result<Settings, Error> {
+    settings(yaml::parse(bytes).map_err(|error| unreadable(path, &error))?)
 }
 
-/// What a `<<` takes over from elsewhere in the file counts as if it was written there. The innermost go first, because what is taken over may take
-/// over more itself.
-fn merged(value: Yaml) -> Result<Yaml, serde_yaml::Error> {
-    let mut value = match value {
-        Yaml::Mapping(entries) => {
-            let entries = entries.into_iter().map(|(key, value)| merged(value).map(|value| (key, value)));
-            Yaml::Mapping(entries.collect::<Result<_, _>>()?)
-        }
-        Yaml::Sequence(values) => Yaml::Sequence(values.into_iter().map(merged).collect::<Result<_, _>>()?),
-        value => value,
-    };
-    value.apply_merge()?;
-    Ok(value)
+fn unreadable(path: &str, error: &dyn std::error::Error) -> Error {
+    Error::File { path: path.to_owned(), reason: error.to_string() }
+}
+
+/// The entries with lower-case keys. etcd applies keys that differ only in case in byte order, so the last one in that order counts.
+fn folded(mapping: Mapping) -> impl Iterator<Item = (String, Yaml)> {
+    let mut positions: HashMap<String, usize> = HashMap::new();
+    let entries = mapping.into_iter().enumerate().map(|(index, (key, value))| {
+        let key = scalar(&key, None).unwrap_or_default();
+        ((*positions.entry(key.to_lowercase()).or_insert(index), key), value)
+    });
+    entries.collect::<BTreeMap<_, _>>().into_iter().map(|((_, key), value)| (key.to_lowercase(), value))
 }
 
 fn settings(top: Mapping) -> Result<Settings, Error> {
     let mut settings = Settings::default();
-    for (key, value) in top {
-        let key = scalar(&key, None).unwrap_or_default();
+    for (key, value) in folded(top) {
         if let Some(section) = SECTIONS.iter().find(|section| section.name == key) {
             read_section(section, value, &mut settings)?;
             continue;
@@ -124,8 +123,7 @@ fn read_section(section: &Section, value: Yaml, settings: &mut Settings) -> Resu
         Yaml::Mapping(entries) => entries,
         _ => return Err(Error::UnsupportedKey { key: section.name.to_owned() }),
     };
-    for (key, value) in entries {
-        let key = scalar(&key, None).unwrap_or_default();
+    for (key, value) in folded(entries) {
         let renamed = section.renamed.iter().find(|(known, _)| *known == key).map(|(_, flag)| (*flag).to_owned());
         let flag = table::find(&renamed.unwrap_or_else(|| format!("{}{key}", section.prefix)));
         let is_missing = section.missing.contains(&key.as_str());
@@ -139,6 +137,9 @@ fn read_section(section: &Section, value: Yaml, settings: &mut Settings) -> Resu
             Some(flag) => settings.known.push(setting(key, flag, &value)?),
             None if value == Yaml::Bool(false) => {}
             None if is_missing => return Err(Error::UnsupportedKey { key }),
+            None if SECURITY_SECTIONS.iter().any(|end| section.name.ends_with(end)) => {
+                return Err(Error::UnknownSecurityKey { key });
+            }
             None => settings.unknown.push(key),
         }
     }
@@ -199,7 +200,7 @@ mod tests {
     use crate::config::value::Value;
 
     fn read(text: &str) -> Result<Settings, Error> {
-        settings(first_document(text).unwrap().unwrap_or_default())
+        parse("file", text.as_bytes())
     }
 
     #[test]
@@ -249,7 +250,7 @@ election-timeout: 1_000
 quota-backend-bytes: 0x40000000
 strict-reconfig-check: off
 grpc-keepalive-interval: 1e9
-client-transport-security: {client-cert-auth: yes, ca-file: /x}
+client-transport-security: {client-cert-auth: yes, ca-file: }
 ...
 ",
         );
@@ -264,7 +265,7 @@ client-transport-security: {client-cert-auth: yes, ca-file: /x}
             ("client-cert-auth", Value::Bool(true)),
         ];
         assert_eq!(settings.known.iter().map(parsed).collect::<Vec<_>>(), expected);
-        assert_eq!(settings.unknown, ["client-transport-security.ca-file"]);
+        assert!(settings.unknown.is_empty());
     }
 
     #[test]
@@ -294,7 +295,7 @@ peer-transport-security:
         ];
         assert_eq!(known, expected);
         assert_eq!(settings.unknown, [".callers", ".trusted", ".keys"]);
-        assert!(first_document("client-transport-security: {<<: all}").is_err());
+        assert!(read("client-transport-security: {<<: all}").is_err());
     }
 
     #[test]
@@ -339,6 +340,28 @@ discovery-config:
             ("name: {a: b}", "name"),
         ] {
             assert_eq!(read(text).unwrap_err(), Error::UnsupportedKey { key: key.to_owned() }, "{text}");
+        }
+    }
+
+    #[test]
+    fn an_unknown_key_in_a_security_section_is_an_error() {
+        for (text, key) in [
+            ("client-transport-security: {ca-file: /x}", "client-transport-security.ca-file"),
+            ("Peer-Transport-Security: {client_cert_auth: true}", "peer-transport-security.client_cert_auth"),
+            ("discovery-config: {client: {secure: {ca: x}}}", "discovery-config.client.secure.ca"),
+        ] {
+            assert_eq!(read(text).unwrap_err(), Error::UnknownSecurityKey { key: key.to_owned() });
+        }
+    }
+
+    #[test]
+    fn keys_match_in_any_case_and_encoding_and_the_last_one_counts() {
+        let text = "\u{feff}name: a\r\nname: b\r\ndata-dir: c\r\nData-Dir: d\r\nCLIENT-transport-security:\r\n  trusted-CA-file: é\r\n";
+        let utf16 = |unit: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(unit).collect::<Vec<u8>>();
+        for bytes in [text.into(), utf16(u16::to_le_bytes), utf16(u16::to_be_bytes)] {
+            let known = parse("file", &bytes).unwrap().known;
+            let set: HashMap<_, _> = known.iter().map(|setting| (setting.flag.name, setting.text.as_str())).collect();
+            assert_eq!(set, [("name", "b"), ("data-dir", "c"), ("trusted-ca-file", "é")].into());
         }
     }
 }
