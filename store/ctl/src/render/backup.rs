@@ -56,7 +56,7 @@ fn numbers(object: Object, manifest: &Manifest) -> Object {
 impl Render for Listing {
     fn simple(&self, _: Style, out: &mut Vec<u8>) {
         for row in self.rows() {
-            out.extend_from_slice(format!("{}\n", row.join(", ")).as_bytes());
+            out.extend_from_slice(super::table::line(&row).as_bytes());
         }
     }
 
@@ -118,7 +118,7 @@ impl Timelines {
 impl Render for Timelines {
     fn simple(&self, _: Style, out: &mut Vec<u8>) {
         for row in self.rows() {
-            out.extend_from_slice(format!("{}\n", row.join(", ")).as_bytes());
+            out.extend_from_slice(super::table::line(&row).as_bytes());
         }
     }
 

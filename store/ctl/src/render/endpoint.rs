@@ -32,7 +32,7 @@ pub struct Hashes(pub Vec<Hash>);
 
 fn lines(rows: Vec<Vec<String>>, out: &mut Vec<u8>) {
     for row in rows {
-        out.extend_from_slice(format!("{}\n", row.join(", ")).as_bytes());
+        out.extend_from_slice(super::table::line(&row).as_bytes());
     }
 }
 

@@ -120,7 +120,7 @@ fn row(member: &Member) -> Vec<String> {
 impl Render for MemberListResponse {
     fn simple(&self, _: Style, out: &mut Vec<u8>) {
         for member in &self.members {
-            out.extend_from_slice(format!("{}\n", row(member).join(", ")).as_bytes());
+            out.extend_from_slice(super::table::line(&row(member)).as_bytes());
         }
     }
 

@@ -13,7 +13,7 @@ fn row(status: &Status) -> Vec<String> {
 
 impl Render for Status {
     fn simple(&self, _: Style, out: &mut Vec<u8>) {
-        out.extend_from_slice(format!("{}\n", row(self).join(", ")).as_bytes());
+        out.extend_from_slice(super::table::line(&row(self)).as_bytes());
     }
 
     fn json(&self, _: Style) -> String {
@@ -46,7 +46,7 @@ impl HashKv {
 
 impl Render for HashKv {
     fn simple(&self, _: Style, out: &mut Vec<u8>) {
-        out.extend_from_slice(format!("{}\n", self.row().join(", ")).as_bytes());
+        out.extend_from_slice(super::table::line(&self.row()).as_bytes());
     }
 
     fn json(&self, _: Style) -> String {

@@ -12,8 +12,19 @@ pub struct Table {
 impl Table {
     pub fn new(headings: &[&str], rows: Vec<Vec<String>>) -> Table {
         assert!(rows.iter().all(|row| row.len() == headings.len()), "a row does not fit the headings {headings:?}");
+        let rows = rows.iter().map(|row| row.iter().map(|cell| escape_controls(cell)).collect()).collect();
         Table { headings: headings.iter().map(|heading| heading.to_uppercase()).collect(), rows }
     }
+}
+
+/// A row in the simple format, with its newline.
+pub(super) fn line(row: &[String]) -> String {
+    escape_controls(&row.join(", ")) + "\n"
+}
+
+/// Names come from users, and must neither break a row nor control the terminal.
+fn escape_controls(text: &str) -> String {
+    text.chars().map(|c| if c.is_control() { c.escape_default().to_string() } else { c.to_string() }).collect()
 }
 
 impl fmt::Display for Table {
@@ -55,5 +66,12 @@ mod tests {
 └─────────────┴────────┘
 ";
         assert_eq!(Table::new(&["endpoint", "health"], rows).to_string(), expected);
+    }
+
+    #[test]
+    fn control_characters_in_a_cell_are_escaped() {
+        let row = vec!["a\nb\x1b[2J".to_owned(), "é".to_owned()];
+        assert_eq!(line(&row), "a\\nb\\u{1b}[2J, é\n");
+        assert!(Table::new(&["a", "b"], vec![row]).to_string().contains(r"│ a\nb\u{1b}[2J │ é │"));
     }
 }
