@@ -129,7 +129,9 @@ impl maintenance_server::Maintenance for Maintenance {
     async fn snapshot(&self, _: Request<pb::SnapshotRequest>) -> Result<Response<Self::SnapshotStream>, Status> {
         // A backup that is made each night would stay the same without anybody noticing. Without a leader it may be the best that is left.
         let status = self.store.status();
-        if status.is_left_behind() && status.leader != 0 {
+        // A full disk may hold back entries before the member counts as left behind.
+        let may_lag = status.disk_full.as_ref().is_some_and(|full| full.sends_away);
+        if status.leader != 0 && (status.is_left_behind() || (may_lag && self.store.linearizable().await.is_err())) {
             // After Unavailable `etcdctl snapshot save` would ask again for ever.
             return Err(Status::failed_precondition(super::elsewhere::BEHIND));
         }

@@ -1,13 +1,17 @@
 //! Frees the space of what was compacted, through the handle.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use quorate_api::Error as ApiError;
 use quorate_core::backend::Family;
 use tokio::sync::oneshot;
 
 use super::Store;
+use crate::backend::Trouble;
 use crate::inbox::Input;
+
+/// How often a waiting caller checks whether the database has run out of space.
+const SPACE_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
 impl Store {
     /// Reclaims what was compacted, without stopping anything: finishes the sweep, then compacts the database, and answers when the
@@ -15,8 +19,28 @@ impl Store {
     /// gives up before its turn leaves none behind: otherwise impatient callers would pile them up.
     ///
     /// # Errors
-    /// The database's, or the server is stopping.
+    /// The database's, its disk is full, or the server is stopping.
     pub async fn defragment(&self) -> Result<(), ApiError> {
+        tokio::select! {
+            biased;
+            reason = self.database_full() => Err(ApiError::Unmapped(format!(
+                "etcdserver: cannot defragment, because the disk of this member is full ({reason}): free some space or enlarge the volume, and try again"
+            ))),
+            result = self.defragment_in_turn() => result,
+        }
+    }
+
+    /// Completes when RocksDB cannot write. Its compactions then wait for space indefinitely.
+    async fn database_full(&self) -> String {
+        loop {
+            if let Some(Trouble::Full(reason)) = self.backend().trouble() {
+                return reason;
+            }
+            tokio::time::sleep(SPACE_CHECK_INTERVAL).await;
+        }
+    }
+
+    async fn defragment_in_turn(&self) -> Result<(), ApiError> {
         let turn = self.0.defragments.clone().lock_owned().await;
         let store = self.clone();
         let done = tokio::spawn(async move {

@@ -14,6 +14,7 @@ mod doors;
 mod downgrade;
 mod faults;
 mod formats;
+mod full_maintenance;
 #[path = "../common/handshake.rs"]
 mod handshake;
 mod joint;
