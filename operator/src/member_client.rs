@@ -1,13 +1,18 @@
 //! Speaks `quorate.v1.Admin` with one member: to the pod's address, so that no DNS is needed, with the TLS name that
 //! only this member's certificate carries, and with the operator's certificate or a token.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_api::admin::admin_client::AdminClient;
 use quorate_api::admin::{self as proto, change_membership_request};
+use quorate_tls::{AsGo, Roots};
+use rustls::client::danger::ServerCertVerifier;
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::service::interceptor::InterceptedService;
-use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity};
+use tonic::transport::{Channel, ClientTlsConfig, Endpoint, Identity};
 use tonic::{Request, Status};
 
 use crate::desired::{Limits, Timers};
@@ -54,6 +59,8 @@ pub enum Error {
     SilentOnFence,
     #[error("the token holds characters that a header cannot carry: delete the Secret, and a new one is made")]
     Token,
+    #[error("the admin CA bundle has no usable certificate: {0}")]
+    Ca(#[from] rustls::client::VerifierBuilderError),
 }
 
 impl Error {
@@ -88,6 +95,12 @@ fn chain(error: &dyn std::error::Error) -> String {
     parts.join(": ")
 }
 
+/// Verifies members with the CAs in this PEM bundle.
+fn verifier(bundle: &str) -> Result<Arc<dyn ServerCertVerifier>, Error> {
+    let roots = Roots::from_parsable(CertificateDer::pem_slice_iter(bundle.as_bytes()).map_while(Result::ok));
+    Ok(Arc::new(AsGo::of_servers(roots, Arc::new(quorate_tls::provider()))?))
+}
+
 #[derive(Clone)]
 struct Bearer(Option<MetadataValue<Ascii>>);
 
@@ -119,11 +132,14 @@ impl Member {
         let (endpoint, bearer) = match access {
             Access::Tls { authority: ca, client } => {
                 let tls = ClientTlsConfig::new()
-                    .ca_certificate(Certificate::from_pem(ca))
                     .identity(Identity::from_pem(&client.certificate, &client.key))
                     .domain_name(host)
                     .timeout(limit);
-                (Endpoint::from_shared(format!("https://{authority}"))?.tls_config(tls)?, None)
+                (
+                    Endpoint::from_shared(format!("https://{authority}"))?
+                        .tls_config_with_verifier(tls, verifier(ca)?)?,
+                    None,
+                )
             }
             Access::Token(token) => {
                 let value = format!("Bearer {token}").parse().map_err(|_| Error::Token)?;

@@ -9,7 +9,7 @@
 //! - other members: `peer`, `reconfig` (etcd's checks before a change of members)
 //! - what a member does beside requests: `watch_hub`, `lessor` (leases), `compactor`, `integrity` (compares members), `scrub` (rereads the disk),
 //!   `witness` (hashes of compactions), `count_index`, `paced` (views for long walks)
-//! - what clients see: `listen`, `tls`, `access` (who calls), `rpc`, `gateway` (the same calls as JSON), `http`
+//! - what clients see: `listen`, `tls`, `rewrite` (filters for input that Go accepts), `access` (who calls), `rpc`, `gateway` (the same calls as JSON), `http`
 //! - what the process may use: `memory` (one budget for what clients make a member hold), `native` (what glibc keeps), `resident`, `descriptors`,
 //!   `priority` and `slices` (which thread runs first)
 //! - what it tells: `metrics`, `logging`, `traces`, `manager` (systemd)
@@ -44,6 +44,7 @@ mod places;
 pub mod priority;
 pub mod reconfig;
 pub mod resident;
+mod rewrite;
 pub mod rpc;
 pub mod scrub;
 pub mod slices;

@@ -3,8 +3,10 @@
 //! A request whose content type is gRPC's goes to the services, any other to the pages; so one port serves `etcdctl` and `curl`.
 //! Stopping refuses new connections, lets running requests end within a grace period, and then closes.
 
+pub(crate) mod authority;
 mod client_threads;
 mod drain;
+mod half_close;
 mod service;
 mod socket;
 mod stream;
@@ -29,10 +31,11 @@ pub use socket::{Listener, SocketFile, bind_port, canonical, in_order};
 use crate::config::{Keepalive, Url};
 use crate::descriptors;
 use crate::metrics::Metrics;
+use crate::rewrite::Rewritten;
+use crate::tls::server_name;
+use authority::AnyAuthority;
 use stream::{Counted, Moved, Stream, Transport};
 
-/// The first byte of every client's TLS: the record of a handshake. HTTP begins with a letter.
-const TLS_HANDSHAKE: u8 = 22;
 /// A client that has not finished its TLS handshake by then is cut off. One takes a moment, but thousands at once, as when all API servers are
 /// restarted, many seconds together; clients in Go wait for 20 s.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -161,6 +164,8 @@ fn builder(settings: &Settings) -> Builder<TokioExecutor> {
         .max_concurrent_streams(settings.streams_max)
         .max_header_list_size(HEADER_BYTES_MAX)
         .max_pending_accept_reset_streams(PENDING_RESETS_MAX)
+        // h2 counts these over the life of a connection, and each call that ends before its request does can cause some.
+        .max_local_error_reset_streams(None)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .keep_alive_interval(settings.keepalive.interval)
         .keep_alive_timeout(settings.keepalive.timeout)
@@ -250,7 +255,7 @@ impl Acceptor {
     async fn begins_with_tls(&self, stream: &Stream) -> Option<bool> {
         let first = tokio::time::timeout(self.header_timeout, stream.first_byte());
         tokio::select! {
-            first = first => Some(first.ok()?.ok()?? == TLS_HANDSHAKE),
+            first = first => Some(first.ok()?.ok()?? == server_name::HANDSHAKE),
             () = self.stopping.cancelled() => None,
         }
     }
@@ -260,7 +265,7 @@ impl Acceptor {
         let handshake = async move {
             // Who hangs up without a word has looked whether the port is open, as load balancers do every few seconds.
             stream.first_byte().await.ok()??;
-            Some(tls.accept(stream).await)
+            Some(server_name::accept(&tls, stream).await)
         };
         let reason = tokio::select! {
             result = tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake) => match result {
@@ -271,7 +276,7 @@ impl Acceptor {
             },
             () = self.stopping.cancelled() => return None,
         };
-        tracing::warn!(remote, reason, "rejected connection");
+        log_rejection(&remote, &reason);
         None
     }
 
@@ -279,8 +284,9 @@ impl Acceptor {
         let (remote, common_name) = (transport.remote(), transport.common_name());
         let is_secure = matches!(transport, Transport::Tls(_));
         let (io, rpc, begun) = Counted::new(transport, self.metrics.clone());
-        let service = self.service.clone().of_connection(is_secure, rpc, begun.clone());
-        let service = service.of_client(remote.into(), common_name);
+        let service = self.service.clone().of_connection(is_secure, rpc, begun.clone(), io.half_close());
+        let service = service.of_client(remote.as_str().into(), common_name);
+        let io = Rewritten::new(io, AnyAuthority::default());
         let afterwards = service.afterwards();
         let connection = self.builder.serve_connection_with_upgrades(TokioIo::new(io), service);
         tokio::pin!(connection);
@@ -299,7 +305,7 @@ impl Acceptor {
         let ended = tokio::select! {
             ended = connection.as_mut() => ended,
             () = silent => {
-                tracing::debug!("a client asked for nothing within {:?}", self.header_timeout);
+                log_rejection(&remote, &format!("the client sent no request within {:?}", self.header_timeout));
                 return;
             }
             () = asked_to_go => {
@@ -311,8 +317,10 @@ impl Acceptor {
             }
         };
         if let Err(error) = ended {
-            // A client that goes away is ordinary.
-            tracing::debug!(%error, "connection ended");
+            match protocol_violation(&*error) {
+                Some(reason) => log_rejection(&remote, &reason),
+                None => tracing::debug!(%error, "connection ended"),
+            }
         }
         // A WebSocket keeps the connection's place among the others.
         if let Some(conversation) = afterwards.take() {
@@ -322,6 +330,20 @@ impl Acceptor {
             }
         }
     }
+}
+
+fn log_rejection(remote: &str, reason: &str) {
+    if crate::logging::allows_client(remote, reason) {
+        tracing::warn!(remote, reason, "rejected connection");
+    }
+}
+
+/// Why this side has closed a connection; `None` if the client or the network has.
+fn protocol_violation(error: &(dyn std::error::Error + 'static)) -> Option<String> {
+    if error.downcast_ref::<hyper::Error>()?.is_parse() {
+        return Some(error.to_string());
+    }
+    error.source()?.downcast_ref::<h2::Error>().filter(|error| error.is_library()).map(ToString::to_string)
 }
 
 #[cfg(test)]

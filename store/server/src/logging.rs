@@ -5,23 +5,28 @@
 
 mod format;
 mod journal;
+mod limit;
 mod rotation;
 mod sink;
 
 use std::sync::Arc;
 
 use tracing::level_filters::LevelFilter;
-use tracing::{Event, Subscriber};
-use tracing_subscriber::filter::Targets;
+use tracing::{Event, Level, Subscriber};
+use tracing_subscriber::filter::{FilterExt, Targets, filter_fn};
 use tracing_subscriber::layer::{Context, SubscriberExt};
 use tracing_subscriber::{Layer, Registry, reload};
 
 use crate::config::{Log, LogFormat, LogLevel, LogOutput};
 use format::Line;
+pub(crate) use limit::{RateLimit, allows_client};
 use sink::Sinks;
 
 /// Crates whose events appear from the configured level on; those of others only from `warn`, or all of them at `debug`.
 const OWN_CRATES: [&str; 2] = ["quorate", "quorate_core"];
+
+/// h2 reports why it resets a malformed stream only as a debug event of these modules.
+const STREAM_REJECTIONS: [&str; 3] = ["h2::server", "h2::codec::framed_read", "h2::proto::streams::recv"];
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -62,6 +67,8 @@ pub fn install(settings: &Log) -> Result<Handle, Error> {
         sinks: Sinks::open(&settings.outputs, settings.rotation.as_ref())?,
     });
     let (filter, level) = reload::Layer::new(targets(settings.level));
+    // h2's event for each frame stays disabled at its call site.
+    let filter = filter.and(filter_fn(|site| !is_h2_debug(site) || site.fields().len() == 1));
     let layer = ZapLayer { output: output.clone() };
     tracing::subscriber::set_global_default(Registry::default().with(layer.with_filter(filter)))
         .map_err(|_| Error::Installed)?;
@@ -93,7 +100,22 @@ fn targets(level: LogLevel) -> Targets {
         LogLevel::Panic | LogLevel::Fatal => LevelFilter::OFF,
     };
     let foreign = if level == LogLevel::Debug { LevelFilter::INFO } else { own.min(LevelFilter::WARN) };
-    Targets::new().with_default(foreign).with_targets(OWN_CRATES.map(|name| (name, own)))
+    let rejections = if own >= LevelFilter::WARN { LevelFilter::DEBUG } else { own };
+    Targets::new()
+        .with_default(foreign)
+        .with_targets(STREAM_REJECTIONS.map(|name| (name, rejections)))
+        .with_targets(OWN_CRATES.map(|name| (name, own)))
+}
+
+fn is_h2_debug(site: &tracing::Metadata<'_>) -> bool {
+    *site.level() == Level::DEBUG && STREAM_REJECTIONS.contains(&site.target())
+}
+
+/// The cause in an event of h2 about a rejected stream, without the stream id and the header values that follow it.
+fn stream_rejection(message: &str) -> Option<&str> {
+    let prefixes = ["malformed headers: ", "stream error PROTOCOL_ERROR -- "];
+    let cause = prefixes.into_iter().find_map(|prefix| message.strip_prefix(prefix))?;
+    cause.split([';', '(']).next().map(str::trim_end)
 }
 
 /// Installs a hook that logs a panic of any thread and aborts the process.
@@ -116,7 +138,14 @@ struct ZapLayer {
 
 impl<S: Subscriber> Layer<S> for ZapLayer {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
-        self.output.write(&Line::of(event));
+        let line = Line::of(event);
+        if !is_h2_debug(event.metadata()) {
+            self.output.write(&line);
+        } else if let Some(reason) = stream_rejection(line.message()).filter(|reason| allows_client("", reason)) {
+            let mut line = Line::new("warn", "h2", "rejected stream");
+            line.field("reason", reason.into());
+            self.output.write(&line);
+        }
     }
 }
 

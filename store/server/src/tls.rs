@@ -15,6 +15,7 @@ mod material;
 mod outgoing;
 mod revoked;
 mod self_signed;
+pub(crate) mod server_name;
 mod verify;
 
 use std::path::PathBuf;
@@ -50,7 +51,7 @@ pub enum Error {
     #[error("certificate {path} cannot be used: {reason}")]
     Certificate { path: PathBuf, reason: String },
     #[error(
-        "certificate {certificate} and key {key} cannot be used: {source}; keys are RSA, ECDSA on P-256, P-384 or P-521, or Ed25519"
+        "certificate {certificate} and key {key} cannot be used: {source}; keys are RSA of 2048 to 8192 bits, ECDSA on P-256, P-384 or P-521, or Ed25519"
     )]
     Key { certificate: PathBuf, key: PathBuf, source: rustls::Error },
     #[error("CA {path} cannot be used: {reason}; give the PEM certificates of the CA itself")]
@@ -135,7 +136,7 @@ fn versions(protocol: &Protocol) -> Vec<&'static SupportedProtocolVersion> {
 
 /// The suites of TLS 1.2 that were asked for, and all of TLS 1.3, which has no weak ones.
 fn provider(protocol: &Protocol) -> CryptoProvider {
-    let mut provider = quorate_tls::provider();
+    let mut provider = CryptoProvider { cipher_suites: server_name::cipher_suites(), ..quorate_tls::provider() };
     if !protocol.cipher_suites.is_empty() {
         provider.cipher_suites.retain(|suite| {
             let name = format!("{:?}", suite.suite());

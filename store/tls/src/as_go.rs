@@ -1,6 +1,7 @@
-//! Accepts the certificates that Go's programs accept. webpki verifies each one. If it refuses one with something that Go ignores
-//! (`shown`), it verifies a copy without that. Both times it checks chain, time, usage and names. Revocation is for the caller.
+//! Verifies certificates as Go does. webpki builds the chain and checks signatures, validity, usage and name constraints, on copies without
+//! the parts that Go ignores (`shown`). `constraints` adds the checks that webpki omits. Revocation is left to the caller.
 
+use std::cell::Cell;
 use std::iter;
 use std::sync::Arc;
 
@@ -10,24 +11,25 @@ use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms, verify_tls12_sig
 use rustls::pki_types::{CertificateDer, ServerName, SignatureVerificationAlgorithm, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
-use rustls::{
-    CertificateError, DigitallySignedStruct, DistinguishedName, Error, OtherError, RootCertStore, SignatureScheme,
-};
-use webpki::{EndEntityCert, KeyUsage};
+use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, OtherError, SignatureScheme};
+use webpki::{EndEntityCert, KeyUsage, VerifiedPath};
 
+use crate::constraints::{self, Purpose, Violation};
+use crate::hostname::has_hostname;
+use crate::roots::Roots;
 use crate::short_key::ShortKey;
 use crate::shown::{Originals, Role, Shown, readable};
 
 #[derive(Debug)]
 pub struct AsGo<V: ?Sized> {
+    /// Supplies the signature schemes and the names of the CAs. It verifies nothing.
     verifier: Arc<V>,
     trust: Trust,
 }
 
-/// What the verifier was built from.
 #[derive(Debug)]
 struct Trust {
-    roots: Arc<RootCertStore>,
+    roots: Roots,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
@@ -36,9 +38,10 @@ impl AsGo<WebPkiServerVerifier> {
     ///
     /// # Errors
     /// There is no CA.
-    pub fn of_servers(roots: Arc<RootCertStore>, provider: Arc<CryptoProvider>) -> Result<Self, VerifierBuilderError> {
-        let verifier = WebPkiServerVerifier::builder_with_provider(roots.clone(), provider.clone()).build()?;
-        Ok(AsGo { verifier, trust: Trust::new(roots, &provider) })
+    pub fn of_servers(roots: impl Into<Roots>, provider: Arc<CryptoProvider>) -> Result<Self, VerifierBuilderError> {
+        let trust = Trust { roots: roots.into(), algorithms: provider.signature_verification_algorithms };
+        let verifier = WebPkiServerVerifier::builder_with_provider(trust.roots.store().clone(), provider).build()?;
+        Ok(AsGo { verifier, trust })
     }
 }
 
@@ -47,45 +50,57 @@ impl AsGo<dyn ClientCertVerifier> {
     ///
     /// # Errors
     /// There is no CA.
-    pub fn of_clients(roots: Arc<RootCertStore>, provider: Arc<CryptoProvider>) -> Result<Self, VerifierBuilderError> {
-        let verifier = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone()).build()?;
-        Ok(AsGo { verifier, trust: Trust::new(roots, &provider) })
+    pub fn of_clients(roots: impl Into<Roots>, provider: Arc<CryptoProvider>) -> Result<Self, VerifierBuilderError> {
+        let trust = Trust { roots: roots.into(), algorithms: provider.signature_verification_algorithms };
+        let verifier = WebPkiClientVerifier::builder_with_provider(trust.roots.store().clone(), provider).build()?;
+        Ok(AsGo { verifier, trust })
     }
 }
 
 impl Trust {
-    fn new(roots: Arc<RootCertStore>, provider: &CryptoProvider) -> Trust {
-        Trust { roots, algorithms: provider.signature_verification_algorithms }
-    }
-
-    /// Verifies a refused certificate again, without what Go ignores. Returns the certificate in the form that was verified.
-    ///
-    /// # Errors
-    /// The original refusal if there is nothing that Go ignores, otherwise the reason why the copy is refused.
-    fn judge(
+    /// Checks that the certificate is trusted itself, or has a valid chain to a trusted one.
+    fn verify(
         &self,
-        refusal: Error,
         certificate: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
-        usage: KeyUsage,
-    ) -> Result<CertificateDer<'static>, Error> {
-        let leaf = Shown::of(certificate, Role::Leaf);
+        purpose: Purpose,
+    ) -> Result<(), Error> {
         let issuers = intermediates.iter().map(|issuer| Shown::of(issuer, Role::Issuer));
-        let Some(shown) = iter::once(leaf).chain(issuers).collect::<Option<Vec<Shown>>>() else {
-            return Err(refusal);
-        };
-        if !shown.iter().any(Shown::differs) {
-            return Err(refusal);
+        let shown: Option<Vec<Shown>> = iter::once(Shown::of(certificate, Role::Leaf)).chain(issuers).collect();
+        let shown = shown.ok_or(CertificateError::BadEncoding)?;
+        let chain: Vec<CertificateDer<'_>> = shown.iter().map(|shown| shown.certificate.clone()).collect();
+        let leaf = EndEntityCert::try_from(&chain[0]).map_err(refused)?;
+        if self.roots.contains(certificate) {
+            return constraints::check_pinned(certificate, now, purpose).map_err(refused);
         }
         let originals: Vec<Originals<'_>> =
             self.algorithms.all.iter().map(|algorithm| Originals { algorithm: *algorithm, shown: &shown }).collect();
         let algorithms: Vec<&dyn SignatureVerificationAlgorithm> =
             originals.iter().map(|original| original as &dyn SignatureVerificationAlgorithm).collect();
-        let chain: Vec<CertificateDer<'_>> = shown.iter().map(|shown| shown.certificate.clone()).collect();
-        let leaf = EndEntityCert::try_from(&chain[0]).map_err(refused)?;
-        leaf.verify_for_usage(&algorithms, &self.roots.roots, &chain[1..], now, usage, None, None).map_err(refused)?;
-        Ok(shown[0].certificate.clone())
+        let usage = match purpose {
+            Purpose::Client => KeyUsage::client_auth(),
+            Purpose::Server => KeyUsage::server_auth(),
+        };
+        // After a rejected path webpki tries the others, as with an expired root and its renewal.
+        let violation = Cell::new(None);
+        let check = |path: &VerifiedPath<'_>| {
+            self.check_path(path, now, purpose).map_err(|found| {
+                violation.set(Some(found));
+                webpki::Error::UnknownIssuer
+            })
+        };
+        match leaf.verify_for_usage(&algorithms, &self.roots.store().roots, &chain[1..], now, usage, None, Some(&check))
+        {
+            Ok(_) => Ok(()),
+            Err(error) => Err(violation.take().map_or_else(|| refused(error), refused)),
+        }
+    }
+
+    fn check_path(&self, path: &VerifiedPath<'_>, now: UnixTime, purpose: Purpose) -> Result<(), Violation> {
+        let intermediates = path.intermediate_certificates().map(|certificate| certificate.der());
+        let issuers = intermediates.chain(self.roots.certificate_of(path.anchor()).cloned());
+        issuers.enumerate().try_for_each(|(below, issuer)| constraints::check_issuer(&issuer, below, now, purpose))
     }
 }
 
@@ -101,12 +116,13 @@ fn refused(reason: impl std::error::Error + Send + Sync + 'static) -> Error {
         Some(webpki::Error::CertNotValidYet { time, not_before }) => {
             Some(CertificateError::NotValidYetContext { time: *time, not_before: *not_before })
         }
+        Some(webpki::Error::RequiredEkuNotFoundContext(_)) => Some(CertificateError::InvalidPurpose),
         _ => None,
     };
     known.unwrap_or_else(|| CertificateError::Other(OtherError(reason))).into()
 }
 
-/// What rustls asks alike of those who verify clients and of those who verify servers.
+/// The methods that both verifier traits of rustls have.
 macro_rules! signatures {
     () => {
         fn verify_tls12_signature(
@@ -141,15 +157,16 @@ impl ServerCertVerifier for AsGo<WebPkiServerVerifier> {
         end_entity: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
         server_name: &ServerName<'_>,
-        ocsp_response: &[u8],
+        _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let verified = self.verifier.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now);
-        verified.or_else(|refusal| {
-            let judged = self.trust.judge(refusal, end_entity, intermediates, now, KeyUsage::server_auth())?;
-            verify_server_name(&ParsedCertificate::try_from(&judged)?, server_name)?;
-            Ok(ServerCertVerified::assertion())
-        })
+        self.trust.verify(end_entity, intermediates, now, Purpose::Server)?;
+        if !has_hostname(end_entity, &server_name.to_str()) {
+            // The error of rustls lists the names that the certificate has.
+            verify_server_name(&ParsedCertificate::try_from(&readable(end_entity))?, server_name)?;
+            return Err(CertificateError::NotValidForName.into());
+        }
+        Ok(ServerCertVerified::assertion())
     }
 
     signatures!();
@@ -166,11 +183,7 @@ impl ClientCertVerifier for AsGo<dyn ClientCertVerifier> {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        let verified = self.verifier.verify_client_cert(end_entity, intermediates, now);
-        verified.or_else(|refusal| {
-            self.trust.judge(refusal, end_entity, intermediates, now, KeyUsage::client_auth())?;
-            Ok(ClientCertVerified::assertion())
-        })
+        self.trust.verify(end_entity, intermediates, now, Purpose::Client).map(|()| ClientCertVerified::assertion())
     }
 
     signatures!();

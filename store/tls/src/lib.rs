@@ -1,17 +1,25 @@
-//! What server and client share of TLS. Certificates are accepted as Go's programs accept them (`as_go`, `shown`, `p521`). If one is refused, the
-//! message says why, and which option of `openssl` helps (`reason`, `short_key`).
+//! The TLS code that the server and its clients share. Certificates and keys are accepted and rejected as by Go, and so by etcd
+//! (`as_go`, `provider`). A rejection says why, and which option of `openssl` helps (`reason`, `short_key`).
 
 mod any_server;
 mod as_go;
-mod p521;
+mod constraints;
+mod ecdsa;
+mod hostname;
 mod pair;
+mod provider;
 mod reason;
+mod roots;
+mod rsa;
 mod short_key;
 mod shown;
 
 pub use any_server::AnyServer;
 pub use as_go::AsGo;
-pub use p521::provider;
+pub use ecdsa::with_public_key;
+pub use hostname::has_hostname;
 pub use pair::pair;
+pub use provider::provider;
 pub use reason::{of_tls, reason};
+pub use roots::Roots;
 pub use short_key::ShortKey;

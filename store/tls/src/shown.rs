@@ -52,11 +52,6 @@ impl Shown {
         let certificate = element(SEQUENCE, &[signed.as_slice(), parts].concat());
         Some(Shown { certificate: certificate.into(), signed, original: original.whole.to_vec() })
     }
-
-    /// Whether the copy differs from the original.
-    pub fn differs(&self) -> bool {
-        self.signed != self.original
-    }
 }
 
 /// The certificate of a program in a form that webpki can read; unchanged if it cannot be parsed.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use object_store::list::PaginatedListStore;
 use object_store::multipart::MultipartStore;
 use object_store::{ObjectStore, RetryConfig};
-use quorate_tls::AsGo;
+use quorate_tls::{AsGo, Roots};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use rustls::{ClientConfig, RootCertStore};
@@ -42,9 +42,8 @@ impl Settings {
 }
 
 /// The CAs of the system, and those in `AWS_CA_BUNDLE`.
-fn roots(access: &Access) -> Result<RootCertStore, Error> {
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+fn roots(access: &Access) -> Result<Roots, Error> {
+    let mut roots = Roots::from_parsable(rustls_native_certs::load_native_certs().certs);
     if let Some(file) = access.variable("AWS_CA_BUNDLE") {
         let unusable = |reason: String| Error::CaBundle { file: file.clone(), reason };
         let pem = std::fs::read(&file).map_err(|error| unusable(error.to_string()))?;
@@ -57,11 +56,11 @@ fn roots(access: &Access) -> Result<RootCertStore, Error> {
 }
 
 /// Verifies servers as Go does, which accepts a trusted self-signed certificate even if it is marked as a CA.
-fn tls(roots: RootCertStore) -> ClientConfig {
+fn tls(roots: Roots) -> ClientConfig {
     let provider = Arc::new(quorate_tls::provider());
     let builder = ClientConfig::builder_with_provider(provider.clone()).with_safe_default_protocol_versions();
     let builder = builder.expect("the provider supports TLS 1.2 and 1.3");
-    let builder = match AsGo::of_servers(Arc::new(roots), provider) {
+    let builder = match AsGo::of_servers(roots, provider) {
         Ok(verifier) => builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier)),
         // There is no CA at all. Every certificate is rejected, but plain HTTP works.
         Err(_) => builder.with_root_certificates(RootCertStore::empty()),

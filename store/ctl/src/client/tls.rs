@@ -3,9 +3,9 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use quorate_tls::{AnyServer, AsGo, ShortKey};
+use quorate_tls::{AnyServer, AsGo, Roots, ShortKey};
+use rustls::ClientConfig;
 use rustls::sign::SingleCertAndKey;
-use rustls::{ClientConfig, RootCertStore};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 
@@ -58,7 +58,7 @@ pub fn config(options: &Options) -> Result<ClientConfig, Error> {
             .with_custom_certificate_verifier(Arc::new(AnyServer::new(provider.signature_verification_algorithms)))
     } else {
         let ca = options.ca.as_ref().ok_or(Error::NoCa)?;
-        let verifier = AsGo::of_servers(Arc::new(roots(ca)?), provider.clone())
+        let verifier = AsGo::of_servers(roots(ca)?, provider.clone())
             .map_err(|error| Error::Setup(rustls::Error::General(error.to_string())))?;
         builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier))
     };
@@ -73,8 +73,8 @@ pub fn config(options: &Options) -> Result<ClientConfig, Error> {
     Ok(config)
 }
 
-fn roots(path: &Path) -> Result<RootCertStore, Error> {
-    let mut roots = RootCertStore::empty();
+fn roots(path: &Path) -> Result<Roots, Error> {
+    let mut roots = Roots::default();
     for certificate in certificates(path)? {
         roots.add(certificate).map_err(|source| Error::Certificate { path: path.into(), source })?;
     }

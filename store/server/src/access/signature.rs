@@ -1,17 +1,15 @@
-//! The signatures of JSON web tokens (RFC 7518, 3.1) by every algorithm that etcd knows. ring makes and checks them; the curve P-521, which
-//! it leaves out, is RustCrypto's.
+//! The signatures of JSON web tokens (RFC 7518, 3.1) by every algorithm that etcd knows. ring makes and checks them, except for the keys
+//! that it lacks: P-521, and RSA keys of more than 4096 bits.
 
 use std::path::{Path, PathBuf};
 
 use p521::ecdsa::signature::{Signer as _, Verifier as _};
-use p521::pkcs8::PrivateKeyInfoRef;
 use ring::hmac;
 use ring::rand::SystemRandom;
 use ring::signature::{
-    self, EcdsaKeyPair, EcdsaSigningAlgorithm, Ed25519KeyPair, KeyPair as _, RsaEncoding, RsaKeyPair,
-    UnparsedPublicKey, VerificationAlgorithm,
+    self, EcdsaKeyPair, EcdsaSigningAlgorithm, Ed25519KeyPair, KeyPair as _, UnparsedPublicKey, VerificationAlgorithm,
 };
-use sec1::EcPrivateKey;
+use rustls::SignatureScheme;
 use x509_parser::pem::Pem;
 use x509_parser::prelude::FromDer;
 use x509_parser::public_key::RSAPublicKey;
@@ -37,7 +35,7 @@ pub enum Error {
 
 enum Private {
     Hmac(hmac::Key),
-    Rsa(Box<RsaKeyPair>),
+    Rsa { signer: Box<dyn rustls::sign::Signer>, public: Vec<u8> },
     Ecdsa(EcdsaKeyPair),
     P521(Box<p521::ecdsa::SigningKey>),
     Ed25519(Ed25519KeyPair),
@@ -63,12 +61,15 @@ fn pem(text: &[u8]) -> Option<Vec<u8>> {
 
 /// A key on one of ring's curves, in either of the forms that openssl writes.
 fn ecdsa(algorithm: &'static EcdsaSigningAlgorithm, der: &[u8]) -> Option<Private> {
-    let inner = PrivateKeyInfoRef::try_from(der).map_or(der, |info| info.private_key.as_bytes());
-    let key = EcPrivateKey::try_from(inner).ok()?;
-    let (private, public) = (key.private_key, key.public_key?);
-    EcdsaKeyPair::from_private_key_and_public_key(algorithm, private, public, &SystemRandom::new())
-        .ok()
-        .map(Private::Ecdsa)
+    let key = quorate_tls::with_public_key(der)?;
+    EcdsaKeyPair::from_pkcs8(algorithm, key.secret_der(), &SystemRandom::new()).ok().map(Private::Ecdsa)
+}
+
+fn rsa(method: SignMethod, der: Vec<u8>) -> Option<Private> {
+    let key = quorate_tls::provider().key_provider.load_private_key(der.try_into().ok()?).ok()?;
+    let info = key.public_key()?;
+    let public = SubjectPublicKeyInfo::from_der(&info).ok()?.1.subject_public_key.data.to_vec();
+    Some(Private::Rsa { signer: key.choose_scheme(&[rsa_scheme(method)?])?, public })
 }
 
 impl Private {
@@ -91,17 +92,14 @@ impl Private {
             ES384 => ecdsa(&signature::ECDSA_P384_SHA384_FIXED_SIGNING, &der),
             ES512 => p521::SecretKey::from_der(&der).ok().map(|key| Private::P521(Box::new(key.into()))),
             EdDSA => Ed25519KeyPair::from_pkcs8_maybe_unchecked(&der).ok().map(Private::Ed25519),
-            _ => {
-                let pair = RsaKeyPair::from_pkcs8(&der).or_else(|_| RsaKeyPair::from_der(&der));
-                pair.ok().map(|pair| Private::Rsa(Box::new(pair)))
-            }
+            _ => rsa(method, der),
         }
     }
 
     fn public(&self) -> Vec<u8> {
         match self {
             Private::Hmac(_) => Vec::new(),
-            Private::Rsa(pair) => pair.public().as_ref().to_vec(),
+            Private::Rsa { public, .. } => public.clone(),
             Private::Ecdsa(pair) => pair.public_key().as_ref().to_vec(),
             Private::P521(key) => key.verifying_key().to_sec1_point(false).as_bytes().to_vec(),
             Private::Ed25519(pair) => pair.public_key().as_ref().to_vec(),
@@ -168,11 +166,7 @@ impl Keys {
         let random = SystemRandom::new();
         match self.private.as_ref()? {
             Private::Hmac(key) => Some(hmac::sign(key, message).as_ref().to_vec()),
-            Private::Rsa(pair) => {
-                let mut signed = vec![0; pair.public().modulus_len()];
-                pair.sign(rsa_padding(self.method)?, &random, message, &mut signed).ok()?;
-                Some(signed)
-            }
+            Private::Rsa { signer, .. } => signer.sign(message).ok(),
             Private::Ecdsa(pair) => pair.sign(&random, message).ok().map(|signed| signed.as_ref().to_vec()),
             Private::P521(key) => {
                 let signed: p521::ecdsa::Signature = key.try_sign(message).ok()?;
@@ -196,14 +190,14 @@ impl Keys {
     }
 }
 
-fn rsa_padding(method: SignMethod) -> Option<&'static dyn RsaEncoding> {
+fn rsa_scheme(method: SignMethod) -> Option<SignatureScheme> {
     Some(match method {
-        SignMethod::RS256 => &signature::RSA_PKCS1_SHA256,
-        SignMethod::RS384 => &signature::RSA_PKCS1_SHA384,
-        SignMethod::RS512 => &signature::RSA_PKCS1_SHA512,
-        SignMethod::PS256 => &signature::RSA_PSS_SHA256,
-        SignMethod::PS384 => &signature::RSA_PSS_SHA384,
-        SignMethod::PS512 => &signature::RSA_PSS_SHA512,
+        SignMethod::RS256 => SignatureScheme::RSA_PKCS1_SHA256,
+        SignMethod::RS384 => SignatureScheme::RSA_PKCS1_SHA384,
+        SignMethod::RS512 => SignatureScheme::RSA_PKCS1_SHA512,
+        SignMethod::PS256 => SignatureScheme::RSA_PSS_SHA256,
+        SignMethod::PS384 => SignatureScheme::RSA_PSS_SHA384,
+        SignMethod::PS512 => SignatureScheme::RSA_PSS_SHA512,
         _ => return None,
     })
 }

@@ -13,6 +13,7 @@ use http::{Method, Request, Response, StatusCode};
 use http_body_util::Full;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 
+use super::half_close::HalfClose;
 use super::stream::Begun;
 use crate::access::CommonName;
 use crate::gateway::{Gateway, Json, websocket};
@@ -40,7 +41,7 @@ impl Afterwards {
 }
 
 /// What a listener serves.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub struct Service {
     rpc: Option<Arc<Router>>,
     pages: Option<(Arc<Pages>, Surface)>,
@@ -53,6 +54,7 @@ pub struct Service {
     carries_rpc: Arc<AtomicBool>,
     /// Told of each request.
     begun: Arc<Begun>,
+    half_close: Arc<HalfClose>,
     /// Of the client's certificate.
     common_name: Option<CommonName>,
     /// The client's address.
@@ -68,36 +70,12 @@ impl Service {
 
     /// gRPC alone: a client listener beside one for HTTP, or the operator's.
     pub fn rpc(rpc: Arc<Router>) -> Service {
-        Service {
-            rpc: Some(rpc),
-            pages: None,
-            gateway: None,
-            origins: Arc::default(),
-            hosts: Arc::default(),
-            is_secure: false,
-            carries_rpc: Arc::default(),
-            begun: Arc::default(),
-            common_name: None,
-            remote: None,
-            afterwards: Afterwards::default(),
-        }
+        Service { rpc: Some(rpc), ..Service::default() }
     }
 
     /// Pages alone.
     pub fn pages(pages: Arc<Pages>, surface: Surface) -> Service {
-        Service {
-            rpc: None,
-            pages: Some((pages, surface)),
-            gateway: None,
-            origins: Arc::default(),
-            hosts: Arc::default(),
-            is_secure: false,
-            carries_rpc: Arc::default(),
-            begun: Arc::default(),
-            common_name: None,
-            remote: None,
-            afterwards: Afterwards::default(),
-        }
+        Service { pages: Some((pages, surface)), ..Service::default() }
     }
 
     /// Serves JSON beside the pages, if there is a gateway.
@@ -116,8 +94,14 @@ impl Service {
     }
 
     /// For one connection, with TLS or without; the switch is set when it carries gRPC.
-    pub(super) fn of_connection(self, is_secure: bool, carries_rpc: Arc<AtomicBool>, begun: Arc<Begun>) -> Service {
-        Service { is_secure, carries_rpc, begun, afterwards: Afterwards::default(), ..self }
+    pub(super) fn of_connection(
+        self,
+        is_secure: bool,
+        carries_rpc: Arc<AtomicBool>,
+        begun: Arc<Begun>,
+        half_close: Arc<HalfClose>,
+    ) -> Service {
+        Service { is_secure, carries_rpc, begun, half_close, afterwards: Afterwards::default(), ..self }
     }
 
     /// What the connection of this service does after HTTP.
@@ -171,9 +155,11 @@ impl hyper::service::Service<Request<Incoming>> for Service {
             }
             return Answering::Rpc(rpc.call_from(self.remote.clone(), request));
         }
+        let delay = self.half_close.delay();
         let moved = moved(request.method(), request.uri(), self.gateway.is_some());
         if let Some(page) = self.refuse_host(&request).or_else(|| unescape(request.uri_mut())) {
             return Answering::Http(Box::pin(async move {
+                let _delay = delay;
                 discard(&mut request.into_body()).await;
                 page.map(Answer::Page)
             }));
@@ -185,7 +171,10 @@ impl hyper::service::Service<Request<Incoming>> for Service {
         }
         let is_named = self.common_name.as_ref().is_some_and(|name| !name.0.is_empty());
         let (pages, origins, afterwards) = (self.pages.clone(), self.origins.clone(), self.afterwards());
+        // As in etcd, the end of the input cancels a call through the gateway.
+        let delay = gateway.is_none().then_some(delay);
         Answering::Http(Box::pin(async move {
+            let _delay = delay;
             let Some((pages, surface)) = pages else {
                 let mut page = Response::new(Full::new(Bytes::from_static(b"only gRPC is served here\n")));
                 *page.status_mut() = StatusCode::NOT_FOUND;

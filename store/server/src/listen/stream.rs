@@ -10,11 +10,12 @@ use std::task::{Context, Poll, ready};
 use nix::sys::socket::{MsgFlags, recv};
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::{TcpStream, UnixStream};
-use tokio_rustls::server::TlsStream;
 
+use super::half_close::HalfClose;
 use super::socket::canonical;
 use crate::access::CommonName;
 use crate::metrics::Metrics;
+use crate::tls::server_name::Accepted;
 
 pub enum Stream {
     Tcp(TcpStream),
@@ -40,9 +41,9 @@ impl Moved {
     }
 }
 
-pub enum Transport {
+pub(super) enum Transport {
     Plain(Stream),
-    Tls(Box<TlsStream<Stream>>),
+    Tls(Box<Accepted<Stream>>),
 }
 
 impl Transport {
@@ -50,7 +51,7 @@ impl Transport {
     pub fn remote(&self) -> String {
         match self {
             Transport::Plain(stream) => stream.remote(),
-            Transport::Tls(stream) => stream.get_ref().0.remote(),
+            Transport::Tls(stream) => stream.get_ref().0.get_ref().remote(),
         }
     }
 
@@ -66,12 +67,13 @@ impl Transport {
 }
 
 /// Counts what passes while `rpc` is set.
-pub struct Counted {
+pub(super) struct Counted {
     transport: Transport,
     /// Whether anything was written.
     has_spoken: bool,
     rpc: Arc<AtomicBool>,
     begun: Arc<Begun>,
+    half_close: Arc<HalfClose>,
     metrics: Arc<Metrics>,
 }
 
@@ -134,7 +136,22 @@ impl Counted {
     /// The counting transport, its switch, and what is known of the connection's begin.
     pub fn new(transport: Transport, metrics: Arc<Metrics>) -> (Counted, Arc<AtomicBool>, Arc<Begun>) {
         let (rpc, begun) = (Arc::new(AtomicBool::new(false)), Arc::new(Begun::default()));
-        (Counted { transport, has_spoken: false, rpc: rpc.clone(), begun: begun.clone(), metrics }, rpc, begun)
+        (
+            Counted {
+                transport,
+                has_spoken: false,
+                rpc: rpc.clone(),
+                begun: begun.clone(),
+                half_close: Arc::default(),
+                metrics,
+            },
+            rpc,
+            begun,
+        )
+    }
+
+    pub fn half_close(&self) -> Arc<HalfClose> {
+        self.half_close.clone()
     }
 
     fn sent(&mut self, bytes: usize) {
@@ -192,6 +209,9 @@ impl AsyncRead for Counted {
         let before = buf.filled().len();
         ready!(Pin::new(&mut this.transport).poll_read(cx, buf))?;
         let bytes = buf.filled().len() - before;
+        if bytes == 0 {
+            ready!(this.half_close.poll_end(cx));
+        }
         if this.rpc.load(Ordering::Relaxed) {
             this.metrics.network.client_received_bytes.inc_by(bytes as u64);
         }

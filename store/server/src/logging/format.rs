@@ -45,6 +45,10 @@ impl Line {
         self.fields.push((name, value));
     }
 
+    pub fn message(&self) -> &str {
+        &self.message
+    }
+
     pub fn level(&self) -> &'static str {
         self.level
     }

@@ -15,13 +15,13 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream, UnixStream};
 use tokio_rustls::TlsAcceptor;
 
-use super::failing::Failing;
 use super::handshake::{self, Acceptance, Channel, FEATURE_LEVEL, Hello};
 use super::line::Line;
 use super::receive::{self, Sender};
 use super::socket::Socket;
 use super::{Hangup, IncomingSnapshot, Local, Peers, Stream, lifeline};
 use crate::listen::{self, SocketFile};
+use crate::logging::RateLimit;
 
 /// TLS and the handshake must be through by then.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -53,7 +53,7 @@ impl Door {
 /// Accepts peers on one listener until it is dropped. `tls` says whether the listener's URL is https.
 pub async fn serve(door: Door, tls: bool, peers: Peers) {
     // Who is not taken calls again and again.
-    let failing = Arc::new(Mutex::new(Failing::default()));
+    let failing = Arc::new(Mutex::new(RateLimit::default()));
     loop {
         let (caller, remote) = match door.accept().await {
             Ok(accepted) => accepted,
@@ -68,7 +68,7 @@ pub async fn serve(door: Door, tls: bool, peers: Peers) {
         tokio::spawn(async move {
             let Err(error) = connection(caller, tls, &peers).await else { return };
             let mut failing = failing.lock().unwrap_or_else(PoisonError::into_inner);
-            if failing.is_news(&error.to_string(), Instant::now()) {
+            if failing.allows(&error.to_string(), Instant::now()) {
                 tracing::warn!(%remote, %error, "a peer's connection ended");
             }
         });

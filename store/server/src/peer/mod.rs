@@ -8,7 +8,6 @@
 //! Every queue is bounded; what does not fit is dropped and reported to raft as unreachable, which is what raft expects of a network.
 
 mod connection;
-mod failing;
 mod frame;
 pub mod handshake;
 mod incoming;

@@ -9,12 +9,12 @@ use quorate_core::membership::Path;
 use tokio::sync::watch;
 
 use super::connection::{self, Connected, connect};
-use super::failing::Failing;
 use super::handshake::{self, Channel, PROTOCOL_BOTH_WAYS};
 use super::line::Line;
 use super::receive::{self, Sender};
 use super::route::Route;
 use super::{Hangup, Peers};
+use crate::logging::RateLimit;
 
 /// Between two tries to connect.
 const RETRY: Duration = Duration::from_millis(100);
@@ -34,13 +34,13 @@ pub(super) async fn run(peers: Peers, id: MemberId, urls: watch::Receiver<Vec<St
 }
 
 async fn keep_connected(peers: &Peers, id: MemberId, urls: &watch::Receiver<Vec<String>>, route: &Arc<Route>) {
-    let mut failing = Failing::default();
+    let mut failing = RateLimit::default();
     for turn in 0_usize.. {
         let Some(url) = at(&urls.borrow(), turn) else { return };
         let remote = format!("{id:x}");
         match connect(peers.local(), id, &url, Channel::Frames).await {
             Ok(connected) => {
-                failing = Failing::default();
+                failing = RateLimit::default();
                 peers.local().note_disk_refusal(id, None);
                 peers.local().note_removal(id, false);
                 tracing::info!(remote, name = peers.name(id), url, "established connection to peer");
@@ -54,7 +54,7 @@ async fn keep_connected(peers: &Peers, id: MemberId, urls: &watch::Receiver<Vec<
             }
             Err(error) => {
                 note_verdict(peers, id, &error);
-                if failing.is_news(&error.to_string(), Instant::now()) {
+                if failing.allows(&error.to_string(), Instant::now()) {
                     let (name, help) = (peers.name(id), error.remedy(id));
                     let meanwhile = if route.path().is_some() {
                         "it is reached over the connection that it opened"

@@ -18,13 +18,13 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
-use super::failing::Failing;
 use super::handshake::Channel;
 use super::schedule::{self, Schedule, Transfer};
 use super::{IncomingSnapshot, Peers, Stream, connect};
 use crate::backend::Backend;
 use crate::directory::Directory;
 use crate::inbox::{Inbox, Input};
+use crate::logging::RateLimit;
 use crate::snapshot::{
     self, CHUNK_BYTES_MAX, Chunk, Incoming, MANIFEST_BYTES_MAX, Manifest, Outgoing, Progress, Received,
 };
@@ -93,7 +93,7 @@ struct State {
     /// What arrived and waits for raft to take it, in order; raft may still take one when the next has arrived.
     received: VecDeque<Received>,
     /// Raft tries again at every heartbeat, for as long as a follower has no room for the snapshot.
-    failing: Failing,
+    failing: RateLimit,
 }
 
 impl Snapshots {
@@ -115,7 +115,7 @@ impl Snapshots {
 
     /// Whether to log the error.
     fn is_news(&self, error: &Error) -> bool {
-        self.state().failing.is_news(&error.to_string(), Instant::now())
+        self.state().failing.allows(&error.to_string(), Instant::now())
     }
 
     /// Builds a snapshot on a thread of its own, and reports it. A full disk is waited out.

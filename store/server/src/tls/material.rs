@@ -4,8 +4,7 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use quorate_tls::{AsGo, ShortKey};
-use rustls::RootCertStore;
+use quorate_tls::{AsGo, Roots, ShortKey};
 use rustls::client::danger::ServerCertVerifier;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
@@ -111,8 +110,8 @@ fn warn_of_open_key(path: &Path) {
 }
 
 /// The CAs of a file. Among `many`, as a system has them, one that cannot be used is passed over.
-pub(super) fn roots(path: &Path, trusted: &[CertificateDer<'static>], many: bool) -> Result<RootCertStore, Error> {
-    let mut roots = RootCertStore::empty();
+pub(super) fn roots(path: &Path, trusted: &[CertificateDer<'static>], many: bool) -> Result<Roots, Error> {
+    let mut roots = Roots::default();
     for certificate in trusted {
         match roots.add(certificate.clone()) {
             Err(error) if !many => return Err(Error::Ca { path: path.to_owned(), reason: error.to_string() }),
@@ -129,7 +128,7 @@ fn verifiers(files: &Files, path: &Path, bytes: &[u8], provider: &Arc<CryptoProv
     if let Some(reason) = trusted.iter().filter(|_| !many).find_map(|certificate| ShortKey::of(certificate)) {
         tracing::warn!(path = %path.display(), %reason, "a CA vouches for nobody");
     }
-    let roots = Arc::new(roots(path, &trusted, many)?);
+    let roots = roots(path, &trusted, many)?;
     let of_clients = AsGo::of_clients(roots.clone(), provider.clone());
     let of_servers = AsGo::of_servers(roots, provider.clone());
     Ok(Verifiers {

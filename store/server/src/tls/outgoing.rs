@@ -23,7 +23,7 @@ pub fn client(pair: Option<&Pair>, ca: Option<&Path>, any_server: bool) -> Resul
         true => builder.dangerous().with_custom_certificate_verifier(Arc::new(AnyServer::new(algorithms))),
         false => {
             let ca = ca.ok_or(Error::NoCa)?;
-            let roots = Arc::new(roots(ca, &certificates("CA", ca, &read("CA", ca)?)?, true)?);
+            let roots = roots(ca, &certificates("CA", ca, &read("CA", ca)?)?, true)?;
             let verifier = AsGo::of_servers(roots, provider.clone());
             let verifier = verifier.map_err(|error| Error::Ca { path: ca.to_owned(), reason: error.to_string() })?;
             builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier))

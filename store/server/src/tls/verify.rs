@@ -1,15 +1,17 @@
 //! Verifies the other side with the CA in use, and the names that a plane asks for.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
-use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
+use x509_parser::prelude::{FromDer, X509Certificate};
 
 use super::live::Live;
 use super::material::Verifiers;
+use super::server_name;
 use crate::config::tls::Files;
 
 /// Lets in only clients with a certificate of the CA.
@@ -52,13 +54,7 @@ fn check_names(files: &Files, certificate: &CertificateDer<'_>) -> Result<(), Er
         .iter_common_name()
         .filter_map(|name| name.as_str().ok())
         .any(|name| files.allowed_common_names.iter().any(|allowed| allowed == name));
-    let alternative = parsed.subject_alternative_name().ok().flatten();
-    let hostname = alternative.iter().flat_map(|names| &names.value.general_names).any(|name| match name {
-        GeneralName::DNSName(name) => files.allowed_hostnames.iter().any(|allowed| covers(name, allowed)),
-        GeneralName::IPAddress(bytes) => address(bytes)
-            .is_some_and(|address| files.allowed_hostnames.iter().any(|allowed| allowed.parse() == Ok(address))),
-        _ => false,
-    });
+    let hostname = files.allowed_hostnames.iter().any(|allowed| quorate_tls::has_hostname(certificate, allowed));
     if common_name || hostname {
         return Ok(());
     }
@@ -66,32 +62,16 @@ fn check_names(files: &Files, certificate: &CertificateDer<'_>) -> Result<(), Er
     Err(CertificateError::ApplicationVerificationFailure.into())
 }
 
-/// Whether a name of a certificate, which may begin with `*.`, stands for a host.
-fn covers(name: &str, host: &str) -> bool {
-    match name.strip_prefix("*.") {
-        Some(domain) => host.split_once('.').is_some_and(|(_, rest)| rest.eq_ignore_ascii_case(domain)),
-        None => name.eq_ignore_ascii_case(host),
-    }
-}
-
-fn address(bytes: &[u8]) -> Option<std::net::IpAddr> {
-    match bytes.len() {
-        4 => <[u8; 4]>::try_from(bytes).ok().map(Into::into),
-        16 => <[u8; 16]>::try_from(bytes).ok().map(Into::into),
-        _ => None,
-    }
-}
-
-/// What rustls asks alike of those who verify clients and of those who verify servers.
+/// The methods that both verifier traits of rustls have. `$signed` returns the bytes that the other side has signed in TLS 1.2.
 macro_rules! signatures {
-    ($verifier:ident) => {
+    ($verifier:ident, $signed:expr) => {
         fn verify_tls12_signature(
             &self,
             message: &[u8],
             cert: &CertificateDer<'_>,
             dss: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
-            with(&self.0, |ca| ca.$verifier.verify_tls12_signature(message, cert, dss))
+            with(&self.0, |ca| ca.$verifier.verify_tls12_signature(&$signed(message), cert, dss))
         }
 
         fn verify_tls13_signature(
@@ -130,7 +110,7 @@ impl ClientCertVerifier for ClientVerifier {
         Ok(verified)
     }
 
-    signatures!(of_clients);
+    signatures!(of_clients, server_name::original);
 }
 
 impl ServerCertVerifier for ServerVerifier {
@@ -152,5 +132,5 @@ impl ServerCertVerifier for ServerVerifier {
         Ok(verified)
     }
 
-    signatures!(of_servers);
+    signatures!(of_servers, Cow::Borrowed);
 }

@@ -5,6 +5,7 @@
 mod alone;
 mod backup;
 mod beside_etcd;
+mod certificates;
 mod client;
 mod counts;
 mod downgrade;
@@ -20,6 +21,7 @@ mod stream_failures;
 mod tls;
 #[path = "../common/tools.rs"]
 mod tools;
+mod transport;
 mod users;
 mod watch_memory;
 mod watchers;

@@ -70,6 +70,10 @@ impl Server {
         Server::start(&tool_path("etcd"), "http", flags, new_folder())
     }
 
+    pub fn etcd_tls(flags: &[&str]) -> Server {
+        Server::start(&tool_path("etcd"), "https", flags, new_folder())
+    }
+
     /// One that may have so many files open: a soft limit, and a hard one.
     pub fn quorate_with_files(soft: u64, hard: u64) -> Server {
         let mut command = Command::new("prlimit");

@@ -1,6 +1,6 @@
-//! HTTP/2 as a client that breaks its rules writes it: frames in the order that they are asked for, and nothing is read.
+//! HTTP/2 as a client that breaks its rules writes it: frames in the order that they are asked for.
 
-use tokio::io::AsyncWriteExt;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
@@ -20,15 +20,19 @@ pub struct Call(TcpStream);
 
 impl Call {
     pub async fn open(address: &str, path: &str) -> Call {
+        Call::open_with(address, path, address, &[]).await
+    }
+
+    pub async fn open_with(address: &str, path: &str, authority: &str, more: &[(&str, &str)]) -> Call {
         let headers = [
             (":method", "POST"),
             (":scheme", "http"),
             (":path", path),
-            (":authority", address),
+            (":authority", authority),
             ("content-type", "application/grpc"),
             ("te", "trailers"),
         ];
-        let block = headers.iter().flat_map(|(name, value)| literal(name, value)).collect::<Vec<u8>>();
+        let block = headers.iter().chain(more).flat_map(|(name, value)| literal(name, value)).collect::<Vec<u8>>();
         let opening = [PREFACE, &frame(SETTINGS, 0, 0, &[]), &frame(HEADERS, END_HEADERS, 1, &block)].concat();
         let mut call = Call(TcpStream::connect(address).await.unwrap());
         call.write(&opening).await;
@@ -46,6 +50,19 @@ impl Call {
     /// As `send`, and nothing more comes.
     pub async fn send_last(&mut self, data: &[u8]) {
         self.write(&frame(DATA, END_STREAM, 1, data)).await;
+    }
+
+    /// Whether the server sends a message before it ends the stream or the connection.
+    pub async fn has_response(&mut self) -> bool {
+        let mut header = [0; 9];
+        while self.0.read_exact(&mut header).await.is_ok() {
+            let [a, b, c, kind, flags, ..] = header;
+            if matches!((kind, flags & END_STREAM), (DATA | RST_STREAM, _) | (HEADERS, END_STREAM)) {
+                return kind == DATA;
+            }
+            self.0.read_exact(&mut vec![0; u32::from_be_bytes([0, a, b, c]) as usize]).await.unwrap();
+        }
+        false
     }
 
     pub async fn reset(&mut self, code: u32) {
