@@ -5,12 +5,16 @@
 //! `make fuzz` runs them under libFuzzer; `tests/targets.rs` runs them over their seeds and a fixed set of mutations.
 
 mod backups;
+mod clients;
 mod commands;
 mod log;
+mod objects;
 mod people;
 mod rows;
 mod snapshots;
 mod wire;
+
+use quorate::fuzzing;
 
 /// A decoder under test.
 pub struct Target {
@@ -23,19 +27,30 @@ pub struct Target {
 }
 
 /// Every target, by name.
-pub const TARGETS: [Target; 12] = [
+pub const TARGETS: [Target; 18] = [
     Target { name: "apply", reads: "batches of commands, applied", run: commands::apply, seeds: commands::seeds },
     Target { name: "arguments", reads: "flags and environment", run: people::arguments, seeds: people::argument_seeds },
     Target { name: "backup", reads: "etcd's database files", run: backups::run, seeds: backups::seeds },
     Target { name: "change", reads: "membership changes", run: commands::change, seeds: commands::change_seeds },
     Target { name: "commands", reads: "batches of commands", run: commands::batch, seeds: commands::seeds },
+    Target { name: "config", reads: "configuration files", run: fuzzing::config_file, seeds: people::config_seeds },
+    Target {
+        name: "connection",
+        reads: "TLS server names, HTTP/2 authorities",
+        run: fuzzing::connection,
+        seeds: clients::connection_seeds,
+    },
     Target { name: "frame", reads: "peer frames, raft messages", run: wire::frame, seeds: wire::frame_seeds },
     Target { name: "hello", reads: "peer handshakes", run: wire::hello, seeds: wire::hello_seeds },
+    Target { name: "json", reads: "gateway requests", run: fuzzing::json, seeds: clients::json_seeds },
+    Target { name: "jwt", reads: "JSON web tokens", run: clients::jwt, seeds: clients::jwt_seeds },
     Target { name: "manifest", reads: "snapshot manifests, chunks", run: snapshots::run, seeds: snapshots::seeds },
     Target { name: "member", reads: "member-local files", run: people::member_file, seeds: people::member_seeds },
+    Target { name: "object", reads: "objects of backups", run: quorate_backup::fuzzing::object, seeds: objects::seeds },
     Target { name: "rows", reads: "rows of the database", run: rows::run, seeds: rows::seeds },
     Target { name: "txn", reads: "transactions as text", run: people::transaction, seeds: people::transaction_seeds },
     Target { name: "wal", reads: "WAL segments", run: log::run, seeds: log::seeds },
+    Target { name: "websocket", reads: "WebSocket frames", run: fuzzing::websocket, seeds: clients::websocket_seeds },
 ];
 
 /// The target of this name.

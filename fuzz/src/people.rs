@@ -30,6 +30,11 @@ pub fn argument_seeds() -> Vec<Vec<u8>> {
     .to_vec()
 }
 
+pub fn config_seeds() -> Vec<Vec<u8>> {
+    let text = "\u{feff}.a: &a {cert-file: c}\nName: !x m\nsnapshot-count: 1e4\ngrpc-keepalive-interval: 5\nlog-outputs: [a]\npeer-transport-security: {<<: [*a], auto-tls: on}\n";
+    vec![text.into(), text.encode_utf16().flat_map(u16::to_le_bytes).collect()]
+}
+
 /// A member file that is read is written as one that reads the same.
 pub fn member_file(data: &[u8]) {
     let Ok(member) = serde_json::from_slice::<Member>(data) else { return };

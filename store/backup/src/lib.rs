@@ -20,6 +20,8 @@ pub mod create;
 pub mod cut;
 mod error;
 pub mod follow;
+#[doc(hidden)]
+pub mod fuzzing;
 pub mod history;
 pub mod late;
 pub mod log;

@@ -7,7 +7,7 @@ mod build;
 mod compaction;
 mod discovery;
 mod error;
-mod file;
+pub(crate) mod file;
 mod help;
 mod parse;
 mod planes;

@@ -5,8 +5,8 @@
 //! comes back. Who calls is told by a token in the header `Authorization`. `websocket` does the same for requests and answers that are messages.
 
 mod answer;
-mod decode;
-mod pieces;
+pub(crate) mod decode;
+pub(crate) mod pieces;
 mod request;
 mod routes;
 pub mod websocket;
@@ -22,9 +22,10 @@ use tonic::Status;
 
 pub use answer::Json;
 
+use crate::access::Credentials;
 use crate::http::discard;
-use crate::memory::Part;
-use crate::rpc::{Router, message_bytes_max};
+use crate::memory::{Budget, Part, Share, Upload};
+use crate::rpc::{Router, is_always_admitted, keeps_reservation, message_bytes_max};
 use crate::store::Store;
 use request::Text;
 use routes::{Route, Routes};
@@ -59,6 +60,10 @@ impl Gateway {
         self.store.access().takes_names()
     }
 
+    pub(crate) fn budget(&self) -> &Arc<Budget> {
+        self.store.budget()
+    }
+
     /// Answers one request.
     pub async fn answer(&self, request: Request<Incoming>) -> Response<Json> {
         let (parts, body) = request.into_parts();
@@ -87,10 +92,12 @@ impl Gateway {
     async fn call(&self, route: &Route, metadata: HeaderMap, body: impl Text) -> Result<Response<Json>, Status> {
         let (budget, json_bytes_max) = (self.store.budget(), self.json_bytes_max());
         let charge = || budget.charge(Part::Requests, 0);
+        let mut upload = Upload::new();
         let messages = match route.client_streams {
             true => request::stream(body, route.input.clone(), json_bytes_max, charge()),
-            false => request::single(body, &route.input, json_bytes_max, &charge()).await?,
+            false => request::single(body, &route.input, json_bytes_max, &charge(), &mut upload).await?,
         };
+        let _reservation = upload.finish().filter(|_| keeps_reservation(route.method));
         let mut call = Request::new(messages);
         *call.method_mut() = Method::POST;
         *call.uri_mut() = http::Uri::from_static(route.method);
@@ -107,11 +114,12 @@ impl Gateway {
         }
     }
 
-    /// What is known of a call before its body is read. Streams are admitted by the router: keep-alives and watches always are.
+    /// What is known of a call before its body is read.
     fn admit(&self, parts: &Parts) -> Result<(&Route, HeaderMap), Status> {
         let route = self.route(&parts.method, parts.uri.path())?;
         let metadata = request::metadata(&parts.headers)?;
-        if !route.client_streams && !self.store.budget().admits() {
+        Share::current().inspect(|share| self.store.classify(share, Credentials::of_call(parts).as_ref()));
+        if !is_always_admitted(route.method) && !self.store.budget().admits() {
             return Err(quorate_api::Error::RequestTooManyRequests.into());
         }
         Ok((route, metadata))

@@ -26,6 +26,8 @@ pub mod descriptors;
 pub mod directory;
 pub mod driver;
 pub mod fatal;
+#[doc(hidden)]
+pub mod fuzzing;
 pub mod gateway;
 pub mod http;
 pub mod inbox;

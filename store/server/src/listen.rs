@@ -15,7 +15,8 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use futures::future::OptionFuture;
+use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
@@ -30,6 +31,7 @@ pub use socket::{Listener, SocketFile, bind_port, canonical, in_order};
 
 use crate::config::{Keepalive, Url};
 use crate::descriptors;
+use crate::memory::{Budget, Share};
 use crate::metrics::Metrics;
 use crate::rewrite::Rewritten;
 use crate::tls::server_name;
@@ -56,7 +58,7 @@ const HEADER_BYTES_MAX: u32 = 16 << 20;
 /// is read.
 const HEADER_LINES_MAX: usize = 1_000;
 
-/// What a client may send on a connection before it is read. h2 closes a connection whose small unread frames exceed half of it,
+/// What a client may send on a connection without a memory budget before it is read. h2 closes a connection whose small unread frames exceed half of it,
 /// which a burst of thousands of requests on one connection must not reach.
 const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
 
@@ -118,7 +120,7 @@ impl Server {
     pub fn serve(&self, listener: Listener, service: Service) {
         tracing::info!(url = %listener.url(), "serving client traffic");
         let acceptor = Acceptor {
-            builder: builder(&self.settings),
+            builder: builder(&self.settings, service.budget()),
             header_timeout: self.settings.header_timeout,
             metrics: self.metrics.clone(),
             connections: self.connections.clone(),
@@ -144,8 +146,18 @@ impl Server {
     }
 }
 
-fn builder(settings: &Settings) -> Builder<TokioExecutor> {
-    let mut builder = Builder::new(TokioExecutor::new());
+/// Runs the streams of an HTTP/2 connection in the scope of its share.
+#[derive(Clone)]
+struct Executor;
+
+impl<F: Future<Output: Send> + Send + 'static> hyper::rt::Executor<F> for Executor {
+    fn execute(&self, stream: F) {
+        tokio::spawn(Share::scope(Share::current(), stream));
+    }
+}
+
+fn builder(settings: &Settings, budget: Option<&Arc<Budget>>) -> Builder<Executor> {
+    let mut builder = Builder::new(Executor);
     // HTTP/1 must always send pieces as they are, whatever the connection reports (`Counted`). Otherwise it would copy each one into a
     // buffer that no budget counts.
     builder
@@ -171,13 +183,19 @@ fn builder(settings: &Settings) -> Builder<TokioExecutor> {
         .keep_alive_timeout(settings.keepalive.timeout)
         // gRPC has no use for the date, and it is in every answer.
         .auto_date_header(false);
+    if let Some(budget) = budget {
+        builder
+            .http2()
+            .initial_stream_window_size(u32::try_from(budget.stream_window_bytes()).ok())
+            .initial_connection_window_size(u32::try_from(budget.connection_window_bytes()).ok());
+    }
     builder
 }
 
 /// What one listener's connections share.
 #[derive(Clone)]
 struct Acceptor {
-    builder: Builder<TokioExecutor>,
+    builder: Builder<Executor>,
     header_timeout: Duration,
     metrics: Arc<Metrics>,
     connections: Arc<Semaphore>,
@@ -193,6 +211,13 @@ impl Acceptor {
     async fn run(self, listener: Listener) {
         let (plain, tls) = (listener.serves_plain(), listener.tls().cloned().map(TlsAcceptor::from));
         loop {
+            if self.connections.available_permits() == 0 && crate::logging::allows_client("", "connection limit") {
+                let limit = descriptors::connections();
+                tracing::warn!(
+                    limit,
+                    "too many client connections: new ones wait. Raise the limit of open files (LimitNOFILE)"
+                );
+            }
             let accept = async {
                 let permit = self.connections.clone().acquire_owned().await.expect("it is never closed");
                 (permit, listener.accept().await)
@@ -247,7 +272,13 @@ impl Acceptor {
         let _counted = self.drain.connected();
         let connected = &self.metrics.network.client_connections;
         connected.inc();
-        self.http(transport).await;
+        let registration = self.service.budget().map(|budget| budget.connect(transport.remote().into()));
+        let share = registration.as_ref().map(|registration| &registration.share);
+        tokio::select! {
+            biased;
+            () = Share::scope(share.cloned(), self.http(transport)) => {}
+            Some(()) = OptionFuture::from(share.map(|share| share.evicted())) => {}
+        }
         connected.dec();
     }
 

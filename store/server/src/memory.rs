@@ -1,26 +1,31 @@
 //! One budget of memory for what others make this member hold: requests in flight, answers being built and sent, events that wait for
 //! slow watchers, frames that wait for peers.
 //!
-//! What is under way is only counted, never cut off half-way; when the budget is full, new requests are refused (`rpc/router`) and
-//! streams take no more events (`watch_hub`): they read them from the log later. So it is passed by what was admitted before, at most. A list is
-//! refused while it is read, when it does not fit (`Room`). Requests always have a quarter of it, however much is held for watchers: to refuse them
-//! would free none of that.
+//! Each client connection has a `share`. Large requests (`uploads`) and reads (`reads`) wait for memory, and stalled `connections` are closed
+//! to free it. A request is rejected only if its own connection holds too much. Watch streams take no more events while the budget is full
+//! (`watch_hub`), and read them from the log later. Requests always have a quarter of the budget, however much is held for watchers.
+//!
 //! What has a bound of its own and does not grow with clients is not counted: RocksDB and the recent values beside it, the log's tail, the ring of
 //! recent events. The index for counts and the versions for watchers have bounds, too, but they are counted, because they grow with the keys.
 
 mod accounts;
+mod connections;
+mod limit;
+mod reads;
+mod share;
+mod uploads;
 
-use std::path::Path;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 pub(crate) use accounts::Account;
 use accounts::Accounts;
-
-/// The default is this part of the memory that the process may use: the rest is RocksDB's, the page cache's and everybody else's.
-const DEFAULT_PART: usize = 4;
-/// The default on the smallest machine.
-const DEFAULT_BYTES_MIN: usize = 64 << 20;
+use connections::Connections;
+pub(crate) use limit::DEFAULT_BYTES_MIN;
+pub use limit::default_part_bytes;
+pub(crate) use share::{Counter, Share, Tally};
+use uploads::Pools;
+pub(crate) use uploads::{Reservation, Upload};
 
 /// What a turn reads for its answers may take this part, also when the budget is full: their calls were admitted before.
 const ANSWERS_PART: usize = 4;
@@ -82,13 +87,24 @@ pub struct Budget {
     bytes_max: usize,
     accounts: Accounts,
     refused: AtomicU64,
+    connections: Connections,
+    uploads: Pools,
+    /// The queue of connections whose large reads wait for memory that others hold.
+    large_reads: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl Budget {
     /// `bytes_max` 0 = the default of this machine.
     pub fn new(bytes_max: usize) -> Arc<Budget> {
         let bytes_max = if bytes_max == 0 { default_part_bytes() } else { bytes_max };
-        Arc::new(Budget { bytes_max, accounts: Accounts::new(bytes_max), refused: AtomicU64::new(0) })
+        Arc::new(Budget {
+            bytes_max,
+            accounts: Accounts::new(bytes_max),
+            refused: AtomicU64::new(0),
+            connections: Connections::default(),
+            uploads: Pools::new(bytes_max),
+            large_reads: Arc::default(),
+        })
     }
 
     pub fn bytes_max(&self) -> usize {
@@ -102,8 +118,12 @@ impl Budget {
 
     /// Bytes that may be charged before it is full.
     pub fn left(&self) -> usize {
-        let watchers = self.charged_for(true).min(self.bytes_max - self.bytes_max / KEPT_FROM_WATCHERS_PART);
-        (self.bytes_max - watchers).saturating_sub(self.charged_for(false))
+        self.available().saturating_sub(self.charged_for(false))
+    }
+
+    /// The part of the budget that watchers leave to others.
+    fn available(&self) -> usize {
+        self.bytes_max.saturating_sub(self.charged_for(true)).max(self.bytes_max / KEPT_FROM_WATCHERS_PART)
     }
 
     fn charged_for(&self, watchers: bool) -> usize {
@@ -135,13 +155,20 @@ impl Budget {
         self.accounts.charged_at_most() >= bytes && self.bytes_max - self.left() >= bytes
     }
 
-    /// Whether something new may begin; what is refused is counted.
+    /// Whether a new request of the current connection is accepted. A rejection is counted and logged.
     pub fn admits(&self) -> bool {
-        let admits = !self.is_full();
+        let share = Share::current();
+        let admits = share.as_ref().map_or_else(|| !self.is_full(), |share| share.admits());
         if !admits {
-            self.refused.fetch_add(1, Ordering::Relaxed);
+            self.reject(share.as_ref());
         }
         admits
+    }
+
+    fn reject(&self, share: Option<&Arc<Share>>) -> quorate_api::Error {
+        self.refused.fetch_add(1, Ordering::Relaxed);
+        share.inspect(|share| share.log_rejection("the connection has used up its share of --memory-budget-bytes"));
+        quorate_api::Error::RequestTooManyRequests
     }
 
     /// What was refused since the start.
@@ -164,42 +191,65 @@ impl Budget {
 #[derive(Debug)]
 pub struct Charge {
     account: Arc<Account>,
+    share: Option<Arc<Share>>,
     part: Part,
     bytes: AtomicUsize,
 }
 
 impl Charge {
+    /// Also counts towards the share of the current connection.
     pub(crate) fn to(account: &Arc<Account>, part: Part, bytes: usize) -> Charge {
-        account.change(part, 0, bytes);
-        Charge { account: Arc::clone(account), part, bytes: AtomicUsize::new(bytes) }
+        Charge::of(Counter::of(part).and_then(|_| Share::current()), account, part, bytes)
+    }
+
+    fn of(share: Option<Arc<Share>>, account: &Arc<Account>, part: Part, bytes: usize) -> Charge {
+        let charge = Charge { account: Arc::clone(account), share, part, bytes: AtomicUsize::new(bytes) };
+        charge.change(0, bytes);
+        charge
+    }
+
+    fn change(&self, before: usize, now: usize) {
+        self.account.change(self.part, before, now);
+        if let Some((share, counter)) = self.share.as_ref().zip(Counter::of(self.part)) {
+            share.change(counter, before, now);
+        }
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes.load(Ordering::Relaxed)
+    }
+
+    /// Marks these bytes as waiting for the client to read them.
+    pub(crate) fn unsent(&self) -> Option<Tally> {
+        self.share.clone().map(|share| share.tally(Counter::UnsentBytes, self.bytes()))
     }
 
     pub fn add(&self, bytes: usize) {
         self.bytes.fetch_add(bytes, Ordering::Relaxed);
-        self.account.change(self.part, 0, bytes);
+        self.change(0, bytes);
     }
 
     /// Takes back bytes that were added.
     pub fn take(&self, bytes: usize) {
         self.bytes.fetch_sub(bytes, Ordering::Relaxed);
-        self.account.change(self.part, bytes, 0);
+        self.change(bytes, 0);
     }
 
     /// From now on so many.
     pub fn set(&self, bytes: usize) {
         let before = self.bytes.swap(bytes, Ordering::Relaxed);
-        self.account.change(self.part, before, bytes);
+        self.change(before, bytes);
     }
 
     /// Counts what was promised to an answer as held by the answer from now on.
     pub fn kept(self) -> Charge {
-        Charge::to(&self.account, Part::Answers, self.bytes.load(Ordering::Relaxed))
+        Charge::of(self.share.clone(), &self.account, Part::Answers, self.bytes())
     }
 }
 
 impl Drop for Charge {
     fn drop(&mut self) {
-        self.account.change(self.part, *self.bytes.get_mut(), 0);
+        self.change(self.bytes(), 0);
     }
 }
 
@@ -214,6 +264,9 @@ pub struct Room {
     /// Begins with the second step.
     charge: OnceLock<Charge>,
     part: Part,
+    share: Option<Arc<Share>>,
+    is_deferrable: AtomicBool,
+    is_deferred: AtomicBool,
 }
 
 /// More than a single key takes, by default.
@@ -228,7 +281,29 @@ pub const HELD_TIMES: usize = 2;
 
 impl Room {
     pub fn new(budget: &Arc<Budget>) -> Room {
-        Room { budget: budget.clone(), held: AtomicUsize::new(0), charge: OnceLock::new(), part: Part::Answers }
+        Room {
+            budget: budget.clone(),
+            held: AtomicUsize::new(0),
+            charge: OnceLock::new(),
+            part: Part::Answers,
+            share: Share::current(),
+            is_deferrable: AtomicBool::new(false),
+            is_deferred: AtomicBool::new(false),
+        }
+    }
+
+    /// Makes the read fail at its first step if large reads of its connection must wait. The caller repeats it in its turn.
+    pub(crate) fn allow_deferral(&self) {
+        self.is_deferrable.store(true, Ordering::Relaxed);
+    }
+
+    /// The connection for whose turn a failed read must wait.
+    pub(crate) fn deferred_by(&self) -> Option<Arc<Share>> {
+        self.share.clone().filter(|_| self.is_deferred.load(Ordering::Relaxed))
+    }
+
+    fn charge(&self, part: Part, bytes: usize) -> Charge {
+        Charge::of(self.share.clone(), self.budget.account(), part, bytes)
     }
 
     /// The same without the part of the budget that is kept for requests.
@@ -249,7 +324,13 @@ impl Room {
         if held / ROOM_STEP_BYTES == before / ROOM_STEP_BYTES {
             return true;
         }
-        self.charge.get_or_init(|| self.budget.charge(self.part, 0)).set(held);
+        if self.is_deferrable.swap(false, Ordering::Relaxed)
+            && self.share.as_ref().is_some_and(|share| share.defers_large_reads())
+        {
+            self.is_deferred.store(true, Ordering::Relaxed);
+            return false;
+        }
+        self.charge.get_or_init(|| self.charge(self.part, 0)).set(held);
         held <= ROOM_BYTES_MIN || !self.budget.is_full_for(self.part)
     }
 
@@ -267,136 +348,9 @@ impl Room {
 
     /// Keeps what was counted for a write that will read as much, until the charge is dropped.
     pub fn promise(&self) -> Charge {
-        self.budget.charge(Part::Promised, self.held.load(Ordering::Relaxed))
+        self.charge(Part::Promised, self.held.load(Ordering::Relaxed))
     }
-}
-
-/// The same part as the default of the budget, for what has a bound of its own.
-pub fn default_part_bytes() -> usize {
-    default_bytes(Path::new("/"))
-}
-
-/// A quarter of what the machine has or the control group allows, whatever is less.
-fn default_bytes(root: &Path) -> usize {
-    let read = |path: &str| std::fs::read_to_string(root.join(path)).ok();
-    let limit = |path: &str| read(path)?.trim().parse::<usize>().ok();
-    let installed = read("proc/meminfo").and_then(|text| {
-        let line = text.lines().find(|line| line.starts_with("MemTotal:"))?.to_owned();
-        line.split_whitespace().nth(1)?.parse::<usize>().ok().map(|kib| kib.saturating_mul(1024))
-    });
-    let allowed =
-        ["sys/fs/cgroup/memory.max", "sys/fs/cgroup/memory/memory.limit_in_bytes"].into_iter().find_map(limit);
-    let usable = [installed, allowed].into_iter().flatten().min().unwrap_or(0);
-    (usable / DEFAULT_PART).max(DEFAULT_BYTES_MIN)
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_full_budget_admits_nothing_new_until_a_charge_ends() {
-        let budget = Budget::new(100);
-        let request = budget.charge(Part::Requests, 60);
-        assert!(budget.admits());
-        // What is under way is counted beyond the bound, not cut off.
-        let answer = budget.charge(Part::Answers, 30);
-        answer.add(20);
-        assert_eq!((budget.charged(Part::Requests), budget.charged(Part::Answers)), (60, 50));
-        assert!(!budget.admits() && !budget.admits());
-        assert_eq!(budget.refused(), 2);
-        answer.set(39);
-        assert!(budget.admits(), "99 of 100");
-        drop(request);
-        drop(answer);
-        assert_eq!(Part::ALL.map(|part| budget.charged(part)), [0; Part::ALL.len()]);
-    }
-
-    #[test]
-    fn small_charges_of_many_threads_fill_the_budget_to_the_byte() {
-        const BYTES_MAX: usize = 64 << 20;
-        let budget = Budget::new(BYTES_MAX);
-        let on_a_thread = |part| std::thread::scope(|scope| scope.spawn(|| budget.charge(part, 1_000)).join().unwrap());
-        let small: Vec<Charge> = Part::ALL.into_iter().cycle().take(100).map(on_a_thread).collect();
-        assert_eq!(budget.left(), BYTES_MAX - 100_000);
-        let large = budget.charge(Part::Answers, BYTES_MAX / 2 - 100_001);
-        assert!(!budget.is_short());
-        large.add(1);
-        assert!(budget.is_short());
-        large.set(BYTES_MAX - 100_001);
-        assert!(!budget.is_full());
-        large.add(1);
-        assert!(budget.is_full());
-        drop((small, large));
-        assert_eq!(Part::ALL.map(|part| budget.charged(part)), [0; Part::ALL.len()]);
-    }
-
-    #[test]
-    fn watchers_leave_a_quarter_to_requests_and_get_nothing_of_it() {
-        let mib = 1 << 20;
-        let budget = Budget::new(64 * mib);
-        let _watchers = [Part::Watches, Part::Versions].map(|part| budget.charge(part, 50 * mib));
-        assert!(budget.is_short() && budget.admits());
-        let read = |room: Room| (0..100).take_while(|_| room.admits(mib)).count();
-        assert_eq!([read(Room::new(&budget)), read(Room::new(&budget).for_watchers())], [7, 2]);
-        let _requests = budget.charge(Part::Requests, 16 * mib);
-        assert!(!budget.admits());
-    }
-
-    #[test]
-    fn what_was_found_to_fit_before_a_write_fits_when_it_is_carried_out() {
-        let mib = 1 << 20;
-        let budget = Budget::new(64 * mib);
-        let room = Room::new(&budget);
-        assert!((0..30).all(|_| room.admits(mib)));
-        let promised = room.promise();
-        drop(room);
-        let others = budget.charge(Part::Requests, 10 * mib);
-        assert!(budget.is_full());
-        assert!(budget.left_for_answers() >= (30 + 16) * mib, "others' answers take nothing of it");
-        let held = promised.kept();
-        let charged = [Part::Promised, Part::Answers].map(|part| budget.charged(part));
-        assert_eq!(charged, [0, 60 * mib], "it is read");
-        drop((held, others));
-        assert_eq!(budget.left_for_answers(), 64 * mib);
-    }
-
-    #[test]
-    fn a_reader_may_hold_a_little_always_and_more_only_while_the_budget_is_not_full() {
-        let mib = 1 << 20;
-        let budget = Budget::new(64 * mib);
-        let (large, small) = (Room::new(&budget), Room::new(&budget));
-        assert!(small.admits(1_000));
-        assert_eq!(budget.charged(Part::Answers), 0, "what is small costs no one anything");
-        let read = (0..1_000).take_while(|_| large.admits(mib)).count();
-        assert_eq!(read, 31, "a list of half the budget, which is held twice");
-        assert!(budget.is_full() && !large.admits(mib));
-        assert_eq!(large.needed(), None, "it had the budget for itself");
-        assert!(small.admits(mib) && !small.admits(2 * mib), "others still read a little");
-        drop((large, small));
-        assert_eq!(budget.charged(Part::Answers), 0);
-        let (_others, late) = (budget.charge(Part::Answers, 40 * mib), Room::new(&budget));
-        assert_eq!((0..1_000).take_while(|_| late.admits(mib)).count(), 11);
-        assert_eq!(late.needed(), Some(24 * mib), "it may fit when others are done");
-    }
-
-    #[test]
-    fn the_default_is_a_quarter_of_the_least_that_limits_the_process() {
-        let gib = 1usize << 30;
-        for (files, expected) in [
-            (vec![], DEFAULT_BYTES_MIN),
-            (vec![("proc/meminfo", "MemFree: 1 kB\nMemTotal:        8388608 kB\n")], 2 * gib),
-            (vec![("proc/meminfo", "MemTotal: 8388608 kB\n"), ("sys/fs/cgroup/memory.max", "max\n")], 2 * gib),
-            (vec![("proc/meminfo", "MemTotal: 8388608 kB\n"), ("sys/fs/cgroup/memory.max", "4294967296\n")], gib),
-            (vec![("sys/fs/cgroup/memory/memory.limit_in_bytes", "1000000\n")], DEFAULT_BYTES_MIN),
-        ] {
-            let root = tempfile::tempdir().unwrap();
-            for (path, text) in &files {
-                let path = root.path().join(path);
-                std::fs::create_dir_all(path.parent().unwrap()).unwrap();
-                std::fs::write(path, text).unwrap();
-            }
-            assert_eq!(default_bytes(root.path()), expected, "{files:?}");
-        }
-    }
-}
+mod tests;

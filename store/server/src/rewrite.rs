@@ -93,7 +93,6 @@ impl<S: AsyncWrite + Unpin, R> AsyncWrite for Rewritten<S, R> {
 }
 
 /// The output of a filter for `bytes` that arrive in chunks of this size. For tests and fuzzers.
-#[cfg(test)]
 pub(crate) fn apply(mut filter: impl Rewrite, bytes: &[u8], chunk_bytes: usize) -> Vec<u8> {
     let (mut input, mut output, mut is_active) = (BytesMut::new(), BytesMut::new(), true);
     for chunk in bytes.chunks(chunk_bytes) {

@@ -50,8 +50,9 @@ pub use admin::{AdminService, parse_limits};
 pub use bounded::message_bytes_max;
 pub use health::Health;
 pub use held::Sent;
-pub(crate) use held::part_of;
+pub(crate) use held::{keeps_reservation, part_of};
 pub use observe::{Call, Inbound, Outbound, Requests};
+pub(crate) use router::is_always_admitted;
 pub use router::{Gate, Router, patience};
 
 use bounded::Bounded;

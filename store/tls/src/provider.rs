@@ -14,12 +14,13 @@ use crate::rsa;
 pub fn provider() -> CryptoProvider {
     static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> = LazyLock::new(|| {
         let WebPkiSupportedAlgorithms { all, mapping } = ring::default_provider().signature_verification_algorithms;
+        let added = [P521_VERIFICATIONS, SHA512_VERIFICATIONS].concat();
         // TLS 1.3 uses the first algorithm of a scheme. In TLS 1.2 a scheme does not fix the curve.
-        let sha512 = [&P521_VERIFICATIONS[..1], SHA512_VERIFICATIONS].concat().leak();
-        WebPkiSupportedAlgorithms {
-            all: [all, P521_VERIFICATIONS, SHA512_VERIFICATIONS].concat().leak(),
-            mapping: [mapping, &[(P521_SCHEME, &*sha512)]].concat().leak(),
-        }
+        let mapping = mapping.iter().copied().chain([(P521_SCHEME, &P521_VERIFICATIONS[..1])]).map(|(scheme, own)| {
+            let other_curves = added[1..].iter().filter(|other| other.signature_alg_id() == own[0].signature_alg_id());
+            (scheme, &*own.iter().chain(other_curves).copied().collect::<Vec<_>>().leak())
+        });
+        WebPkiSupportedAlgorithms { mapping: mapping.collect::<Vec<_>>().leak(), all: [all, &added].concat().leak() }
     });
     CryptoProvider { signature_verification_algorithms: *ALGORITHMS, key_provider: &Keys, ..ring::default_provider() }
 }

@@ -115,7 +115,7 @@ impl Content {
         Ok(content.ok_or(seal::Error::Damaged { path, reason: "its changes do not match its hashes" })?)
     }
 
-    fn decode(name: &SegmentName, bytes: Bytes) -> Option<Content> {
+    pub(crate) fn decode(name: &SegmentName, bytes: Bytes) -> Option<Content> {
         let batch = ChangeBatch::decode(bytes).ok()?;
         let after = batch.after.filter(|after| (after.timeline, after.sequence) == (name.timeline.0, name.after))?;
         let (mut position, mut entries, mut changes) = (after, Vec::new(), Vec::new());
@@ -192,7 +192,7 @@ impl Builder {
     /// # Errors
     /// The changes do not match the hash that the member reports, or an entry is too large.
     pub fn push(&mut self, change: &Change) -> Result<(), Error> {
-        let sequence = self.committed.sequence + 1;
+        let sequence = self.committed.sequence.wrapping_add(1);
         if !self.position.follow(change) {
             return Err(Error::StreamHash { sequence });
         }

@@ -61,6 +61,10 @@ impl Writer<'_, '_> {
             _ => lease,
         };
         self.put(&key, &value, lease, before.as_ref());
+        if ignore_value {
+            // The size of the entry does not bound the values that it copies.
+            self.rows.relieve()?;
+        }
         Ok(pb::PutResponse { header: self.header(), prev_kv: previous.filter(|_| tells) })
     }
 

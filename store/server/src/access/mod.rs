@@ -4,7 +4,7 @@
 //! `quorate_core::auth`.
 
 mod credentials;
-mod jwt;
+pub(crate) mod jwt;
 mod password;
 mod repair;
 mod signature;

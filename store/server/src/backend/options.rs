@@ -61,6 +61,14 @@ impl Options {
         Options::within(memory::default_part_bytes())
     }
 
+    /// Like [`Options::of_this_machine`], but a smaller memory budget limits the database too. 0 is the default budget.
+    pub(crate) fn for_budget(budget_bytes: usize) -> Options {
+        match budget_bytes {
+            0 => Options::of_this_machine(),
+            bytes => Options::within(bytes.clamp(memory::DEFAULT_BYTES_MIN, memory::default_part_bytes())),
+        }
+    }
+
     fn within(part_bytes: usize) -> Options {
         let options = Options::default();
         Options { memory_bytes: options.memory_bytes.min(part_bytes), ..options }

@@ -532,7 +532,7 @@ pub const GROUPS: &[Group] = &[
                 "memory-budget-bytes",
                 Uint(u64::MAX),
                 "0",
-                "Bytes of memory that requests, answers, watches and peers may take before new requests are refused; 0 is a quarter of the memory of the machine or control group.",
+                "Bytes of memory for requests, responses, watches and peers; below 256 MiB it also limits RocksDB. 0 is a quarter of the memory of the machine or of the member's cgroup.",
             ),
             ours(
                 "scrub-interval",

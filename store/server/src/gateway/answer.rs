@@ -30,6 +30,9 @@ const CALL_CONTENT_TYPE: HeaderName = HeaderName::from_static("grpc-metadata-con
 /// Larger answers and requests are converted on another thread, so that they delay no other call.
 pub const CONVERTED_IN_PLACE_MAX: usize = 256 << 10;
 
+/// A conversion holds the message, its base64 and the JSON.
+const CONVERSION_COPIES: usize = 4;
+
 /// The body of an answer.
 pub enum Json {
     /// `None` once it was given out.
@@ -89,7 +92,7 @@ pub async fn single(
         return Err(Status::internal("the call has answered nothing"));
     }
     message.advance(FRAME_HEAD_BYTES);
-    let held = budget.charge(Part::Answers, message.len());
+    let held = budget.charge(Part::Answers, message.len().saturating_mul(CONVERSION_COPIES));
     let json = if message.len() > CONVERTED_IN_PLACE_MAX {
         let converted = tokio::task::spawn_blocking(move || json(message, output, Vec::new())).await;
         converted.map_err(|error| Status::internal(error.to_string()))??

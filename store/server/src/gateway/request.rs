@@ -15,7 +15,7 @@ use super::answer::CONVERTED_IN_PLACE_MAX;
 use super::pieces::Pieces;
 use super::{METADATA_PREFIX, TIMEOUT, decode};
 use crate::http::discard;
-use crate::memory::Charge;
+use crate::memory::{Charge, Upload};
 
 /// What brings the JSON: a request of HTTP, or the messages of a WebSocket.
 pub trait Text: hyper::body::Body<Data = Bytes, Error = Status> + Send + Unpin + 'static {}
@@ -67,14 +67,18 @@ pub fn metadata(headers: &HeaderMap) -> Result<HeaderMap, Status> {
 ///
 /// # Errors
 /// It is no such message, or too long.
-pub async fn single(
+pub(super) async fn single(
     mut body: impl Text,
     input: &MessageDescriptor,
     bytes_max: usize,
     charge: &Charge,
+    upload: &mut Upload,
 ) -> Result<Body, Status> {
     let mut text = BytesMut::new();
-    while let Some(piece) = body.frame().await {
+    let length = body.size_hint().exact().map(|bytes| usize::try_from(bytes).unwrap_or(usize::MAX).min(bytes_max));
+    loop {
+        upload.ready(length.unwrap_or(text.len()), length.unwrap_or(bytes_max)).await?;
+        let Some(piece) = body.frame().await else { break };
         let Ok(piece) = piece?.into_data() else { continue };
         charge.add(piece.len());
         text.extend_from_slice(&piece);
@@ -98,7 +102,7 @@ pub async fn single(
 
 /// The messages of a call that streams them, each as soon as its value has arrived whole. What is no message ends the call.
 pub fn stream(body: impl Text, input: MessageDescriptor, bytes_max: usize, charge: Charge) -> Body {
-    let reader = Reader { body, pieces: Pieces::default(), input, bytes_max, charge };
+    let reader = Reader { body, pieces: Pieces::default(), input, bytes_max, charge, upload: Upload::new() };
     let messages = futures::stream::unfold(Some(reader), |reader| async {
         let mut reader = reader?;
         let next = reader.next().await.transpose()?;
@@ -115,6 +119,7 @@ struct Reader<B> {
     bytes_max: usize,
     /// What waits for the end of its value.
     charge: Charge,
+    upload: Upload,
 }
 
 impl<B: Text> Reader<B> {
@@ -123,6 +128,7 @@ impl<B: Text> Reader<B> {
             if let Some(value) = self.pieces.cut() {
                 break value;
             }
+            self.upload.ready(self.pieces.waiting(), self.bytes_max).await?;
             let Some(piece) = self.body.frame().await else {
                 match self.pieces.rest() {
                     Some(rest) => break rest,
@@ -136,6 +142,7 @@ impl<B: Text> Reader<B> {
             }
         };
         self.charge.set(self.pieces.waiting());
+        self.upload.finish();
         let name = self.input.name();
         // Why a stream fails is logged, and the parser's words may hold what was sent.
         transcoded(&value, &self.input).map(Some).map_err(|error| {

@@ -2,11 +2,12 @@
 //! is a message. Browsers let no page set headers. So the token comes among the protocols that the client offers, after `Bearer`.
 
 use std::sync::Arc;
+use std::task::{Poll, ready};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
 use futures::future::BoxFuture;
-use futures::{Sink, SinkExt, StreamExt};
+use futures::{Sink, SinkExt, Stream, StreamExt};
 use http::header::{AUTHORIZATION, HeaderMap, HeaderValue, SEC_WEBSOCKET_PROTOCOL, SEC_WEBSOCKET_VERSION, UPGRADE};
 use http::request::Parts;
 use http::{Method, Request, StatusCode};
@@ -27,7 +28,7 @@ use tonic::Status;
 
 use super::{Gateway, Json, request};
 use crate::http::{Page, error};
-use crate::memory::{Charge, Part};
+use crate::memory::{Charge, Part, Upload};
 
 /// The only version that exists.
 const VERSION: HeaderValue = HeaderValue::from_static("13");
@@ -88,12 +89,7 @@ fn token(headers: &HeaderMap) -> Option<HeaderValue> {
 /// Makes one call with what the client says, and ends when both sides have closed the WebSocket.
 async fn converse(gateway: &Gateway, call: &Parts, io: impl AsyncRead + AsyncWrite + Send + Unpin) {
     let json_bytes_max = gateway.json_bytes_max();
-    let config = WebSocketConfig::default()
-        .read_buffer_size(READ_BYTES)
-        .write_buffer_size(0)
-        .max_write_buffer_size(WRITTEN_BYTES_MAX)
-        .max_message_size(Some(json_bytes_max))
-        .max_frame_size(Some(json_bytes_max));
+    let config = config(json_bytes_max);
     // Counts the message that has not arrived whole.
     let budget = gateway.store.budget();
     let arriving = budget.charge(Part::Requests, 0);
@@ -107,21 +103,16 @@ async fn converse(gateway: &Gateway, call: &Parts, io: impl AsyncRead + AsyncWri
         // `None` once the call has all it takes.
         let mut texts = Some(texts);
         loop {
-            let message = messages.next().await;
-            arriving.set(0);
-            let text = match message {
-                Some(Ok(message)) if message.is_text() || message.is_binary() => message.into_data(),
-                // The library has answered it.
-                Some(Ok(_)) => continue,
-                Some(Err(Error::Capacity(_))) => {
+            let text = match next_text(&mut messages, &arriving, json_bytes_max).await {
+                Ok(Some(text)) => text,
+                Ok(None) => return,
+                Err(status) => {
                     if let Some(texts) = &texts {
-                        let _ = texts.send(Err(request::too_long(json_bytes_max))).await;
+                        let _ = texts.send(Err(status)).await;
                     }
                     // The client is still there, and gets an answer.
                     return std::future::pending().await;
                 }
-                // The client has closed the WebSocket, is gone, or speaks something else.
-                Some(Err(_)) | None => return,
             };
             let Some(open) = &texts else { continue };
             // As in etcd, each message is a line of one text.
@@ -156,6 +147,46 @@ async fn converse(gateway: &Gateway, call: &Parts, io: impl AsyncRead + AsyncWri
             let _ = timeout(PATIENCE, reading).await;
         }
     }
+}
+
+pub(crate) fn config(bytes_max: usize) -> WebSocketConfig {
+    WebSocketConfig::default()
+        .read_buffer_size(READ_BYTES)
+        .write_buffer_size(0)
+        .max_write_buffer_size(WRITTEN_BYTES_MAX)
+        .max_message_size(Some(bytes_max))
+        .max_frame_size(Some(bytes_max))
+}
+
+/// The next message with data; `None` if the client has closed the WebSocket, is gone, or has violated the protocol.
+pub(crate) async fn next_text(
+    messages: &mut (impl Stream<Item = Result<Message, Error>> + Unpin),
+    arriving: &Charge,
+    bytes_max: usize,
+) -> Result<Option<Bytes>, Status> {
+    const CONTROL_HEADER_BYTES: usize = 6;
+    let mut upload = Upload::new();
+    std::future::poll_fn(|cx| {
+        loop {
+            let before = arriving.bytes();
+            ready!(upload.poll_ready(cx, before, bytes_max))?;
+            match messages.poll_next_unpin(cx) {
+                Poll::Pending if arriving.bytes() == before => return Poll::Pending,
+                Poll::Pending => {}
+                Poll::Ready(Some(Ok(message))) if message.is_text() || message.is_binary() => {
+                    arriving.set(0);
+                    return Poll::Ready(Ok(Some(message.into_data())));
+                }
+                // The library has handled it. It may have arrived between two fragments of a message.
+                Poll::Ready(Some(Ok(control))) => {
+                    arriving.set(arriving.bytes().saturating_sub(CONTROL_HEADER_BYTES + control.len()))
+                }
+                Poll::Ready(Some(Err(Error::Capacity(_)))) => return Poll::Ready(Err(request::too_long(bytes_max))),
+                Poll::Ready(Some(Err(_)) | None) => return Poll::Ready(Ok(None)),
+            }
+        }
+    })
+    .await
 }
 
 /// Sends each line of an answer as a message, and then closes the WebSocket.

@@ -18,6 +18,7 @@ use super::stream::Begun;
 use crate::access::CommonName;
 use crate::gateway::{Gateway, Json, websocket};
 use crate::http::{Hosts, Origins, Page, Pages, Surface, discard, error, moved, refuse_unnamed, unescape};
+use crate::memory::Budget;
 use crate::rpc::{Call, Outbound, Router, Sent};
 
 /// etcd's.
@@ -102,6 +103,11 @@ impl Service {
         half_close: Arc<HalfClose>,
     ) -> Service {
         Service { is_secure, carries_rpc, begun, half_close, afterwards: Afterwards::default(), ..self }
+    }
+
+    /// The budget that its calls are charged to.
+    pub(super) fn budget(&self) -> Option<&Arc<Budget>> {
+        self.rpc.as_ref().and_then(|rpc| rpc.budget()).or_else(|| self.gateway.as_ref().map(|gateway| gateway.budget()))
     }
 
     /// What the connection of this service does after HTTP.

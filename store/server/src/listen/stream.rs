@@ -14,6 +14,7 @@ use tokio::net::{TcpStream, UnixStream};
 use super::half_close::HalfClose;
 use super::socket::canonical;
 use crate::access::CommonName;
+use crate::memory::{Counter, Share};
 use crate::metrics::Metrics;
 use crate::tls::server_name::Accepted;
 
@@ -74,6 +75,7 @@ pub(super) struct Counted {
     rpc: Arc<AtomicBool>,
     begun: Arc<Begun>,
     half_close: Arc<HalfClose>,
+    share: Option<Arc<Share>>,
     metrics: Arc<Metrics>,
 }
 
@@ -143,6 +145,7 @@ impl Counted {
                 rpc: rpc.clone(),
                 begun: begun.clone(),
                 half_close: Arc::default(),
+                share: Share::current(),
                 metrics,
             },
             rpc,
@@ -154,7 +157,12 @@ impl Counted {
         self.half_close.clone()
     }
 
+    fn transferred(&self, bytes: usize) {
+        self.share.as_ref().inspect(|share| share.change(Counter::TransferredBytes, 0, bytes));
+    }
+
     fn sent(&mut self, bytes: usize) {
+        self.transferred(bytes);
         self.has_spoken = true;
         // To a client of HTTP/2 the settings are sent as soon as it is known for one.
         self.begun.note();
@@ -212,6 +220,7 @@ impl AsyncRead for Counted {
         if bytes == 0 {
             ready!(this.half_close.poll_end(cx));
         }
+        this.transferred(bytes);
         if this.rpc.load(Ordering::Relaxed) {
             this.metrics.network.client_received_bytes.inc_by(bytes as u64);
         }

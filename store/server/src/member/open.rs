@@ -52,7 +52,8 @@ pub fn open(config: &Config, directory: &Directory) -> Result<Opened, Error> {
     let options = wal::Options { fsync: !config.unsafe_no_fsync, ..wal::Options::new(directory.disk_id()?) };
     let options = wal::Options { keep_bytes, keep_wanted_bytes, ..options };
     let options = options.on_volume(directory.log(), directory.member_dir());
-    let OnDisk { backend, mut wal, log_state } = OnDisk::open(directory, backend::Options::of_this_machine(), options)?;
+    let OnDisk { backend, mut wal, log_state } =
+        OnDisk::open(directory, backend::Options::for_budget(config.memory_budget_bytes), options)?;
     if log_state.last_group == 0 {
         let admission = directory.member().admission.expect("a member is opened after it was founded or admitted");
         begin_log(&mut wal, admission.origin, &admission.members)?;

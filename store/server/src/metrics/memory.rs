@@ -9,6 +9,8 @@ pub struct Memory {
     bytes_max: IntGauge,
     charged: IntGaugeVec,
     refused: IntCounter,
+    largest_connection: IntGauge,
+    evictions: IntCounter,
 }
 
 impl Memory {
@@ -20,6 +22,16 @@ impl Memory {
             bytes_max: gauge(r, "quorate_memory_budget_bytes", "The memory budget (--memory-budget-bytes)."),
             charged,
             refused: counter(r, "quorate_memory_refused_total", "Requests refused because the budget was full."),
+            largest_connection: gauge(
+                r,
+                "quorate_memory_largest_connection_bytes",
+                "Bytes of requests and responses of the client connection that holds the most.",
+            ),
+            evictions: counter(
+                r,
+                "quorate_memory_closed_connections_total",
+                "Stalled client connections that were closed to free memory.",
+            ),
         }
     }
 
@@ -31,5 +43,7 @@ impl Memory {
         }
         // Two scrapes at once may both see the same growth; a counter that is ahead by it is corrected by the next.
         self.refused.inc_by(budget.refused().saturating_sub(self.refused.get()));
+        self.evictions.inc_by(budget.evictions().saturating_sub(self.evictions.get()));
+        self.largest_connection.set(signed(budget.largest_connection_bytes()));
     }
 }

@@ -28,7 +28,7 @@ use super::kv::Kv;
 use super::observe::Inbound;
 use super::router::Answer;
 use super::{GZIP, held, list};
-use crate::memory::Budget;
+use crate::memory::{Budget, Part};
 use crate::store::Store;
 
 /// Each message begins with a flag and its length.
@@ -166,7 +166,9 @@ async fn finish<A: Message + Keys + 'static>(budget: &Arc<Budget>, answer: Read<
     if !is_long(&answer.answer) {
         return encode(held::answer(budget, answer));
     }
-    let budget = budget.clone();
+    // The charge starts here, because the other thread does not know the connection.
+    let (budget, (answer, charge)) = (budget.clone(), answer.into_parts());
+    let answer = Read::new(answer, charge.or_else(|| Some(budget.charge(Part::Answers, ENCODED_HERE_BYTES_MAX))));
     let encoded = tokio::task::spawn_blocking(move || encode(held::answer(&budget, answer)));
     encoded.await.unwrap_or_else(|_| Err(Error::Stopped.into()))
 }
@@ -316,7 +318,7 @@ mod tests {
     use super::super::held::Held;
     use super::super::observe::Call;
     use super::*;
-    use crate::memory::{Part, Room};
+    use crate::memory::Room;
 
     /// Reads a request that arrives in pieces of this size.
     async fn arrives(framed: &[u8], piece: usize, bytes_max: usize) -> Result<RangeRequest, Status> {

@@ -1,14 +1,16 @@
 //! What a call holds in memory, charged to the budget: its request until it has ended, its answer while it is built, encoded and sent.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use bytes::{Buf, Bytes};
 use prost::Message;
 use tonic::Response;
 
 use super::begin::Begin;
-use crate::memory::{Account, Budget, Charge, HELD_TIMES, Part};
+use crate::memory::{Account, Budget, Charge, HELD_TIMES, Part, Reservation, Tally};
 
+/// The memory of a call apart from its messages: its task, its HTTP/2 stream and its headers.
+const CALL_BYTES: usize = 4 << 10;
 /// Smaller answers are counted when they are encoded, and are built a moment before.
 const BUILT_BYTES_MIN: usize = 64 << 10;
 /// Longer answers are never compressed. That would take 10 ms or more, during which the connection's thread could serve nobody else.
@@ -22,6 +24,11 @@ pub(crate) fn part_of(path: &str) -> Part {
     }
 }
 
+/// Whether a call keeps its reservation while it is processed. Other calls, such as Lock, may wait indefinitely.
+pub(crate) fn keeps_reservation(path: &str) -> bool {
+    path.starts_with("/etcdserverpb.KV/")
+}
+
 /// The charges of one call.
 pub struct Held {
     account: Arc<Account>,
@@ -29,12 +36,14 @@ pub struct Held {
     part: Part,
     /// `None` for a stream of requests, which are not held.
     received: Option<Arc<Received>>,
+    _stream: Option<Tally>,
 }
 
 /// The received requests of a call.
 pub struct Received {
     charge: Charge,
     begin: OnceLock<Begin>,
+    reservation: Mutex<Option<Reservation>>,
 }
 
 impl Received {
@@ -45,6 +54,11 @@ impl Received {
 
     pub fn add(&self, bytes: usize) {
         self.charge.add(bytes);
+    }
+
+    /// Keeps the reservation of a large request until the response is ready.
+    pub(super) fn set_reservation(&self, reservation: Option<Reservation>) {
+        *self.reservation.lock().unwrap_or_else(PoisonError::into_inner) = reservation;
     }
 
     /// The beginning of the first request; `None` if nothing has arrived.
@@ -88,13 +102,27 @@ impl Built {
 
 impl Held {
     pub fn new(budget: &Arc<Budget>) -> Held {
-        let received = Received { charge: budget.charge(Part::Requests, 0), begin: OnceLock::new() };
+        let received = Received {
+            charge: budget.charge(Part::Requests, CALL_BYTES),
+            begin: OnceLock::new(),
+            reservation: Mutex::default(),
+        };
         Held { received: Some(Arc::new(received)), ..Held::of_stream(budget) }
     }
 
     /// For a call with a stream of requests.
     pub fn of_stream(budget: &Arc<Budget>) -> Held {
-        Held { account: Arc::clone(budget.account()), part: Part::Answers, received: None }
+        Held { account: Arc::clone(budget.account()), part: Part::Answers, received: None, _stream: None }
+    }
+
+    /// Counts the call among the streams of its connection.
+    pub(super) fn with_stream(self, stream: Option<Tally>) -> Held {
+        Held { _stream: stream, ..self }
+    }
+
+    /// The request has been processed.
+    pub(super) fn responds(&self) {
+        self.received.as_ref().inspect(|received| received.set_reservation(None));
     }
 
     /// The same for a call of the method with this path.
@@ -117,6 +145,7 @@ impl Held {
 pub struct Sent {
     bytes: Bytes,
     _charge: Option<Charge>,
+    _unsent: Option<Tally>,
 }
 
 impl Sent {
@@ -127,14 +156,14 @@ impl Sent {
 
     pub(crate) fn charged_to(account: &Arc<Account>, part: Part, bytes: Bytes) -> Sent {
         let charge = Charge::to(account, part, bytes.len());
-        Sent { bytes, _charge: Some(charge) }
+        Sent { bytes, _unsent: charge.unsent(), _charge: Some(charge) }
     }
 }
 
 impl From<Bytes> for Sent {
     /// Not charged to any budget.
     fn from(bytes: Bytes) -> Sent {
-        Sent { bytes, _charge: None }
+        Sent { bytes, _charge: None, _unsent: None }
     }
 }
 

@@ -16,7 +16,7 @@ use tonic::{Request, Response, Status};
 use super::held::Read;
 use super::read_pool::ReadPool;
 use super::{elsewhere, held, range_stream};
-use crate::memory::Charge;
+use crate::memory::{Charge, Share};
 use crate::metrics::Metrics;
 use crate::store::{Permit, ReadView, Store};
 
@@ -62,9 +62,7 @@ impl Kv {
         let permit = self.permit_range(&request).await?;
         let began = Instant::now();
         let found = if request.range_end.is_empty() {
-            let view = self.store.served_view()?;
-            let found = read(&view, &request).map_err(|error| self.store.told(error));
-            found.map(|found| Read::new(found, view.into_charge()))
+            self.read_key(&request, read).await
         } else {
             let read = move |view: &ReadView| read(view, &request);
             self.read_pool.answer(&self.store, Store::served_view, read).await
@@ -82,6 +80,9 @@ impl Kv {
             }
             self.store.linearizable().await?;
         }
+        if let Some(share) = Share::backlogged() {
+            Box::pin(share.drained()).await;
+        }
         let check = |auth: &Auth, caller: &Caller| auth.permit_read(caller, &request.key, &request.range_end);
         let permit = self.store.permit(check).await?;
         self.metrics.mvcc.ranges.inc();
@@ -91,22 +92,38 @@ impl Kv {
     async fn read_point(&self, request: &pb::RangeRequest) -> Result<Read<mvcc::List>, Error> {
         let permit = self.permit_range(request).await?;
         let began = Instant::now();
-        let found = self.find_point(request);
+        let found = self.find_point(request).await;
         self.metrics.server.ranged(began, found.is_ok());
         permit.confirm(&self.store)?;
         found
     }
 
-    fn find_point(&self, request: &pb::RangeRequest) -> Result<Read<mvcc::List>, Error> {
-        let told = |error| self.store.told(error);
+    async fn find_point(&self, request: &pb::RangeRequest) -> Result<Read<mvcc::List>, Error> {
         match self.store.look(|rows, state| mvcc::point(rows, state, request))? {
             Err(mvcc::Error::NoRoom) => {
-                let view = self.store.served_view()?;
-                let found = mvcc::point(&view, &view.state, request).map_err(told)?;
-                Ok(Read::new(found, view.into_charge()))
+                self.read_key(request, |view, request| mvcc::point(view, &view.state, request)).await
             }
-            found => found.map(|found| Read::new(found, None)).map_err(told),
+            found => found.map(|found| Read::new(found, None)).map_err(|error| self.store.told(error)),
         }
+    }
+
+    /// Reads a single key on this thread, unless the read must wait for memory.
+    async fn read_key<T: Send + 'static>(
+        &self,
+        request: &pb::RangeRequest,
+        read: ReadRange<T>,
+    ) -> Result<Read<T>, Error> {
+        {
+            let view = self.store.served_view()?;
+            view.room().allow_deferral();
+            match read(&view, request) {
+                Ok(found) => return Ok(Read::new(found, view.into_charge())),
+                Err(mvcc::Error::NoRoom) => {}
+                Err(error) => return Err(self.store.told(error)),
+            }
+        }
+        let request = request.clone();
+        Box::pin(self.read_pool.answer(&self.store, Store::served_view, move |view| read(view, &request))).await
     }
 
     /// A transaction that only reads skips the log.

@@ -14,7 +14,8 @@ use hyper::body::{Body, Frame, Incoming, SizeHint};
 use tokio::time::Sleep;
 use tonic::{Code, Status};
 
-use super::held::{Built, Held, Received, Sent};
+use super::held::{Built, Held, Received, Sent, keeps_reservation};
+use crate::memory::Upload;
 use crate::metrics::{Kind, Method};
 use crate::traces::Span;
 
@@ -130,8 +131,8 @@ impl Call {
         Call { state, observation, held: None, deadline: None }
     }
 
-    /// Answers a refused call when its request has ended, as any other one. Otherwise much of it would come after the answer, and when that has
-    /// happened a thousand times, HTTP/2 closes the connection, with all watches on it.
+    /// Answers a refused call when its request has ended, as any other one. Otherwise the stream would be reset while the client sends,
+    /// and some clients would report that instead of the error.
     pub fn after(mut self, requests: Requests) -> Call {
         if let State::Refused { unread, .. } = &mut self.state {
             *unread = Some(Box::new(requests));
@@ -164,6 +165,7 @@ impl Future for Call {
                 observation.end(code);
             }
         }
+        this.held.as_ref().inspect(|held| held.responds());
         let built = response.extensions_mut().remove::<Built>();
         let (held, deadline) = (this.held.take(), this.deadline.take());
         Poll::Ready(response.map(|body| Outbound { body, observation, held, deadline, built }))
@@ -310,7 +312,10 @@ impl From<tonic::body::Body> for Requests {
 /// or the connection, whatever hyper calls it; tonic takes that for the end of the requests.
 pub struct Inbound {
     body: Requests,
-    counting: Option<(Arc<Method>, Messages)>,
+    counting: Option<Arc<Method>>,
+    messages: Messages,
+    upload: Upload,
+    keeps_reservation: bool,
     /// Of a call with one request, which is held until the call has ended.
     received: Option<Arc<Received>>,
     is_compressed: bool,
@@ -322,7 +327,10 @@ impl Inbound {
         let counting = method.filter(|method| method.kind() != Kind::Unary);
         Inbound {
             body,
-            counting: counting.map(|method| (method.clone(), Messages::default())),
+            counting: counting.cloned(),
+            messages: Messages::default(),
+            upload: Upload::new(),
+            keeps_reservation: method.is_some_and(|method| keeps_reservation(method.path())),
             received: held.and_then(Held::received),
             is_compressed: false,
         }
@@ -339,6 +347,16 @@ impl Inbound {
     pub fn is_compressed(&self) -> bool {
         self.is_compressed
     }
+
+    fn arrived(&mut self, data: &[u8]) {
+        if (1..=data.len()).contains(&self.messages.rest) {
+            let reservation = self.upload.finish().filter(|_| self.keeps_reservation);
+            self.received.as_ref().inspect(|received| received.set_reservation(reservation));
+        }
+        let count = self.messages.count(data);
+        self.received.as_ref().inspect(|received| received.arrived(data));
+        self.counting.as_ref().inspect(|method| method.received(count));
+    }
 }
 
 impl Body for Inbound {
@@ -347,6 +365,9 @@ impl Body for Inbound {
 
     fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         let this = self.get_mut();
+        if this.messages.rest > 0 {
+            ready!(this.upload.poll_ready(cx, this.messages.length, this.messages.length))?;
+        }
         let frame = match &mut this.body {
             Requests::Connection(body) => {
                 let frame = ready!(Pin::new(body).poll_frame(cx));
@@ -354,16 +375,9 @@ impl Body for Inbound {
             }
             Requests::Gateway(body) => ready!(Pin::new(body).poll_frame(cx)),
         };
-        if let (Some(received), Some(Ok(frame))) = (&this.received, &frame)
-            && let Some(data) = frame.data_ref()
-        {
-            received.arrived(data);
-        }
-        if let Some((method, messages)) = &mut this.counting
-            && let Some(Ok(frame)) = &frame
-            && let Some(data) = frame.data_ref()
-        {
-            method.received(messages.count(data));
+        match &frame {
+            Some(Ok(frame)) => frame.data_ref().into_iter().for_each(|data| this.arrived(data)),
+            _ => drop(this.upload.finish()),
         }
         Poll::Ready(frame)
     }
@@ -388,6 +402,8 @@ impl Body for Inbound {
 struct Messages {
     prefix: [u8; Self::PREFIX],
     prefix_read: usize,
+    /// Of the current message.
+    length: usize,
     /// Bytes of the current message that are still to come.
     rest: usize,
 }
@@ -410,7 +426,8 @@ impl Messages {
             data.advance(1);
             if self.prefix_read == Self::PREFIX {
                 let [_, a, b, c, d] = self.prefix;
-                self.rest = u32::from_be_bytes([a, b, c, d]) as usize;
+                self.length = u32::from_be_bytes([a, b, c, d]) as usize;
+                self.rest = self.length;
                 self.prefix_read = 0;
                 count += 1;
             }

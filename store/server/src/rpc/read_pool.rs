@@ -7,19 +7,18 @@ use std::time::Duration;
 use quorate_api::Error;
 use quorate_core::mvcc;
 use tokio::sync::{Mutex, Semaphore};
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, timeout_at};
 
 use super::held::Read;
 use crate::count_index;
+use crate::memory::Share;
 use crate::store::{ReadView, Store};
 
 /// Reads that walk at the same time, a core: more would only share the disk and the cache; the others wait in order.
 const WALKS_PER_CORE: usize = 4;
 
-/// How long a read waits for memory that others hold. This is less than clients wait by default, so that they receive the reason.
-const ROOM_PATIENCE: Duration = Duration::from_secs(3);
-/// Time between two checks of how much of the budget is left.
-const ROOM_AGAIN: Duration = Duration::from_millis(20);
+/// How long the first read in the queue waits for memory that others hold. This is less than clients wait by default, so that they receive the reason.
+const ROOM_PATIENCE: Duration = Duration::from_secs(4);
 
 /// Bounds the reads that walk.
 #[derive(Clone)]
@@ -58,39 +57,45 @@ impl ReadPool {
         view: impl Fn(&Store) -> Result<ReadView, Error>,
         mut read: impl Fn(&ReadView) -> Result<T, mvcc::Error> + Send + 'static,
     ) -> Result<Read<T>, Error> {
-        let until = Instant::now() + ROOM_PATIENCE;
-        let mut turn = None;
+        let (mut turn, mut retry) = (None, None);
         loop {
             let permit = self.walks.clone().acquire_owned().await.expect("it is never closed");
+            if let Some(share) = Share::backlogged().filter(|_| turn.is_none() && retry.is_none()) {
+                drop(permit);
+                Box::pin(share.drained()).await;
+                continue;
+            }
             let snapshot = view(store)?;
+            if turn.is_none() && retry.is_none() {
+                snapshot.room().allow_deferral();
+            }
             let task = tokio::task::spawn_blocking(move || {
                 let found = read(&snapshot);
                 drop(permit);
-                let needed = snapshot.room().needed();
-                (found, needed, snapshot.into_charge(), read)
+                let (needed, deferred_by) = (snapshot.room().needed(), snapshot.room().deferred_by());
+                (found, needed, deferred_by, snapshot.into_charge(), read)
             });
-            let (found, needed, charge, again) = task.await.map_err(|_| Error::Stopped)?;
-            let needed = match (found, needed) {
-                (Err(mvcc::Error::NoRoom), Some(needed)) => needed,
-                (Err(mvcc::Error::NoRoom), None) => return Err(too_large(store)),
-                (Ok(found), _) => {
+            let (found, needed, deferred_by, charge, again) = task.await.map_err(|_| Error::Stopped)?;
+            match found {
+                Ok(found) => {
                     count_index::renew_if_worth(store);
                     return Ok(Read::new(found, charge));
                 }
-                (Err(error), _) => return Err(store.told(error)),
-            };
-            // Otherwise this read would wait for its own memory.
-            drop(charge);
+                // Otherwise this read would wait for its own memory.
+                Err(mvcc::Error::NoRoom) => drop(charge),
+                Err(error) => return Err(store.told(error)),
+            }
             read = again;
-            let room = async {
-                if turn.is_none() {
-                    turn = Some(self.again.clone().lock_owned().await);
-                }
-                while store.budget().left() < needed {
-                    sleep(ROOM_AGAIN).await;
-                }
+            if let Some(share) = deferred_by {
+                turn = Some(Box::pin(share.read_turn()).await);
+                continue;
+            }
+            let needed = needed.ok_or_else(|| too_large(store))?;
+            let until = match &retry {
+                Some((_, until)) => *until,
+                None => retry.insert((self.again.lock().await, Instant::now() + ROOM_PATIENCE)).1,
             };
-            if Instant::now() >= until || timeout_at(until, room).await.is_err() {
+            if Instant::now() >= until || Box::pin(timeout_at(until, store.budget().wait_for(needed))).await.is_err() {
                 return Err(Error::RequestTooManyRequests);
             }
         }

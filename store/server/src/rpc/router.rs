@@ -18,19 +18,22 @@ use super::held::Held;
 use super::named::Named;
 use super::observe::{Call, Inbound, Observation, Requests};
 use crate::access::Credentials;
-use crate::memory::Budget;
+use crate::memory::{Budget, Share};
 use crate::metrics::{Kind, Metrics};
 use crate::store::{Store, within};
 use crate::traces::Tracer;
 
 /// Small, and refusing them would make an overload worse: leases would expire, and the member would be taken for dead. Clients in Go give up
 /// their watches for good when they cannot open the stream for them, or log in before that, and many do so at once after a member's restart.
-const ALWAYS_ADMITTED: [&str; 5] = [
+/// Status, alarms and membership are what an administrator needs in an overload. These are prefixes of paths.
+const ALWAYS_ADMITTED: [&str; 7] = [
+    "/etcdserverpb.Maintenance/Status",
+    "/etcdserverpb.Maintenance/Alarm",
+    "/etcdserverpb.Cluster/",
     "/etcdserverpb.Lease/LeaseKeepAlive",
     "/etcdserverpb.Watch/Watch",
     AUTHENTICATE,
-    "/grpc.health.v1.Health/Check",
-    "/grpc.health.v1.Health/Watch",
+    "/grpc.health.v1.Health/",
 ];
 /// What the names of services begin with that etcd does not have.
 const OURS: &str = "quorate.";
@@ -85,10 +88,14 @@ impl Router {
         Router { services: Vec::new(), gate, budget: None, users: None, metrics, warning_unary, tracer: None }
     }
 
-    /// Calls are charged to this budget, and refused while it is full.
+    /// Calls are charged to this budget, which may reject them.
     pub fn within(mut self, budget: Arc<Budget>) -> Router {
         self.budget = Some(budget);
         self
+    }
+
+    pub(crate) fn budget(&self) -> Option<&Arc<Budget>> {
+        self.budget.as_ref()
     }
 
     /// Calls are for the users of this store, while it has any.
@@ -120,6 +127,9 @@ impl Router {
     /// Starts a call.
     pub fn call_from(&self, remote: Option<Arc<str>>, request: Request<impl Into<Requests>>) -> Call {
         let (mut parts, body) = request.into_parts();
+        let body: Requests = body.into();
+        // The gateway has asked the budget before it read the request.
+        let is_admitted = matches!(body, Requests::Gateway(_));
         let named = Named::of(&parts.headers);
         let is_compressed = named.encoding && is_compressed(&parts.headers);
         if named.accepted_encodings && !is_compressed {
@@ -147,21 +157,28 @@ impl Router {
             if has_one_request { call.after(requests) } else { call }
         };
         if let Err(status) = (self.gate)(&parts, named) {
-            return refuse(observation, &status, body.into());
+            return refuse(observation, &status, body);
         }
+        let (share, is_always_admitted) = (Share::current(), is_always_admitted(path));
+        // The limit on streams bounds the calls that the budget never rejects.
+        let stream = match share.as_ref().filter(|_| is_always_admitted).cloned().map(Share::open_stream).transpose() {
+            Ok(stream) => stream,
+            Err(limit) => return refuse(observation, &Status::resource_exhausted(limit.to_string()), body),
+        };
         if let Some(budget) = &self.budget
-            && !ALWAYS_ADMITTED.contains(&path)
+            && !is_always_admitted
+            && !is_admitted
             && !budget.admits()
         {
-            return refuse(observation, &Error::RequestTooManyRequests.into(), body.into());
+            return refuse(observation, &Error::RequestTooManyRequests.into(), body);
         }
         if let Some(remote) = remote.as_ref().filter(|_| path == AUTHENTICATE) {
             parts.extensions.insert(Remote(remote.clone()));
         }
         let held = if has_one_request { Held::new } else { Held::of_stream };
-        let held = self.budget.as_ref().map(|budget| held(budget).of_method(path));
+        let held = self.budget.as_ref().map(|budget| held(budget).of_method(path).with_stream(stream));
         let observation = observation.map(|observation| observation.of(remote, held.as_ref()));
-        let mut inbound = Inbound::new(body.into(), observation.as_ref(), held.as_ref());
+        let mut inbound = Inbound::new(body, observation.as_ref(), held.as_ref());
         if is_compressed {
             inbound = inbound.compressed(self.users.as_ref().map_or(0, message_bytes_max));
         }
@@ -172,6 +189,7 @@ impl Router {
         let need = Need::of(path);
         let mut answer = service.call(Request::from_parts(parts, inbound));
         if let Some(store) = &self.users {
+            share.inspect(|share| store.classify(share, credentials.as_ref()));
             answer = guard::guarded(store, need, answer);
         }
         if let Some(credentials) = credentials {
@@ -183,6 +201,10 @@ impl Router {
         };
         Call::accepted(answer, observation, held).within(patience)
     }
+}
+
+pub(crate) fn is_always_admitted(path: &str) -> bool {
+    ALWAYS_ADMITTED.iter().any(|prefix| path.starts_with(prefix))
 }
 
 fn is_compressed(headers: &HeaderMap) -> bool {

@@ -9,7 +9,7 @@ use quorate_core::apply::{self, Applied, Limits};
 use quorate_core::log::{Entry, Index};
 use quorate_core::node::Event;
 
-use super::parts::{GivenUp, HOLDS, Writer};
+use super::parts::{GivenUp, Writer, holds};
 use super::{Storage, Work, describe};
 use crate::backend::FLUSHED_FROM_DELETED_KEYS;
 use crate::count_index;
@@ -57,7 +57,7 @@ impl Storage {
             answers_to: Some((identity.member_id, identity.boot)),
         };
         let view = self.backend.live();
-        let mut turn = self.machine.turn(&view, limits).in_parts(HOLDS, parts);
+        let mut turn = self.machine.turn(&view, limits).in_parts(holds(budget.bytes_max()), parts);
         for entry in entries {
             turn.entry(entry.index, entry.term, entry.data.clone())?;
         }

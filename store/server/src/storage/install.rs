@@ -40,7 +40,7 @@ impl Storage {
                 Err(RecvTimeoutError::Disconnected) => return Ok(()),
             }
         }
-        let backend = Arc::new(received.install(backend::Options::of_this_machine())?);
+        let backend = Arc::new(received.install(backend::Options::for_budget(self.inner.budget.bytes_max()))?);
         fail::fail_point!("snapshot::before_removing_the_old");
         self.machine = Machine::open(&backend.live())?;
         assert_eq!(self.machine.applied().index, meta.index, "the installed database stands at the snapshot's point");

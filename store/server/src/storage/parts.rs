@@ -17,7 +17,10 @@ use crate::store::Inner;
 
 /// How much one turn may hold in memory before it writes a part. A usual turn is made of 1 MiB of entries and writes less than three times
 /// as much. The watchers' ring keeps no more events than this.
-pub(super) const HOLDS: Holds = Holds { rows_bytes: 32 << 20, events_bytes: 64 << 20 };
+pub(super) fn holds(budget_bytes: usize) -> Holds {
+    let rows_bytes = (budget_bytes / 8).clamp(8 << 20, 32 << 20);
+    Holds { rows_bytes, events_bytes: 2 * rows_bytes }
+}
 
 /// Why a turn was given up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

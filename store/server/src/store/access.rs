@@ -11,6 +11,7 @@ use quorate_core::feature;
 
 use super::Store;
 use crate::access::{Access, Credentials, Identified};
+use crate::memory::Share;
 
 /// The permission for a read, with the users and roles on which it is based; `None` if there were none. The result may be used only if they
 /// are still the same.
@@ -49,6 +50,14 @@ impl Store {
             return Ok(Caller::default());
         }
         self.identify(&Credentials::current()).await
+    }
+
+    /// Records whether the connection of a call with these credentials is anonymous. This grants no permission.
+    pub(crate) fn classify(&self, share: &Share, credentials: Option<&Credentials>) {
+        share.authenticate(self.access().has_users(), || {
+            let identified = credentials.map(|credentials| self.access().identify(credentials));
+            matches!(identified, Some(Ok(Identified::Caller(caller))) if !caller.user.is_empty())
+        });
     }
 
     /// A user as if they had come just now: for what is done for them long after they came, when their token may have run out.

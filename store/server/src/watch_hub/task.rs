@@ -24,7 +24,7 @@ use super::outbox::{Outbox, Responses, outbox};
 use super::seldom::Seldom;
 use super::source::{Failed, Member};
 use super::{Hub, Source, WatchHub, lock};
-use crate::memory::Part;
+use crate::memory::{Counter, Part, Share, Tally};
 
 /// How long a read of the log waits that found no room, because others hold it.
 const ROOM_AGAIN: Duration = Duration::from_millis(500);
@@ -58,6 +58,7 @@ impl WatchHub {
             seldom: Seldom::new(),
             counted: Counted::default(),
             read_due: None,
+            watchers: Share::current().map(|share| share.tally(Counter::Watchers, 0)),
             lull: Lull::default(),
             turn: None,
         };
@@ -136,6 +137,8 @@ struct Task<S: Source> {
     seldom: Seldom,
     /// As it stands in the hub's counters.
     counted: Counted,
+    /// Its part of the watchers of the connection.
+    watchers: Option<Tally>,
     /// The log is not read before it.
     read_due: Option<Instant>,
     lull: Lull,
@@ -218,6 +221,9 @@ impl<S: Source> Task<S> {
                 counter.fetch_add(signed(now) - signed(before), Ordering::Relaxed);
             }
         };
+        if let Some(tally) = self.watchers.as_mut().filter(|_| before.watchers != watchers) {
+            tally.set(watchers);
+        }
         let hub = &self.member.hub;
         change(&hub.counters.watchers, before.watchers, now.watchers);
         change(&hub.counters.slow_watchers, before.slow, now.slow);
@@ -433,7 +439,9 @@ impl<S: Source> Task<S> {
             }
         };
         let timer = self.member.hub.send_loop.control.start_timer();
-        let handled = match authorized {
+        let creates = matches!(request.request_union, Some(pb::watch_request::RequestUnion::CreateRequest(_)));
+        let limit = self.watchers.as_ref().filter(|_| creates).and_then(|tally| tally.share().check_watchers().err());
+        let handled = match limit.map_or(authorized, |limit| Err(Error::Unmapped(limit.to_string()))) {
             Ok(user) => {
                 let handled = self.session.handle(&self.member, request);
                 self.guard.note(user, &handled);

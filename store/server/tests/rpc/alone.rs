@@ -325,23 +325,27 @@ async fn a_physical_compaction_answers_when_its_rows_are_gone() {
 }
 
 #[tokio::test]
-async fn with_a_full_memory_budget_new_requests_are_refused_until_there_is_room() {
-    const ANSWERS: &str = "quorate_memory_charged_bytes{part=\"answers\"}";
+async fn with_a_full_memory_budget_only_the_connection_that_holds_it_is_rejected() {
+    const REQUESTS: &str = "quorate_memory_charged_bytes{part=\"requests\"}";
     let server = Server::quorate(&["--memory-budget-bytes=300000"]);
-    // A client that takes no more than this of an answer before it reads on.
-    let endpoint = Endpoint::try_from(format!("http://{}", server.address())).unwrap();
-    let slow = endpoint.initial_stream_window_size(65_535).connect().await.unwrap();
-    let mut client = Client::connect(&server.address()).await;
+    let (mut client, mut other) = (Client::connect(&server.address()).await, Client::connect(&server.address()).await);
     let value = "x".repeat(100_000);
     for i in 0..9 {
         client.put(&format!("k{i}"), &value).await;
     }
     let all = pb::RangeRequest { key: bytes("k"), range_end: bytes("l"), ..Default::default() };
-    let held = Client::over(slow).kv.range_stream(all.clone()).await.unwrap();
-    // What is read for an answer counts twice, and is let go before the answer itself is counted: only that lasts, and an odd number tells it.
-    while !(900_000..910_000).contains(&metric(&server, ANSWERS).await) {
+    // A request that waits for a lock holds its memory, and its connection is not stalled.
+    let lock = quorate_api::v3lockpb::LockRequest { name: vec![b'l'; 300_000].into(), lease: 0 };
+    other.lock.lock(lock.clone()).await.unwrap();
+    let mut waiting = client.clone();
+    let held = tokio::spawn(async move { waiting.lock.lock(lock).await });
+    while metric(&server, "etcd_debugging_mvcc_keys_total").await < 11 {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
+    other.put("k", "v").await;
+    client.maintenance.status(pb::StatusRequest {}).await.unwrap();
+    client.maintenance.alarm(pb::AlarmRequest::default()).await.unwrap();
+    client.cluster.member_list(pb::MemberListRequest::default()).await.unwrap();
     let refused = client.kv.range(all.clone()).await.unwrap_err();
     assert_eq!((refused.code(), refused.message()), (Code::Unknown, "etcdserver: too many requests"));
     let refused = client.kv.put(pb::PutRequest { key: bytes("k"), ..Default::default() }).await.unwrap_err();
@@ -355,8 +359,8 @@ async fn with_a_full_memory_budget_new_requests_are_refused_until_there_is_room(
     assert_eq!(no_users.message(), "etcdserver: authentication is not enabled");
     assert_eq!(metric(&server, "quorate_memory_refused_total").await, 2);
     assert_eq!(metric(&server, "quorate_memory_budget_bytes").await, 300_000);
-    drop(held);
-    while metric(&server, ANSWERS).await > 0 {
+    held.abort();
+    while metric(&server, REQUESTS).await > 0 {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     client.put("k", "v").await;
@@ -364,9 +368,8 @@ async fn with_a_full_memory_budget_new_requests_are_refused_until_there_is_room(
 }
 
 #[tokio::test]
-async fn a_list_waits_a_moment_for_memory_that_others_hold() {
+async fn a_list_gets_the_memory_that_a_stalled_client_holds() {
     const ANSWERS: &str = "quorate_memory_charged_bytes{part=\"answers\"}";
-    const RANGES: &str = "etcd_mvcc_range_total";
     const MIB: i64 = 1 << 20;
     let server = Server::quorate(&["--memory-budget-bytes=16777216"]);
     // A client that takes no more than this of an answer before it reads on.
@@ -383,16 +386,8 @@ async fn a_list_waits_a_moment_for_memory_that_others_hold() {
     while !(7 * MIB..8 * MIB).contains(&metric(&server, ANSWERS).await) {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
-    let refused = client.kv.range(all.clone()).await.unwrap_err();
-    assert_eq!(refused.message(), "etcdserver: too many requests", "it would fit alone");
-    let before = metric(&server, RANGES).await;
-    let mut waiting = client.clone();
-    let answer = tokio::spawn(async move { waiting.kv.range(all).await });
-    while metric(&server, RANGES).await == before {
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
-    drop(held);
-    assert_eq!(answer.await.unwrap().unwrap().into_inner().kvs.len(), 7);
+    assert_eq!(client.kv.range(all).await.unwrap().into_inner().kvs.len(), 7);
+    assert!(held.into_inner().message().await.is_err(), "its connection is closed");
 }
 
 /// As an API server of Kubernetes lists its secrets: those of Helm's releases are a thousand times as large as others.

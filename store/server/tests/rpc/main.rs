@@ -9,6 +9,7 @@ mod certificates;
 mod client;
 mod counts;
 mod downgrade;
+mod fairness;
 mod flags;
 mod json;
 mod metrics;

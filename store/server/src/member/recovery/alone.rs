@@ -172,7 +172,7 @@ fn alone(
     let number = wal.last_group() + 1;
     let hard_state = Some(HardState { term, vote: 0, commit: meta.index });
     wal.append(Group { number, commit: meta.index, hard_state, entries: &[], marker: Some(&received.marker()) })?;
-    let installed = received.install(backend::Options::of_this_machine())?;
+    let installed = received.install(backend::Options::for_budget(config.memory_budget_bytes))?;
     backend.remove_when_closed();
     let membership::Member { id, name, peer_urls, client_urls: _, learner: _, disk_id } = survivor;
     Ok((installed, Seed { id, name, peer_urls, learner: false, disk_id }))

@@ -1,0 +1,99 @@
+//! Fuzz targets for the private parsers that run before authentication. Each panics if its parser breaks an invariant.
+
+use std::sync::LazyLock;
+use std::time::{Duration, UNIX_EPOCH};
+
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
+use futures::executor::block_on;
+use prost::Message;
+use prost_reflect::{DescriptorPool, DynamicMessage, MessageDescriptor};
+use ring::hmac;
+use tokio_tungstenite::WebSocketStream;
+use tokio_tungstenite::tungstenite::protocol::Role;
+use tokio_util::io::InspectReader;
+
+use crate::access::jwt::WebTokens;
+use crate::config::{self, Jwt, SignMethod};
+use crate::gateway::pieces::Pieces;
+use crate::gateway::{decode, websocket};
+use crate::listen::authority::AnyAuthority;
+use crate::memory::{Budget, Part};
+use crate::rewrite::apply;
+use crate::tls::server_name::Mask;
+
+/// A stream of JSON values is split alike however it arrives, and an accepted request encodes to valid Protobuf.
+pub fn json(data: &[u8]) {
+    static REQUESTS: LazyLock<[MessageDescriptor; 5]> = LazyLock::new(|| {
+        let pool = DescriptorPool::decode(quorate_api::DESCRIPTORS).expect("the build script has compiled them");
+        let names = ["Txn", "Range", "Watch", "MemberAdd", "AuthRoleGrantPermission"];
+        names.map(|name| {
+            pool.get_message_by_name(&format!("etcdserverpb.{name}Request")).expect("etcd has this request")
+        })
+    });
+    let values = |chunk_bytes: usize| {
+        let (mut pieces, mut values) = (Pieces::default(), Vec::new());
+        for chunk in data.chunks(chunk_bytes) {
+            pieces.push(chunk);
+            values.extend(std::iter::from_fn(|| pieces.cut()));
+        }
+        (values, pieces.rest())
+    };
+    assert_eq!(values(3), values(usize::MAX));
+    for request in &*REQUESTS {
+        if let Ok(message) = decode::decode(data, request)
+            && let Err(error) = DynamicMessage::decode(request.clone(), &message.encode_to_vec()[..])
+        {
+            assert!(error.to_string().contains("recursion limit"), "{error}");
+        }
+    }
+}
+
+/// The input is tried as a token, and as a header and claims on two lines. No token without the right signature names a user.
+///
+/// # Panics
+/// The file with the HS256 key cannot be read.
+pub fn jwt(data: &[u8], key_file: &std::path::Path) {
+    let settings =
+        Jwt { method: SignMethod::HS256, public_key: None, private_key: Some(key_file.into()), life: Duration::ZERO };
+    let tokens = WebTokens::new(&settings).expect("any file is a key");
+    let (text, now) = (String::from_utf8_lossy(data), UNIX_EPOCH + Duration::from_secs(1_000));
+    assert_eq!(tokens.caller(&text, now), None);
+    let message = text.splitn(2, '\n').map(|part| BASE64.encode(part)).collect::<Vec<_>>().join(".");
+    let signed_by = |key: &[u8]| {
+        let signature = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key), message.as_bytes());
+        tokens.caller(&format!("{message}.{}", BASE64.encode(signature)), now)
+    };
+    assert_eq!((signed_by(b"another key"), tokens.caller(&format!("{message}."), now)), (None, None));
+    let caller = signed_by(&std::fs::read(key_file).expect("it was read before"));
+    assert!(caller.is_none_or(|caller| caller.auth_revision != quorate_core::auth::Caller::MEMBER.auth_revision));
+}
+
+/// The frames of a client yield no message beyond the size limit.
+pub fn websocket(data: &[u8]) {
+    const BYTES_MAX: usize = 512;
+    static BUDGET: LazyLock<std::sync::Arc<Budget>> = LazyLock::new(|| Budget::new(1 << 20));
+    let arriving = BUDGET.charge(Part::Requests, 0);
+    let io = InspectReader::new(tokio::io::join(data, tokio::io::sink()), |bytes: &[u8]| arriving.add(bytes.len()));
+    let mut socket = block_on(WebSocketStream::from_raw_socket(io, Role::Server, Some(websocket::config(BYTES_MAX))));
+    while let Ok(Some(text)) = block_on(websocket::next_text(&mut socket, &arriving, BYTES_MAX)) {
+        assert!(text.len() <= BYTES_MAX);
+        json(&text);
+    }
+}
+
+/// The filters at the start of a connection give the same output however the input arrives, and never a longer one.
+pub fn connection(data: &[u8]) {
+    let rewritten = apply(AnyAuthority::default(), data, usize::MAX);
+    assert!(rewritten.len() <= data.len());
+    assert_eq!(apply(AnyAuthority::default(), data, 3), rewritten);
+    // Outside of a handshake it parses the records, but changes nothing.
+    assert_eq!(apply(Mask::default(), data, 3), data);
+}
+
+/// Any file gives settings or an error.
+pub fn config_file(data: &[u8]) {
+    for setting in config::file::parse("file", data).map(|settings| settings.known).unwrap_or_default() {
+        let _ = setting.flag.kind.parse(&setting.text);
+    }
+}

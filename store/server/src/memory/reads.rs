@@ -1,0 +1,94 @@
+//! Flow control for responses. A read waits, in order, while earlier responses hold too much memory. The wait ends with the client's
+//! deadline, or when those responses are sent or their stalled connections are closed.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::OwnedMutexGuard;
+
+use super::share::{Counter, GUARANTEED_BYTES, Share};
+use super::{Budget, Part};
+
+/// Only the head of a queue polls, with exponential backoff in this range, so that freeing memory costs no notification.
+const POLL_INTERVAL: (Duration, Duration) = (Duration::from_millis(1), Duration::from_millis(32));
+/// Small reads never wait while their connection has less than this to send. One large list has less in the connection's buffer.
+const BACKLOG_BYTES_MIN: usize = 1 << 20;
+
+/// The head of the queues for large reads. It is kept until the read is charged.
+pub(crate) struct ReadTurn {
+    _own: OwnedMutexGuard<()>,
+    _shared: Option<OwnedMutexGuard<()>>,
+}
+
+async fn wait_while(is_blocked: impl Fn() -> bool) {
+    let mut interval = POLL_INTERVAL.0;
+    while is_blocked() {
+        tokio::time::sleep(interval).await;
+        interval = (interval * 2).min(POLL_INTERVAL.1);
+    }
+}
+
+impl Budget {
+    /// Completes when this many bytes are left.
+    pub(crate) async fn wait_for(&self, bytes: usize) {
+        wait_while(|| self.relieve_if(self.left() < bytes)).await;
+    }
+
+    /// Returns its argument.
+    fn relieve_if(&self, lacks_memory: bool) -> bool {
+        if lacks_memory {
+            self.connections.relieve(&[Part::Requests, Part::Answers], self.available());
+        }
+        lacks_memory
+    }
+
+    /// Connections that have responses pending wait from half of the budget on, and the others from three quarters.
+    fn is_congested(&self, is_idle: bool) -> bool {
+        let quarters = if is_idle { 3 } else { 2 };
+        self.charged(Part::Answers) + self.charged(Part::Promised) > self.available() / 4 * quarters
+    }
+}
+
+impl Share {
+    fn is_idle(&self) -> bool {
+        self.get(Counter::ResponseBytes) <= GUARANTEED_BYTES
+    }
+
+    fn has_used_its_quarter(&self) -> bool {
+        !self.is_idle() && self.get(Counter::ResponseBytes) > self.budget.available() / 4
+    }
+
+    /// Whether a large read must wait for [`Share::read_turn`].
+    pub(super) fn defers_large_reads(&self) -> bool {
+        self.has_used_its_quarter() || self.budget.is_congested(self.is_idle())
+    }
+
+    pub async fn read_turn(&self) -> ReadTurn {
+        let own = self.large_reads.clone().lock_owned().await;
+        wait_while(|| self.has_used_its_quarter()).await;
+        let budget = &self.budget;
+        wait_while(|| budget.relieve_if(!self.is_idle() && budget.is_congested(false))).await;
+        let mut shared = None;
+        if budget.is_congested(false) {
+            shared = Some(budget.large_reads.clone().lock_owned().await);
+            wait_while(|| budget.relieve_if(budget.is_congested(true))).await;
+        }
+        ReadTurn { _own: own, _shared: shared }
+    }
+
+    /// The current connection, if even its small reads must wait for [`Share::drained`].
+    pub fn backlogged() -> Option<Arc<Share>> {
+        Share::current().filter(|share| share.is_backlogged())
+    }
+
+    fn is_backlogged(&self) -> bool {
+        let unsent = self.get(Counter::UnsentBytes);
+        unsent > BACKLOG_BYTES_MIN
+            && (self.budget.relieve_if(self.budget.is_congested(true)) || unsent > self.budget.available() / 2)
+    }
+
+    pub async fn drained(&self) {
+        let _head = self.small_reads.lock().await;
+        wait_while(|| self.is_backlogged()).await;
+    }
+}

@@ -1,0 +1,199 @@
+//! The part of the budget that one client connection holds. Its tasks run in the share's scope, so charges find it without being passed it.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+
+use tokio::sync::{Mutex, Semaphore};
+use tokio_util::sync::CancellationToken;
+
+use super::{Budget, Part};
+
+/// A connection may always hold this much, so that no client can lock out another.
+pub(super) const GUARANTEED_BYTES: usize = 64 << 10;
+/// A connection may open a stream for each 16 KiB of the budget, and at least 16,384. An idle watch stream takes about 6 KiB.
+const BYTES_PER_STREAM: usize = 16 << 10;
+const STREAMS_MIN: usize = 16_384;
+/// The same for watchers, which take less than 1 KiB.
+const WATCHERS_PER_STREAM: usize = 8;
+
+tokio::task_local! {
+    static CURRENT: Option<Arc<Share>>;
+}
+
+/// What is counted for each connection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Counter {
+    RequestBytes,
+    ResponseBytes,
+    /// The bytes of responses that wait for the client to read them.
+    UnsentBytes,
+    /// The expected bytes of requests that wait for the client to send them.
+    UnreceivedBytes,
+    /// Bytes that were read from the connection or written to it.
+    TransferredBytes,
+    WaitingUploads,
+    Streams,
+    Watchers,
+}
+
+impl Counter {
+    /// Other parts are shared between connections.
+    pub(super) fn of(part: Part) -> Option<Counter> {
+        match part {
+            Part::Requests => Some(Counter::RequestBytes),
+            Part::Answers | Part::Promised => Some(Counter::ResponseBytes),
+            _ => None,
+        }
+    }
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "etcdserver: this connection has reached its limit of {limit} {what}: close some, use another connection, or raise --memory-budget-bytes"
+)]
+pub(crate) struct LimitReached {
+    what: &'static str,
+    limit: usize,
+}
+
+pub(crate) struct Share {
+    pub(super) budget: Arc<Budget>,
+    pub(super) remote: Arc<str>,
+    counters: [AtomicUsize; Counter::Watchers as usize + 1],
+    has_user: AtomicBool,
+    pub(super) is_anonymous: AtomicBool,
+    /// The bytes that its large requests may reserve.
+    pub(super) uploads: Arc<Semaphore>,
+    /// The queues of its reads that wait for memory.
+    pub(super) large_reads: Arc<Mutex<()>>,
+    pub(super) small_reads: Mutex<()>,
+    pub(super) evicted: CancellationToken,
+}
+
+impl std::fmt::Debug for Share {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Share").field("remote", &self.remote).field("counters", &self.counters).finish_non_exhaustive()
+    }
+}
+
+impl Share {
+    pub(super) fn new(budget: Arc<Budget>, remote: Arc<str>) -> Share {
+        Share {
+            uploads: budget.uploads.for_connection(),
+            budget,
+            remote,
+            counters: Default::default(),
+            has_user: AtomicBool::new(false),
+            is_anonymous: AtomicBool::new(false),
+            large_reads: Arc::default(),
+            small_reads: Mutex::default(),
+            evicted: CancellationToken::new(),
+        }
+    }
+
+    /// The share of the connection that the current task serves.
+    pub fn current() -> Option<Arc<Share>> {
+        CURRENT.try_with(Clone::clone).ok().flatten()
+    }
+
+    pub fn scope<F: Future>(share: Option<Arc<Share>>, task: F) -> impl Future<Output = F::Output> {
+        CURRENT.scope(share, task)
+    }
+
+    /// Completes when the connection must be closed to free its memory.
+    pub async fn evicted(&self) {
+        self.evicted.cancelled().await;
+    }
+
+    /// While authentication is enabled, a connection is anonymous until one of its calls has named a user.
+    pub fn authenticate(&self, is_enabled: bool, names_user: impl FnOnce() -> bool) {
+        if is_enabled && !self.has_user.load(Ordering::Relaxed) {
+            self.has_user.store(names_user(), Ordering::Relaxed);
+        }
+        self.is_anonymous.store(is_enabled && !self.has_user.load(Ordering::Relaxed), Ordering::Relaxed);
+    }
+
+    pub(super) fn get(&self, counter: Counter) -> usize {
+        self.counters[counter as usize].load(Ordering::Relaxed)
+    }
+
+    pub fn change(&self, counter: Counter, before: usize, now: usize) {
+        self.counters[counter as usize].fetch_add(now.wrapping_sub(before), Ordering::Relaxed);
+    }
+
+    pub fn tally(self: Arc<Self>, counter: Counter, amount: usize) -> Tally {
+        self.change(counter, 0, amount);
+        Tally { share: self, counter, amount }
+    }
+
+    pub(super) fn held_bytes(&self) -> usize {
+        self.get(Counter::RequestBytes).saturating_add(self.get(Counter::ResponseBytes))
+    }
+
+    /// Whether a new request is accepted. Requests of one connection never take the last quarter of the budget.
+    pub(super) fn admits(&self) -> bool {
+        if self.held_bytes() <= GUARANTEED_BYTES || !self.budget.is_short() {
+            return true;
+        }
+        let available = self.budget.available();
+        if self.budget.is_full() {
+            self.budget.connections.relieve(&[Part::Requests, Part::Answers], available);
+            return false;
+        }
+        self.get(Counter::RequestBytes) < available - available / 4
+    }
+
+    /// Counts a watch, keep-alive or other stream.
+    pub fn open_stream(self: Arc<Self>) -> Result<Tally, LimitReached> {
+        self.check(Counter::Streams, "streams", self.streams_max())?;
+        Ok(self.tally(Counter::Streams, 1))
+    }
+
+    /// Checks that the connection may create another watcher.
+    pub fn check_watchers(&self) -> Result<(), LimitReached> {
+        self.check(Counter::Watchers, "watchers", self.streams_max() * WATCHERS_PER_STREAM)
+    }
+
+    fn streams_max(&self) -> usize {
+        (self.budget.bytes_max / BYTES_PER_STREAM).max(STREAMS_MIN)
+    }
+
+    fn check(&self, counter: Counter, what: &'static str, limit: usize) -> Result<(), LimitReached> {
+        if self.get(counter) < limit {
+            return Ok(());
+        }
+        self.log_rejection(&format!("the connection has {limit} {what}"));
+        Err(LimitReached { what, limit })
+    }
+
+    pub(super) fn log_rejection(&self, reason: &str) {
+        if crate::logging::allows_client(&self.remote, reason) {
+            let (remote, largest) = (&*self.remote, self.budget.connections.describe_largest());
+            tracing::warn!(remote, reason, held_bytes = self.held_bytes(), largest, "rejected request");
+        }
+    }
+}
+
+/// An amount that a counter of a connection includes until this is dropped.
+#[derive(Debug)]
+pub(crate) struct Tally {
+    share: Arc<Share>,
+    counter: Counter,
+    amount: usize,
+}
+
+impl Tally {
+    pub fn share(&self) -> &Share {
+        &self.share
+    }
+
+    pub fn set(&mut self, amount: usize) {
+        self.share.change(self.counter, std::mem::replace(&mut self.amount, amount), amount);
+    }
+}
+
+impl Drop for Tally {
+    fn drop(&mut self) {
+        self.set(0);
+    }
+}

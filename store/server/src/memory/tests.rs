@@ -1,0 +1,137 @@
+//! Tests of the budget and of the shares of connections.
+
+use super::*;
+
+#[test]
+fn a_full_budget_admits_nothing_new_until_a_charge_ends() {
+    let budget = Budget::new(100);
+    let request = budget.charge(Part::Requests, 60);
+    assert!(budget.admits());
+    // What is under way is counted beyond the bound, not cut off.
+    let answer = budget.charge(Part::Answers, 30);
+    answer.add(20);
+    assert_eq!((budget.charged(Part::Requests), budget.charged(Part::Answers)), (60, 50));
+    assert!(!budget.admits() && !budget.admits());
+    assert_eq!(budget.refused(), 2);
+    answer.set(39);
+    assert!(budget.admits(), "99 of 100");
+    drop(request);
+    drop(answer);
+    assert_eq!(Part::ALL.map(|part| budget.charged(part)), [0; Part::ALL.len()]);
+}
+
+#[test]
+fn small_charges_of_many_threads_fill_the_budget_to_the_byte() {
+    const BYTES_MAX: usize = 64 << 20;
+    let budget = Budget::new(BYTES_MAX);
+    let on_a_thread = |part| std::thread::scope(|scope| scope.spawn(|| budget.charge(part, 1_000)).join().unwrap());
+    let small: Vec<Charge> = Part::ALL.into_iter().cycle().take(100).map(on_a_thread).collect();
+    assert_eq!(budget.left(), BYTES_MAX - 100_000);
+    let large = budget.charge(Part::Answers, BYTES_MAX / 2 - 100_001);
+    assert!(!budget.is_short());
+    large.add(1);
+    assert!(budget.is_short());
+    large.set(BYTES_MAX - 100_001);
+    assert!(!budget.is_full());
+    large.add(1);
+    assert!(budget.is_full());
+    drop((small, large));
+    assert_eq!(Part::ALL.map(|part| budget.charged(part)), [0; Part::ALL.len()]);
+}
+
+#[test]
+fn watchers_leave_a_quarter_to_requests_and_get_nothing_of_it() {
+    let mib = 1 << 20;
+    let budget = Budget::new(64 * mib);
+    let _watchers = [Part::Watches, Part::Versions].map(|part| budget.charge(part, 50 * mib));
+    assert!(budget.is_short() && budget.admits());
+    let read = |room: Room| (0..100).take_while(|_| room.admits(mib)).count();
+    assert_eq!([read(Room::new(&budget)), read(Room::new(&budget).for_watchers())], [7, 2]);
+    let _requests = budget.charge(Part::Requests, 16 * mib);
+    assert!(!budget.admits());
+}
+
+#[test]
+fn what_was_found_to_fit_before_a_write_fits_when_it_is_carried_out() {
+    let mib = 1 << 20;
+    let budget = Budget::new(64 * mib);
+    let room = Room::new(&budget);
+    assert!((0..30).all(|_| room.admits(mib)));
+    let promised = room.promise();
+    drop(room);
+    let others = budget.charge(Part::Requests, 10 * mib);
+    assert!(budget.is_full());
+    assert!(budget.left_for_answers() >= (30 + 16) * mib, "others' answers take nothing of it");
+    let held = promised.kept();
+    let charged = [Part::Promised, Part::Answers].map(|part| budget.charged(part));
+    assert_eq!(charged, [0, 60 * mib], "it is read");
+    drop((held, others));
+    assert_eq!(budget.left_for_answers(), 64 * mib);
+}
+
+#[test]
+fn a_reader_may_hold_a_little_always_and_more_only_while_the_budget_is_not_full() {
+    let mib = 1 << 20;
+    let budget = Budget::new(64 * mib);
+    let (large, small) = (Room::new(&budget), Room::new(&budget));
+    assert!(small.admits(1_000));
+    assert_eq!(budget.charged(Part::Answers), 0, "what is small costs no one anything");
+    let read = (0..1_000).take_while(|_| large.admits(mib)).count();
+    assert_eq!(read, 31, "a list of half the budget, which is held twice");
+    assert!(budget.is_full() && !large.admits(mib));
+    assert_eq!(large.needed(), None, "it had the budget for itself");
+    assert!(small.admits(mib) && !small.admits(2 * mib), "others still read a little");
+    drop((large, small));
+    assert_eq!(budget.charged(Part::Answers), 0);
+    let (_others, late) = (budget.charge(Part::Answers, 40 * mib), Room::new(&budget));
+    assert_eq!((0..1_000).take_while(|_| late.admits(mib)).count(), 11);
+    assert_eq!(late.needed(), Some(24 * mib), "it may fit when others are done");
+}
+
+#[test]
+fn only_a_connection_that_waits_for_its_client_without_progress_is_closed() {
+    let (budget, start) = (Budget::new(64 << 20), std::time::Instant::now());
+    let connections =
+        ["stalled", "slow", "waits for this member", "stalled with little"].map(|name| budget.connect(name.into()));
+    let charge = |index: usize, bytes| {
+        Charge::of(Some(connections[index].share.clone()), budget.account(), Part::Answers, bytes)
+    };
+    let charges = [charge(0, 8 << 20), charge(1, 16 << 20), charge(2, 16 << 20), charge(3, 1 << 20)];
+    let _unsent = [0, 1, 3].map(|index| charges[index].unsent());
+    let closed = |now| {
+        connections[1].share.change(Counter::TransferredBytes, 0, 20 << 10);
+        budget.connections.relieve_at(Part::Answers, 64 << 20, now);
+        connections.each_ref().map(|connection| connection.share.evicted.is_cancelled())
+    };
+    assert_eq!(closed(start), [false; 4]);
+    assert_eq!(closed(start + connections::STALL_TIMEOUT / 2), [false; 4]);
+    assert_eq!(closed(start + connections::STALL_TIMEOUT), [true, false, false, false]);
+}
+
+#[tokio::test]
+async fn anonymous_uploads_wait_in_a_pool_that_users_do_not_need() {
+    let budget = Budget::new(64 << 20);
+    let mut uploads = Vec::new();
+    for (has_user, is_read) in [(false, true), (false, false), (false, false), (false, false), (true, true)] {
+        let connection = budget.connect("client".into());
+        connection.share.authenticate(true, || has_user);
+        let mut upload = Share::scope(Some(connection.share.clone()), async { Upload::new() }).await;
+        assert_eq!(futures::poll!(Box::pin(upload.ready(2 << 20, 2 << 20))).is_ready(), is_read);
+        uploads.push(upload);
+    }
+    drop(uploads[0].finish());
+    uploads[1].ready(2 << 20, 2 << 20).await.unwrap();
+}
+
+#[test]
+fn a_connection_has_limits_on_streams_and_watchers() {
+    let budget = Budget::new(64 << 20);
+    let [greedy, other] = ["greedy", "other"].map(|name| budget.connect(name.into()));
+    let mut streams: Vec<Tally> = std::iter::from_fn(|| greedy.share.clone().open_stream().ok()).collect();
+    assert_eq!(streams.len(), 16_384);
+    streams.pop();
+    assert!(greedy.share.clone().open_stream().is_ok());
+    let _watchers = greedy.share.clone().tally(Counter::Watchers, 131_072);
+    assert!(greedy.share.check_watchers().unwrap_err().to_string().contains("limit of 131072 watchers"));
+    assert!(other.share.check_watchers().is_ok());
+}

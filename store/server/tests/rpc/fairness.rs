@@ -1,0 +1,165 @@
+//! Bursts wait for memory instead of failing, and a stalled client does not lock out the others.
+
+use std::time::Duration;
+
+use futures::StreamExt;
+use futures::future::join_all;
+use quorate_api::etcdserverpb::watch_request::RequestUnion;
+use quorate_api::etcdserverpb::{self as pb};
+use tokio::io::AsyncWriteExt;
+use tokio::net::TcpStream;
+use tonic::transport::Endpoint;
+
+use crate::alone::metric;
+use crate::client::{Client, Op};
+use crate::process::Server;
+use crate::raw::Call;
+
+const MIB: usize = 1 << 20;
+const BUDGET: &str = "--memory-budget-bytes=67108864";
+/// The budget, as much for RocksDB, and the fixed part.
+const PEAK_BYTES_MAX: usize = 256 * MIB;
+const CLOSED: &str = "quorate_memory_closed_connections_total";
+const REQUESTS: &str = "quorate_memory_charged_bytes{part=\"requests\"}";
+const RESPONSES: &str = "quorate_memory_charged_bytes{part=\"answers\"}";
+
+async fn start() -> (Server, Client) {
+    let server = Server::quorate(&[BUDGET]);
+    let mut client = Client::connect(&server.address()).await;
+    client.kv.put(large_put()).await.unwrap();
+    (server, client)
+}
+
+fn large_put() -> pb::PutRequest {
+    pb::PutRequest { key: "large".into(), value: vec![b'v'; MIB].into(), ..Default::default() }
+}
+
+/// A client that receives no data.
+async fn frozen(server: &Server) -> Client {
+    let endpoint = Endpoint::try_from(format!("http://{}", server.address())).unwrap();
+    Client::over(endpoint.initial_stream_window_size(0).connect().await.unwrap())
+}
+
+async fn until_at_least(server: &Server, name: &str, value: usize) {
+    let reached = async {
+        while metric(server, name).await < i64::try_from(value).unwrap() {
+            tokio::task::yield_now().await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(120), reached).await.expect(name);
+}
+
+fn assert_bounded(server: &Server) {
+    let status = std::fs::read_to_string(format!("/proc/{}/status", server.pid())).unwrap();
+    let kib = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.split_whitespace().next()).unwrap();
+    assert!(kib.parse::<usize>().unwrap() << 10 <= PEAK_BYTES_MAX, "peak RSS: {kib} KiB");
+}
+
+#[tokio::test]
+async fn a_burst_of_large_gets_is_served_in_bounded_memory() {
+    let (server, client) = start().await;
+    let get = async |mut client: Client| client.get("large").await.kvs[0].value.len();
+    assert_eq!(join_all(vec![client; 400].into_iter().map(get)).await, [MIB; 400]);
+    assert_bounded(&server);
+}
+
+#[tokio::test]
+async fn a_burst_of_large_puts_is_served_in_bounded_memory() {
+    let ((server, client), request) = (start().await, large_put());
+    let put = async |mut client: Client| client.kv.put(request.clone()).await.unwrap();
+    join_all(vec![client; 200].into_iter().map(|client| put(client))).await;
+    assert_bounded(&server);
+}
+
+#[tokio::test]
+async fn transactions_that_copy_large_values_are_applied_in_bounded_memory() {
+    let (server, mut client) = start().await;
+    let mut success = Vec::new();
+    for key in 0..40 {
+        let put = pb::PutRequest { key: format!("k{key}").into(), ..large_put() };
+        client.kv.put(put.clone()).await.unwrap();
+        let put = pb::PutRequest { key: put.key, ignore_value: true, ..Default::default() };
+        success.push(pb::RequestOp { request: Some(Op::RequestPut(put)) });
+    }
+    let request = pb::TxnRequest { success, ..Default::default() };
+    let txn = async |mut client: Client| client.kv.txn(request.clone()).await.unwrap();
+    join_all(vec![client.clone(); 3].into_iter().map(|client| txn(client))).await;
+    let copied = client.get("k39").await.kvs.remove(0);
+    assert!(copied.version == 4 && copied.value == large_put().value);
+    assert_bounded(&server);
+}
+
+#[tokio::test]
+async fn a_client_that_reads_no_response_holds_only_its_share() {
+    let (server, mut client) = start().await;
+    for mut frozen in vec![frozen(&server).await; 80] {
+        tokio::spawn(async move { frozen.get("large").await });
+    }
+    until_at_least(&server, "etcd_mvcc_range_total", 80).await;
+    until_at_least(&server, "quorate_memory_largest_connection_bytes", 16 * MIB).await;
+    client.kv.put(large_put()).await.unwrap();
+    assert_eq!(client.get("large").await.kvs[0].value.len(), MIB);
+    assert!(metric(&server, RESPONSES).await < 36 << 20);
+    assert_eq!(metric(&server, CLOSED).await, 0, "no other client has waited for its memory");
+}
+
+#[tokio::test]
+async fn many_clients_that_read_no_response_are_closed_when_others_need_the_memory() {
+    let (server, mut client) = start().await;
+    for _ in 0..60 {
+        let mut frozen = frozen(&server).await;
+        tokio::spawn(
+            async move { frozen.kv.range(pb::RangeRequest { key: "large".into(), ..Default::default() }).await },
+        );
+    }
+    until_at_least(&server, "etcd_mvcc_range_total", 60).await;
+    client.put("small", "v").await;
+    assert_eq!(client.get("large").await.kvs[0].value.len(), MIB);
+    until_at_least(&server, CLOSED, 1).await;
+    assert!(server.stop().1.contains("closed a stalled connection"));
+}
+
+#[tokio::test]
+async fn unfinished_requests_give_way_to_others_in_every_protocol() {
+    let (server, mut client) = start().await;
+    let (mut calls, mut streams) = (Vec::new(), Vec::new());
+    for path in ["/etcdserverpb.KV/Put", "/etcdserverpb.Watch/Watch"] {
+        let mut call = Call::open(&server.address(), path).await;
+        call.send(&[0, 0, 0x1f, 0, 0]).await;
+        calls.push(call);
+    }
+    for path in ["kv/put", "watch"] {
+        let mut stream = TcpStream::connect(server.address()).await.unwrap();
+        let request =
+            format!("POST /v3/{path} HTTP/1.1\r\nHost: x\r\nContent-Length: 2000000\r\n\r\n{{\"{}", "A".repeat(MIB));
+        stream.write_all(request.as_bytes()).await.unwrap();
+        streams.push(stream);
+    }
+    until_at_least(&server, REQUESTS, 2 * MIB + MIB / 4).await;
+    client.put("small", "v").await;
+    assert_eq!(metric(&server, CLOSED).await, 0);
+    client.kv.put(large_put()).await.unwrap();
+    assert!(metric(&server, CLOSED).await > 0);
+}
+
+#[tokio::test]
+async fn streams_that_send_without_reading_do_not_block_their_connection() {
+    let (server, mut client) = start().await;
+    let endpoint = Endpoint::try_from(format!("http://{}", server.address())).unwrap();
+    let mut shared = Client::over(endpoint.initial_stream_window_size(1_000).connect().await.unwrap());
+    let create = pb::WatchCreateRequest {
+        key: "large".into(),
+        range_end: vec![b'z'; 2_000].into(),
+        start_revision: 1,
+        ..Default::default()
+    };
+    let create = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
+    let mut streams = Vec::new();
+    for _ in 0..30 {
+        streams.push(shared.watch.watch(futures::stream::repeat(create.clone()).take(1_000)).await.unwrap());
+    }
+    client.put("other", "v").await;
+    for _ in 0..20 {
+        tokio::time::timeout(Duration::from_secs(120), shared.kv.put(large_put())).await.unwrap().unwrap();
+    }
+}
