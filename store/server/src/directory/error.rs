@@ -31,6 +31,10 @@ pub enum Error {
         path = .path.display()
     )]
     Etcd { path: PathBuf },
+    #[error(
+        "{path} was copied to where etcd keeps its database, which restores nothing here. Move the file away; to restore it, use `quoratectl snapshot restore`"
+    )]
+    SnapshotCopied { path: PathBuf },
     #[error("an etcd has data on this machine that are not moved yet: {} says how to go on with them, or without", .note.display())]
     EtcdNotMoved { note: PathBuf },
     #[error(
@@ -69,7 +73,7 @@ pub enum Error {
     NotEmpty { path: PathBuf },
     #[error("wal-dir {path:?} exists")]
     LogExists { path: PathBuf },
-    #[error("a restore into {path} did not come to its end: remove {path} and restore again", path = .path.display())]
+    #[error("a restore into {path} did not come to its end: remove {path} and restore again, unless that restore is still running", path = .path.display())]
     RestoreUnfinished { path: PathBuf },
     #[error("{} is not empty and not a quorate directory (it holds {found:?}): choose an empty --data-dir", .path.display())]
     Foreign { path: PathBuf, found: String },
@@ -146,6 +150,7 @@ impl Error {
             | Error::Malformed { .. }
             | Error::MemberMissing { .. }
             | Error::Etcd { .. }
+            | Error::SnapshotCopied { .. }
             | Error::EtcdNotMoved { .. }
             | Error::MarkerMissing { .. }
             | Error::MarkerReplaced { .. }

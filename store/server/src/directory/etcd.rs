@@ -1,12 +1,16 @@
 //! Keeps etcd and Quorate from starting on each other's data. Both use `member`, and each would serve an empty database next to the files of
-//! the other. etcd needs the directory `member/snap`, so Quorate stores a file with that name.
+//! the other. etcd needs the file `member/snap/db`, so Quorate has a directory with that name. Scripts that test for `member/snap` then
+//! find the member, and those that copy etcd's database fail.
 
 use std::path::Path;
 
-use super::{Error, MEMBER_DIR, atomic};
+use super::{Error, FORMAT_FILE, LOG, MEMBER_DIR, atomic, create, names};
 
-/// A directory in etcd's `member`, a file in Quorate's.
+/// A directory in `member`. A file with this name stops etcd too, and is left alone.
 pub(super) const SNAP: &str = "snap";
+const DATABASE: &str = "db";
+/// The only file in that directory.
+const NOTE: &str = "README";
 
 /// The Debian package puts this file into the data directory if it finds data of an etcd, so that no empty member takes its place.
 pub(super) const NOT_MOVED: &str = "etcd_data_not_moved";
@@ -17,15 +21,29 @@ database beside them.\nThe way back to etcd: start Quorate here, `quoratectl sna
 `etcdutl snapshot restore backup.db --data-dir=NEW`.\n";
 
 /// # Errors
-/// `Etcd` if the `member` of this data directory was written by etcd.
+/// `Etcd` if the `member` of this data directory was written by etcd, or `SnapshotCopied`.
 pub(super) fn reject_data_of_etcd(data: &Path) -> Result<(), Error> {
-    match data.join(MEMBER_DIR).join(SNAP).is_dir() {
+    let member_dir = data.join(MEMBER_DIR);
+    let (snap, database) = (member_dir.join(SNAP), member_dir.join(SNAP).join(DATABASE));
+    if database.is_dir() {
+        let copied = names(&database)?.into_iter().find(|name| name != NOTE && !atomic::is_temporary(name));
+        return copied.map_or(Ok(()), |name| Err(Error::SnapshotCopied { path: database.join(name) }));
+    }
+    // Scripts create both directories before the first start.
+    let has_foreign_log =
+        || Ok::<bool, Error>(!member_dir.join(FORMAT_FILE).exists() && !names(&member_dir.join(LOG))?.is_empty());
+    match snap.is_dir() && (!names(&snap)?.is_empty() || has_foreign_log()?) {
         true => Err(Error::Etcd { path: data.to_owned() }),
         false => Ok(()),
     }
 }
 
-/// Writes the file that stops etcd into a member directory, unless it exists.
+/// Creates what stops etcd in a member directory, unless it exists.
 pub(super) fn keep_out(member_dir: &Path) -> Result<(), Error> {
-    if member_dir.join(SNAP).exists() { Ok(()) } else { atomic::replace(member_dir, SNAP, TEXT) }
+    let database = member_dir.join(SNAP).join(DATABASE);
+    if member_dir.join(SNAP).is_file() || database.join(NOTE).exists() {
+        return Ok(());
+    }
+    create(&database)?;
+    atomic::replace(&database, NOTE, TEXT)
 }

@@ -32,7 +32,7 @@ pub(super) fn is_flat(data: &Path) -> bool {
 /// Changes nothing.
 pub(super) fn check(data: &Path) -> Result<(), Error> {
     read_format(data)?;
-    if data.join(etcd::SNAP).is_file() {
+    if data.join(etcd::SNAP).exists() && !data.join(MEMBER_DIR).is_file() {
         return Err(Error::MemberAsDataDirectory { path: data.to_owned() });
     }
     let (member, marker) = (read_member(data)?, data.join(MEMBER_DIR));

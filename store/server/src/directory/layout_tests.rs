@@ -26,7 +26,8 @@ fn flat_member(data: &Path) -> String {
     let other = data.with_extension("other");
     let disk_id = member_with_data(&other);
     fs::rename(other.join(MEMBER_DIR), data).unwrap();
-    fs::rename(data.join(etcd::SNAP), data.join(MEMBER_DIR)).unwrap();
+    fs::remove_dir_all(data.join(etcd::SNAP)).unwrap();
+    fs::write(data.join(MEMBER_DIR), etcd::TEXT).unwrap();
     disk_id
 }
 

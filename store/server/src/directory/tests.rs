@@ -184,6 +184,7 @@ fn foreign_content_is_refused_by_name_and_left_alone() {
     let volume = TempDir::new().unwrap();
     let path = volume.path().join("data");
     std::fs::create_dir_all(path.join("member/snap")).unwrap();
+    std::fs::write(path.join("member/snap/db"), "").unwrap();
     // Others keep files of their own beside etcd's, as k3s does, and a folder is listed in any order.
     for name in ["a", "config", "name", "notes.txt"] {
         std::fs::write(path.join(name), "mine").unwrap();
@@ -192,7 +193,7 @@ fn foreign_content_is_refused_by_name_and_left_alone() {
     for name in ["a", "config", "name"] {
         std::fs::remove_file(path.join(name)).unwrap();
     }
-    std::fs::remove_dir(path.join("member/snap")).unwrap();
+    std::fs::remove_dir_all(path.join("member/snap")).unwrap();
     std::fs::rename(path.join("notes.txt"), path.join("member/notes.txt")).unwrap();
     let path = path.join(MEMBER_DIR);
     assert!(refusal(&volume).contains("\"notes.txt\""));
@@ -203,15 +204,18 @@ fn foreign_content_is_refused_by_name_and_left_alone() {
 }
 
 #[test]
-fn a_file_takes_the_name_of_the_directory_that_etcd_needs() {
+fn a_directory_takes_the_name_of_the_database_that_etcd_needs() {
     let volume = TempDir::new().unwrap();
     let snap = volume.path().join("data/member").join(etcd::SNAP);
+    std::fs::create_dir_all(&snap).unwrap();
     for _ in 0..2 {
         drop(open(&volume).unwrap());
-        assert!(snap.is_file());
-        std::fs::remove_file(&snap).unwrap();
+        std::fs::write(snap.join("db/snapshot.db"), "").unwrap();
+        assert!(refusal(&volume).contains("restores nothing"));
+        std::fs::remove_dir_all(&snap).unwrap();
     }
     std::fs::create_dir(&snap).unwrap();
+    std::fs::write(snap.join("db"), "").unwrap();
     assert!(refusal(&volume).contains("holds an etcd data directory"));
 }
 

@@ -333,7 +333,7 @@ fn an_etcd_that_is_started_on_quorates_directory_ends_instead_of_serving_an_empt
     // If it starts nevertheless, it ends by itself.
     let etcd = Command::new("timeout").arg("30").arg(tool_path("etcd")).arg(data).args(urls).output().unwrap();
     let said = String::from_utf8_lossy(&etcd.stderr);
-    assert!(etcd.status.code() == Some(1) && said.contains("failed to create snapshot directory"), "{said}");
+    assert!(etcd.status.code() == Some(2) && said.contains("member/snap/db: is a directory"), "{said}");
     drop(Server::quorate_on(folder));
 }
 
