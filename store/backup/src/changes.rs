@@ -4,10 +4,11 @@
 //! or replays segments of the same timeline. It recomputes the hash of every position on the way, so it cannot mix histories or skip a
 //! change. Clocks order nothing; they only select a position for `--to-time`.
 //!
-//! [`timeline`] and [`segment`] are the stored formats. [`catalog`] lists them, [`plan`] chooses what restores a target, and [`replay`]
+//! [`timeline`] and [`segment`] are the stored formats. [`catalog`] lists them, `lineage` and [`plan`] choose what restores a target, and [`replay`]
 //! reads that. [`ship`] writes segments, and [`merge`] reduces their number.
 
 pub mod catalog;
+mod lineage;
 pub mod merge;
 pub mod plan;
 pub mod replay;

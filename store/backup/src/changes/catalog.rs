@@ -5,11 +5,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use jiff::Timestamp;
+use quorate_api::changes::BUCKET;
 
 use super::plan::{Base, Stored};
 use super::segment::{SEGMENTS, SegmentName};
 use super::timeline::{HEADS, Head, Mark, TimelineId};
-use crate::{Archive, Error, Key, Manifest, Place, Verdict};
+use crate::{Archive, Error, Key, Manifest, Place};
 
 /// The timelines in a destination, and what it holds apart from them.
 #[derive(Default)]
@@ -51,6 +52,12 @@ impl Catalog {
         Ok(catalog)
     }
 
+    /// Keeps later plans from using a backup that has turned out to be corrupt. A read-only destination cannot record that.
+    pub fn exclude(&mut self, timeline: TimelineId, name: &str) {
+        let parts = self.timelines.iter_mut().filter(|stored| stored.timeline.id == timeline);
+        parts.flat_map(|stored| &mut stored.bases).for_each(|base| base.is_corrupt |= base.name == name);
+    }
+
     /// The archive of one of its timelines.
     pub fn archive(&self, stored: &Stored) -> &Archive {
         &self.archives[&stored.cluster]
@@ -78,11 +85,18 @@ impl Catalog {
         let legacy_log = archive.log().await?.into_iter().map(|segment| (segment.until, segment.last)).max();
         let legacy_log = legacy_log.map(|(time, revision)| (time, revision, archive.cluster().to_owned()));
         self.legacy_log = self.legacy_log.take().max(legacy_log);
-        let mut unreadable = Vec::new();
+        let (mut unreadable, corrupt) = (Vec::new(), archive.damaged().await?);
         for backup in archive.backups().await? {
-            let is_corrupt = backup.verdict() == Verdict::Damaged;
+            let has_failed = backup.verification.is_some_and(|verification| verification.damage.is_some());
             match backup.manifest {
-                Ok(Manifest { anchor: Some(anchor), time, .. }) => {
+                Ok(Manifest { anchor: Some(mut anchor), time, parts, .. }) => {
+                    let (records, state): (Vec<_>, Vec<_>) =
+                        parts.iter().filter(|part| corrupt.contains(&part.id)).partition(|part| part.bucket == BUCKET);
+                    let is_corrupt = has_failed || !state.is_empty();
+                    if !records.is_empty() {
+                        // Only rewinding needs the change records.
+                        (anchor.oldest, anchor.oldest_revision) = (anchor.position, anchor.position.revision);
+                    }
                     let head =
                         Head { timeline: anchor.timeline, generation: anchor.generation, tip: anchor.position.into() };
                     let stored = timelines.entry(anchor.timeline.id).or_insert_with(|| new(head));
@@ -96,7 +110,6 @@ impl Catalog {
                 Err(_) => unreadable.extend(Manifest::read_name(&backup.name)),
             }
         }
-        let corrupt = archive.damaged().await?;
         for name in archive
             .place
             .list(&archive.path(SEGMENTS))

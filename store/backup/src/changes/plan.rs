@@ -1,4 +1,4 @@
-//! Chooses the timeline and the backup that restore a target. Nothing here does I/O.
+//! Chooses the backup that restores a target. Nothing here does I/O.
 //!
 //! A revision or a time is restored only if the log shows the change after it, or if it is the last thing that the timeline has stored.
 //! Otherwise leases or users may have changed in between without a trace.
@@ -82,6 +82,8 @@ pub enum Error {
          (spec.bootstrap.backup.allowIncomplete)"
     )]
     Incomplete { target: String, reason: String },
+    #[error("cannot choose a timeline for {target}: {reason}. Name one (spec.bootstrap.backup.timeline): {windows}")]
+    Ambiguous { target: String, reason: String, windows: String },
 }
 
 pub(crate) fn describe(target: &Target) -> String {
@@ -117,6 +119,11 @@ impl Stored {
             has_head: true,
             is_continued: false,
         }
+    }
+
+    /// The time of its last change or backup.
+    pub(super) fn last_time(&self) -> Timestamp {
+        self.bases.iter().map(|base| base.time).fold(self.tip.time(), Timestamp::max)
     }
 
     fn good_bases(&self) -> impl DoubleEndedIterator<Item = &Base> {
@@ -241,7 +248,10 @@ impl Catalog {
         }
         let stored = match request.timeline {
             Some(id) => self.get(id).ok_or(Error::NoTimeline(id))?,
-            None => match self.timeline_for(request)? {
+            None => match self
+                .timeline_for(&request.target)?
+                .filter(|stored| !self.is_continued_by_legacy(stored, &request.target))
+            {
                 Some(stored) => stored,
                 None if self.legacy.is_some() || self.legacy_log.is_some() || self.timelines.is_empty() => {
                     return Ok(None);
@@ -257,33 +267,9 @@ impl Catalog {
         }
     }
 
-    fn timeline_for(&self, request: &Request) -> Result<Option<&Stored>, Error> {
-        let target = &request.target;
-        let had_started = |stored: &&Stored| !is_beyond(stored.timeline.start, target);
-        let mut found = self.timelines.iter().filter(had_started);
-        let found = match *target {
-            Target::Revision(revision) => {
-                // Abandoned timelines use the same revisions for other changes, so the ancestors of the current one come first.
-                let mut line = self.timelines.first();
-                for _ in 0..self.timelines.len() {
-                    let Some(child) = line.filter(|stored| !had_started(stored)) else { break };
-                    line = match child.timeline.fork.filter(|(_, fork)| revision <= fork.revision) {
-                        Some((parent, _)) => {
-                            Some(self.get(parent).ok_or_else(|| self.not_covered(target, Some(child)))?)
-                        }
-                        None => None,
-                    };
-                }
-                line.or_else(|| found.next())
-            }
-            _ => found.next(),
-        };
-        Ok(found.filter(|stored| !self.is_continued_by_legacy(stored, target)))
-    }
-
     /// Whether the target is in later backups or segments without a timeline: from after a downgrade, or from an earlier release.
     fn is_continued_by_legacy(&self, stored: &Stored, target: &Target) -> bool {
-        let last = stored.bases.iter().map(|base| base.time).fold(stored.tip.time(), Timestamp::max);
+        let last = stored.last_time();
         let is_later = |legacy: &Option<(Timestamp, i64, String)>, least_revision: i64| {
             legacy.as_ref().is_some_and(|(time, revision, cluster)| {
                 *time > last && (*cluster != stored.cluster || *revision >= least_revision)
@@ -299,14 +285,18 @@ impl Catalog {
             }
     }
 
-    fn not_covered(&self, target: &Target, on: Option<&Stored>) -> Error {
+    pub(super) fn describe_windows(&self) -> String {
         let described = self.timelines.iter().flat_map(|stored| {
             stored.windows().into_iter().map(move |window| {
                 let (revisions, times) = window.describe();
                 format!("\n  --timeline={}: revisions {revisions}, times {times}", stored.timeline.id)
             })
         });
-        let windows = described.chain(["\n  any good backup, by its name".to_owned()]).collect();
+        described.chain(["\n  any good backup, by its name".to_owned()]).collect()
+    }
+
+    pub(super) fn not_covered(&self, target: &Target, on: Option<&Stored>) -> Error {
+        let windows = self.describe_windows();
         match *target {
             Target::Time(time) if time > Timestamp::now() => Error::Future { time, windows },
             _ => {

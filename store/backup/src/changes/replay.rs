@@ -138,6 +138,10 @@ impl Replay {
     /// The destination's, or the backup itself is corrupt.
     pub async fn whole_log(archive: &Archive, plan: Plan<'_>) -> Result<Replay, Error> {
         let mut replay = Replay::of_backup(archive, plan).await?;
+        // No replay reads the change records, but a rewind needs them.
+        for part in replay.manifest.parts.iter().filter(|part| part.bucket == BUCKET) {
+            archive.part(&part.id).await?;
+        }
         let Plan { stored, base } = plan;
         let later =
             stored.bases.iter().filter(|other| !other.is_corrupt).map(|other| Mark::from(other.anchor.position));

@@ -120,6 +120,8 @@ pub struct Cluster {
     /// The history of the current timeline, and the timeline and revision at which it has forked.
     pub moments: Vec<Moment>,
     pub fork: Option<(u64, i64)>,
+    /// After a forced new cluster, its history on the parent timeline. A rollback makes that differ from the stored one.
+    pub inherited: Option<Vec<Moment>>,
 }
 
 impl Cluster {
@@ -129,7 +131,8 @@ impl Cluster {
 
     pub fn on(mut database: Database, fork: Option<(u64, i64)>, disk: u64, clock_ms: i64) -> Cluster {
         database.entry(1, [Request::FeatureLevel(feature::CHANGE_LOG)]);
-        let mut cluster = Cluster { oracle: database.clone(), database, term: 1, disk, moments: Vec::new(), fork };
+        let mut cluster =
+            Cluster { oracle: database.clone(), database, term: 1, disk, moments: Vec::new(), fork, inherited: None };
         cluster.start_timeline(clock_ms, clock_ms);
         cluster
     }
@@ -150,6 +153,7 @@ impl Cluster {
 
     pub fn force_new_cluster(&mut self, clock_ms: i64) {
         self.fork = Some((self.timeline(), self.last().state.revision));
+        self.inherited = Some(self.moments.clone());
         self.term += 1;
         let (index, term) = (self.database.machine.applied().index + 1, self.term);
         self.database.turn(|turn| turn.recover(index, term, Member { id: 1, ..Member::default() }));

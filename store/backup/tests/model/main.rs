@@ -46,6 +46,7 @@ struct History {
     fork: Option<(u64, i64)>,
     /// The moment and clock time of each backup.
     backups: Vec<(Moment, i64)>,
+    inherited: Option<Vec<Moment>>,
 }
 
 /// A restore, and what the model expects of it.
@@ -211,6 +212,7 @@ impl World {
     fn note_stored(&mut self) -> &mut History {
         let history = self.histories.entry(self.cluster.timeline()).or_default();
         (history.moments, history.fork) = (self.cluster.moments.clone(), self.cluster.fork);
+        history.inherited = self.cluster.inherited.clone();
         history
     }
 
@@ -348,10 +350,15 @@ impl World {
             _ => {
                 let revision = (moment.state.revision - self.random.random_range(0..4)).max(1);
                 is_promised &= revision >= oldest;
+                let mut inherited = None;
                 while !named && revision < self.histories.get(&timeline)?.moments[0].state.revision {
+                    inherited = self.histories[&timeline].inherited.as_ref();
                     timeline = self.histories[&timeline].fork.filter(|(_, fork)| revision <= *fork)?.0;
                 }
-                let last = self.histories[&timeline].moments.iter().rfind(|moment| moment.state.revision == revision);
+                let last = inherited
+                    .unwrap_or(&self.histories[&timeline].moments)
+                    .iter()
+                    .rfind(|moment| moment.state.revision == revision);
                 (Target::Revision(revision), last.into_iter().cloned().collect())
             }
         };

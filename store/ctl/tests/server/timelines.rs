@@ -146,6 +146,53 @@ fn one_verification_finds_all_corrupt_parts_for_the_next_backup_to_rewrite() {
 }
 
 #[test]
+fn a_revision_before_a_forced_new_cluster_is_not_taken_from_an_abandoned_history() {
+    let (mut server, place, scratch) = (Side::quorate(), Place::folder(), tempfile::tempdir().unwrap());
+    let (old, abandoned) = (scratch.path().join("old"), scratch.path().join("abandoned"));
+    put(&server, "base");
+    server.restart_after(|data| copy(data, &old));
+    ["lost1", "lost2"].iter().for_each(|key| put(&server, key));
+    place.make(&server, &[]);
+    server.restart_after(|data| {
+        copy(data, &abandoned);
+        copy(&old, data);
+    });
+    ["new1", "new2", "new3"].iter().for_each(|key| put(&server, key));
+    server.restart_with(&["--force-new-cluster"], |_| {});
+    put(&server, "forced");
+    let forced_at = format!("--to-time={}", jiff::Timestamp::now());
+    put(&server, "later");
+    place.make(&server, &[]);
+    assert!(place.try_restore(&server, &["--to-revision=3"]).unwrap_err().contains("the abandoned history"));
+
+    // The first timeline becomes the current one again.
+    server.restart_after(|data| copy(&abandoned, data));
+    put(&server, "back");
+    place.make(&server, &[]);
+    assert!(place.try_restore(&server, &[&forced_at]).unwrap_err().contains("both cover that time"));
+}
+
+#[test]
+fn verify_finds_any_missing_part_and_the_first_restore_avoids_it() {
+    let (server, place, scratch) = (Side::quorate(), Place::folder(), tempfile::tempdir().unwrap());
+    let (following, intact) = (follow(&server, &place, "a"), scratch.path().join("intact"));
+    let shared = place.parts();
+    put(&server, "b");
+    assert_eq!(following.end(Signal::SIGTERM).0, Some(0));
+    let newest = place.make(&server, &[]);
+    copy(place.folder.path(), &intact);
+    let own: Vec<PathBuf> = place.parts().into_iter().filter(|part| !shared.contains(part)).collect();
+    assert!(own.len() >= 2, "keys and change records: {own:?}");
+    for part in own {
+        std::fs::remove_file(part).unwrap();
+        assert_eq!(keys(&place.restore(&server, &[])), "a b");
+        let verify = ["backup", "verify", &place.url, newest["name"].as_str().unwrap()];
+        assert!(!server.command(&verify).output().unwrap().status.success());
+        copy(&intact, place.folder.path());
+    }
+}
+
+#[test]
 fn a_backup_with_missing_parts_does_not_displace_the_last_complete_one() {
     let (server, place) = (Side::quorate(), Place::folder());
     put(&server, "a");

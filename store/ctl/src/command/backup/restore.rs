@@ -203,20 +203,57 @@ pub async fn run(context: &Context) -> Result<String, Error> {
     let allow_incomplete = context.parsed.bool(&ALLOW_INCOMPLETE);
     let request = Request { target: target(context)?, timeline: timeline(context)?, allow_incomplete };
     require_key(&place, key.as_ref(), &request.target).await?;
-    let catalog = Catalog::load(&place, key.as_ref()).await?;
-    let source = match catalog.plan(&request).map_err(quorate_backup::Error::from)? {
-        Some(plan) => Source::of_timeline(catalog.archive(plan.stored), plan, &request).await?,
-        None => Source::of_legacy_log(&place, key.as_ref(), &request).await?,
-    };
+    let (mut catalog, mut failure) = (Catalog::load(&place, key.as_ref()).await?, None);
+    // Each attempt excludes one backup.
+    loop {
+        let plan = match (catalog.plan(&request), failure) {
+            (Ok(Some(plan)), None) => plan,
+            (Ok(Some(plan)), Some(error)) => {
+                eprintln!("Warning: {error}. Trying another backup");
+                plan
+            }
+            (_, Some(error)) => return Err(Error::Backup(error)),
+            (Err(error), None) => return Err(Error::Backup(error.into())),
+            (Ok(None), None) => {
+                let source = Source::of_legacy_log(&place, key.as_ref(), &request).await?;
+                return restore(context, (&place, key.as_ref()), &request, source).await;
+            }
+        };
+        warn_of_caveat(&catalog, plan, &request);
+        let attempt = async {
+            let source = Source::of_timeline(catalog.archive(plan.stored), plan, &request).await?;
+            restore(context, (&place, key.as_ref()), &request, source).await
+        };
+        failure = match attempt.await {
+            Err(Error::Backup(error)) if error.is_damage() && !matches!(request.target, Target::Name(_)) => Some(error),
+            result => return result,
+        };
+        let (timeline, name) = (plan.stored.timeline.id, plan.base.name.clone());
+        catalog.exclude(timeline, &name);
+    }
+}
+
+pub fn warn_of_caveat(catalog: &Catalog, plan: Plan<'_>, request: &Request) {
+    if let Some(caveat) = catalog.caveat(plan.stored, &request.target, jiff::Timestamp::now()) {
+        eprintln!("Warning: {caveat}");
+    }
+}
+
+async fn restore(
+    context: &Context,
+    (place, key): (&Arc<Place>, Option<&Key>),
+    request: &Request,
+    source: Source,
+) -> Result<String, Error> {
     let Source { archive, name, manifest, revision, missing_revision, blocks } = source;
     let is_whole = matches!(request.target, Target::Newest | Target::Name(_));
-    let later = look_at_others(&place, key.as_ref(), &archive).await?.filter(|_| is_whole);
+    let later = look_at_others(place, key, &archive).await?.filter(|_| is_whole);
     if let Some(revision) = later {
         eprintln!("Another cluster has later changes there: --to-revision={revision} restores these");
     }
     let bump = match context.parsed.given(&BUMP_REVISION) {
         true => context.parsed.int(&BUMP_REVISION),
-        false => bump(revision, highest_revision(&place).await?),
+        false => bump(revision, highest_revision(place).await?),
     };
     let arguments = arguments(context, bump)?;
     if !context.parsed.given(&BUMP_REVISION) {

@@ -15,7 +15,7 @@ use quorate_backup::choice::{Chosen, End};
 use quorate_backup::proof::{Proof, prove};
 use quorate_backup::{Archive, Error as Backup, Target, state};
 
-use super::restore::{Fed, LEGACY_LOG, SCRATCH_DIR, STANDARD_INPUT, feed, server, timeline};
+use super::restore::{Fed, LEGACY_LOG, SCRATCH_DIR, STANDARD_INPUT, feed, server, timeline, warn_of_caveat};
 use super::scratch::Scratch;
 use super::{Context, opened, text, write};
 use crate::Error;
@@ -71,7 +71,7 @@ pub async fn run(context: &Context) -> Result<String, Error> {
     let catalog = Catalog::load(&place, key.as_ref()).await?;
     // The newest good backup is verified even if the newest state is lost. The replay reports that loss.
     let request = Request { target, timeline: timeline(context)?, allow_incomplete: true };
-    let plan = catalog.plan(&request).map_err(Backup::from)?;
+    let plan = catalog.plan(&request).map_err(Backup::from)?.inspect(|plan| warn_of_caveat(&catalog, *plan, &request));
     let (archive, name) = match plan {
         Some(plan) => (catalog.archive(plan.stored).clone(), plan.base.name.clone()),
         None => find(&place, key.as_ref(), &request.target).await.map(|(archive, chosen)| (archive, chosen.name))?,

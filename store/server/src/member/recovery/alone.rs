@@ -113,10 +113,10 @@ pub fn carry_out(
     } else if forced && !directory.is_marked_forced() {
         tracing::warn!("--force-new-cluster is set: this member continues as the only one of its cluster");
     } else {
-        if forced && !is_alone(&backend, &wal.reader(), bound.member_id)? {
+        if forced {
             tracing::warn!(
                 "--force-new-cluster is ignored, because the last start had it, too: this member stays in its cluster. Remove the flag. If the \
-                 quorum is lost again, start this member once without it, and then with it"
+                 quorum is lost again, or backups need a new timeline, start this member once without it, and then with it"
             );
         }
         return Ok(backend);
@@ -131,21 +131,6 @@ pub fn carry_out(
     fail::fail_point!("recover::after_identity");
     tracing::info!("this member is the only one of its cluster");
     Ok(backend)
-}
-
-/// Whether this member is the only one, also by the entries that are not applied yet.
-fn is_alone(backend: &Backend, log: &WalReader, id: MemberId) -> Result<bool, Error> {
-    let machine = Machine::open(&backend.live())?;
-    let mut next = machine.applied().index + 1;
-    let end = log.last_index() + 1;
-    while next < end {
-        let entries = log.entries(next, end, REPLAY_BYTES)?;
-        if entries.iter().any(|entry| entry.kind == EntryKind::Membership) {
-            return Ok(false);
-        }
-        next += entries.len() as u64;
-    }
-    Ok(machine.membership().is_alone(id))
 }
 
 /// Replaces the state by one in which this member is the only one. Repeating this only uses up one more index and term.
