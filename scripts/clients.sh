@@ -4,6 +4,7 @@
 #
 #   scripts/clients.sh          those of `make test`
 #   scripts/clients.sh --long   what only `make test-long` runs
+#   scripts/clients.sh --matrix   the part of --long that scripts/client-matrix.sh needs
 #   scripts/clients.sh --pictures   what draws the dashboard for `make pictures`
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
@@ -67,6 +68,48 @@ go_clients() {
     mv "$folder.new" "$folder"
   fi
   place go "$folder"
+}
+
+go_versions() { # One source file, built with each version of etcd's client, one at a time.
+  local module version folder
+  tune_go
+  for module in "$source"/go-versions/*/; do
+    version=$(basename "$module")
+    folder="$QUORATE_CACHE/clients-go-$version-$(key "$module"/go.* "$source/go-versions/main.go")"
+    if [ ! -e "$folder/ready" ]; then
+      echo "clients: building the Go client $version"
+      rm -rf "$folder"
+      mkdir "$folder"
+      cp "$module"/go.* "$source/go-versions/main.go" "$folder/"
+      # The import path changed in 3.5.
+      [ "$version" != 3.4 ] || sed -i 's,etcd/client/v3,etcd/clientv3,' "$folder/main.go"
+      (cd "$folder" && nice go build -o client .)
+      touch "$folder/ready"
+    fi
+    place "go-$version" "$folder"
+  done
+}
+
+# Unpacks the distribution's HAProxy and nginx, with the libraries that this machine lacks. Installing the packages would start and enable their services.
+proxies() {
+  local folder apt package
+  folder="$QUORATE_CACHE/clients-proxies-$(key /etc/os-release)"
+  if ! command -v apt-get >/dev/null; then
+    type haproxy nginx >/dev/null || { echo "clients: install HAProxy and nginx with your package manager" >&2; return 1; }
+    mkdir -p "$folder"
+  elif [ ! -e "$folder/ready" ]; then
+    echo "clients: unpacking HAProxy and nginx"
+    rm -rf "$folder"
+    mkdir -p "$folder"/apt/{lists,archives}/partial
+    # With private package lists apt needs no root, and the system's lists may be stale or absent.
+    apt=(apt-get -qq -o "Dir::State::Lists=$folder/apt/lists" -o "Dir::Cache=$folder/apt" -o Debug::NoLocking=true)
+    "${apt[@]}" update
+    "${apt[@]}" install --download-only --reinstall --no-install-recommends haproxy nginx
+    for package in "$folder"/apt/archives/*.deb; do dpkg-deb --extract "$package" "$folder"; done
+    rm -rf "$folder/apt"
+    touch "$folder/ready"
+  fi
+  place proxies "$folder"
 }
 
 java_client() { # The jars; Java compiles the client itself when it runs it.
@@ -135,12 +178,17 @@ await_lock 9 clients
 # At the same time, as most of it is waiting for registries.
 if [ "${1:-}" = --pictures ]; then
   pictures &
+elif [ "${1:-}" = --matrix ]; then
+  go_versions &
+  proxies &
 elif [ "${1:-}" = --long ]; then
   pictures &
   python_environment patroni "$source/patroni/requirements.txt" &
   java_client &
   rust_client &
   etcd_tests &
+  go_versions &
+  proxies &
 else
   python_environment python "$source/python/requirements.txt" &
   node_client &

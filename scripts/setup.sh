@@ -6,7 +6,7 @@
 #
 # run: what a member needs (RocksDB). up: also the packages for a Kubernetes, whose parts scripts/up.sh builds. test, the default: these parts, and what
 # only tests need (Helm, cargo-deny, clients). long: also what only `make test-long` needs (Flux, PostgreSQL with Patroni, Java, protoc, QEMU, etcd's own
-# tests). pictures: test, and what `make pictures` needs (Chromium, Grafana's components). --no-tools leaves scripts/tools.sh to the caller.
+# tests, the client matrix). pictures: test, and what `make pictures` needs (Chromium, Grafana's components). --no-tools leaves scripts/tools.sh to the caller.
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 root=$(dirname "$here")
@@ -74,6 +74,7 @@ fish                            fish
 /usr/lib/postgresql/*/bin/postgres  postgresql
 java                            default-jdk-headless
 mvn                             maven
+openssl                         openssl
 qemu-aarch64                    qemu-user
 protoc                          protobuf-compiler
 /usr/include/google/protobuf/descriptor.proto  libprotobuf-dev
@@ -111,7 +112,7 @@ setup: this is neither Debian nor Ubuntu. Install with your package manager what
   $packages
 In words: a C and C++ compiler (gcc, g++), clang with libclang's shared library, make, git, curl, rsync, util-linux, iproute2, procps, e2fsprogs,
 containerd, runc, the CNI plugins in /usr/lib/cni, iptables, nftables, conntrack, ethtool, ebtables, kmod, socat; for the tests dpkg, adduser, python3
-with venv, systemd, zsh, fish and Node.js with npm, and for 'make test-long' PostgreSQL, Java with Maven, protoc, and QEMU.
+with venv, systemd, zsh, fish and Node.js with npm, and for 'make test-long' PostgreSQL, Java with Maven, protoc, QEMU, OpenSSL, HAProxy and nginx.
 TEXT
     exit 1
   fi

@@ -144,6 +144,7 @@ run_long() {
   scripts/sim.sh --seeds 500 --members 5 || status=1
   scripts/failpoints.sh && cargo build --workspace --bins &&
     QUORATE_TEST_LONG=1 cargo test --workspace $(printf -- '--test %s ' $LONG_E2E crash soak one_node operator_lifecycle chart up_and_down) --no-fail-fast -- --nocapture || status=1
+  scripts/client-matrix.sh || status=1
   scripts/etcd-tests.sh || status=1
   QUORATE_TEST_LONG=1 cargo test --workspace --test cluster -- --nocapture any_number_of_keys || status=1
   QUORATE_TEST_LONG=1 cargo test --workspace --test chaos -- --nocapture members_restarted five_members_keep_every_promise || status=1
@@ -173,7 +174,7 @@ longest() {
 condensed() {
   case "$1" in
     e2e) grep --line-buffered -E '^ +Running|^test |^error|^tools: .*(waiting|building|built in)' ;;
-    long) grep --line-buffered -E '^ +Running|^test |^error|^seed |^[0-9]+ seeds|^(setup|rust-std|rocksdb|packages|cross-packages|cargo-install|try-programs): ' ;;
+    long) grep --line-buffered -E '^ +Running|^test |^error|^seed |^[0-9]+ seeds|^(setup|rust-std|rocksdb|packages|cross-packages|cargo-install|try-programs|matrix): ' ;;
     *) grep --line-buffered -E '^ +Running|^test result|^test .* FAILED|^error' ;;
   esac || true
 }
