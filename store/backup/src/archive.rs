@@ -234,7 +234,9 @@ impl Archive {
     pub(crate) async fn parts(&self) -> Result<Parts, Error> {
         let id = |found: Found| found.name.rsplit('/').next().map(str::to_owned);
         let damaged = self.damaged().await?;
-        let whole = self.place.list(&self.path("parts")).await?.into_iter().filter_map(id);
+        // An interrupted copy leaves empty files.
+        let whole =
+            self.place.list(&self.path("parts")).await?.into_iter().filter(|found| found.bytes > 0).filter_map(id);
         Ok(Parts { whole: whole.filter(|id| !damaged.contains(id)).collect(), damaged })
     }
 

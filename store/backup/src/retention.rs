@@ -25,7 +25,8 @@ pub struct Known {
 }
 
 impl Retention {
-    /// The names of the backups that may be deleted. The newest good one and the newest verified one always stay. Nothing is deleted while
+    /// The names of the backups that may be deleted. The newest one, the newest good one and the newest verified one always stay.
+    /// Nothing is deleted while
     /// no good backup is known.
     pub fn superfluous(self, backups: Vec<Known>, now: Timestamp) -> Vec<String> {
         self.superfluous_by(backups, now, |_| 0)
@@ -47,6 +48,8 @@ impl Retention {
         backups.sort_by_cached_key(|backup| {
             std::cmp::Reverse((generation(backup), backup.revision, backup.time, backup.name.clone()))
         });
+        // Its objects may be put back, and no other backup may lead to the newest state.
+        let mut is_newest = true;
         let (mut good, mut verified) = (0, 0);
         backups.retain(|backup| {
             let is_good = backup.verdict != Verdict::Damaged;
@@ -56,7 +59,7 @@ impl Retention {
             let is_young = age.is_some_and(|age| u64::try_from(seconds).unwrap_or(0) <= age.as_secs());
             good += usize::from(is_good);
             verified += usize::from(backup.verdict == Verdict::Verified);
-            !(is_last || is_counted || is_young)
+            !(std::mem::take(&mut is_newest) || is_last || is_counted || is_young)
         });
         backups.into_iter().map(|backup| backup.name).collect()
     }
@@ -98,7 +101,7 @@ mod tests {
             ("ggg", Some(0), None, &["1", "2"]),
             ("gdggg", Some(2), None, &["1", "3", "4"]),
             ("ggvgv", Some(1), None, &["1", "3", "4"]),
-            ("ddg", Some(1), None, &["0", "1"]),
+            ("ddg", Some(1), None, &["1"]),
             ("dd", Some(1), None, &[]),
         ] {
             assert_eq!(gone(verdicts, count, hours), expected, "{verdicts} {count:?} {hours:?}");

@@ -51,12 +51,7 @@ impl Catalog {
     /// all that precedes the earlier one, because a rolled-back member elects a leader in a new term.
     fn leads_to(&self, id: TimelineId, revision: i64, fork: Mark) -> bool {
         let parts = self.timelines.iter().filter(|stored| stored.timeline.id == id);
-        let marks = parts.flat_map(|stored| {
-            let backups =
-                stored.bases.iter().flat_map(|base| [base.anchor.oldest, base.anchor.position].map(Mark::from));
-            backups.chain(stored.segments.iter().map(|name| name.last)).chain([stored.tip])
-        });
-        let marks: Vec<Mark> = marks.filter(|mark| mark.epoch == fork.epoch).collect();
+        let marks: Vec<Mark> = parts.flat_map(Stored::marks).filter(|mark| mark.epoch == fork.epoch).collect();
         // A VM that is resumed with its memory keeps its term, but repeats sequence numbers at later times.
         let contradicts = |mark: &Mark| mark.sequence >= fork.sequence && mark.time_ms < fork.time_ms;
         let is_tip = |mark: &Mark| self.get(id).is_some_and(|stored| stored.tip == *mark);

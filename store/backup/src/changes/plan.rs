@@ -10,6 +10,9 @@ use super::segment::{SegmentName, chain};
 use super::timeline::{Anchor, Head, Mark, Timeline, TimelineId, time};
 use crate::Target;
 
+/// A change gets its commit time before it is applied, usually by far less than this.
+const COMMIT_MS_MAX: i64 = 1_000;
+
 /// A backup of a timeline.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Base {
@@ -174,9 +177,18 @@ impl Stored {
         }
     }
 
-    /// The time of the last backup that found the cluster at this position.
+    /// The time of the last backup that found the cluster at this position. A backup does not count if its member's clock was ahead,
+    /// which a later change with an earlier commit time shows.
     fn idle_until(&self, mark: Mark) -> Option<Timestamp> {
-        self.bases.iter().filter(|base| Mark::from(base.anchor.position) == mark).map(|base| base.time).max()
+        let changed = self.marks().filter(|later| later.sequence > mark.sequence).map(|later| later.time_ms).min();
+        let times = self.bases.iter().filter(|base| Mark::from(base.anchor.position) == mark).map(|base| base.time);
+        times.filter(|time| changed.is_none_or(|changed| time.as_millisecond() - COMMIT_MS_MAX <= changed)).max()
+    }
+
+    /// The positions that are known without reading a segment or a part.
+    pub(super) fn marks(&self) -> impl Iterator<Item = Mark> {
+        let backups = self.bases.iter().flat_map(|base| [base.anchor.oldest, base.anchor.position].map(Mark::from));
+        backups.chain(self.segments.iter().map(|name| name.last)).chain([self.tip])
     }
 
     /// What can be restored, the oldest first.

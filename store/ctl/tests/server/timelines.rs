@@ -193,16 +193,24 @@ fn verify_finds_any_missing_part_and_the_first_restore_avoids_it() {
 }
 
 #[test]
-fn a_backup_with_missing_parts_does_not_displace_the_last_complete_one() {
+fn a_backup_with_missing_or_empty_parts_does_not_displace_the_last_complete_one() {
+    prune_keeps_both(|part| std::fs::remove_file(part).unwrap());
+    prune_keeps_both(|part| std::fs::write(part, "").unwrap());
+}
+
+fn prune_keeps_both(lose: fn(&PathBuf)) {
     let (server, place) = (Side::quorate(), Place::folder());
     put(&server, "a");
     let first = place.make(&server, &[]);
     let parts = place.parts();
     put(&server, "b");
     place.make(&server, &[]);
-    place.parts().iter().filter(|part| !parts.contains(part)).for_each(|part| std::fs::remove_file(part).unwrap());
+    place.parts().iter().filter(|part| !parts.contains(part)).for_each(lose);
     place.done(&server, &["prune", "--keep=1"]);
     assert_eq!(keys(&place.restore(&server, &[first["name"].as_str().unwrap()])), "a");
+    assert!(place.done(&server, &["list"]).contains("-r3"), "its parts may be put back");
+    place.make(&server, &[]);
+    assert_eq!(keys(&place.restore(&server, &[])), "a b");
 }
 
 #[test]

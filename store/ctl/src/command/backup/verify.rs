@@ -114,7 +114,7 @@ async fn verify(context: &Context, subject: Subject) -> Result<String, Error> {
     tokio::select! {
         noted = archive.note(&name, &verification) => match noted {
             // Read-only credentials are enough to see the result.
-            Err(error) if error.is_read_only() => eprintln!("The list does not show the result: {error}"),
+            Err(error) if error.is_read_only() || error.is_full() => eprintln!("The list does not show the result: {error}"),
             noted => noted?,
         },
         () = signals.received() => return Err(Error::Interrupted),
