@@ -1,4 +1,4 @@
-//! Verifies certificates as Go does. webpki builds the chain and checks signatures, validity, usage and name constraints, on copies without
+//! Verifies certificates as Go does. webpki builds the chain and checks signatures, validity and usage, on copies without
 //! the parts that Go ignores (`shown`). `constraints` adds the checks that webpki omits. Revocation is left to the caller.
 
 use std::cell::Cell;
@@ -8,7 +8,7 @@ use std::sync::Arc;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{VerifierBuilderError, WebPkiServerVerifier, verify_server_name};
 use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
-use rustls::pki_types::{CertificateDer, ServerName, SignatureVerificationAlgorithm, UnixTime};
+use rustls::pki_types::{CertificateDer, ServerName, SignatureVerificationAlgorithm, TrustAnchor, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, OtherError, SignatureScheme};
@@ -18,7 +18,7 @@ use crate::constraints::{self, Purpose, Violation};
 use crate::hostname::has_hostname;
 use crate::roots::Roots;
 use crate::short_key::ShortKey;
-use crate::shown::{Originals, Role, Shown, readable};
+use crate::shown::{Originals, Role, Shown, readable, source};
 
 #[derive(Debug)]
 pub struct AsGo<V: ?Sized> {
@@ -72,7 +72,7 @@ impl Trust {
         let chain: Vec<CertificateDer<'_>> = shown.iter().map(|shown| shown.certificate.clone()).collect();
         let leaf = EndEntityCert::try_from(&chain[0]).map_err(refused)?;
         if self.roots.contains(certificate) {
-            return constraints::check_pinned(certificate, now, purpose).map_err(refused);
+            return constraints::check_leaf(certificate, now, purpose).map_err(refused);
         }
         let originals: Vec<Originals<'_>> =
             self.algorithms.all.iter().map(|algorithm| Originals { algorithm: *algorithm, shown: &shown }).collect();
@@ -85,10 +85,16 @@ impl Trust {
         // After a rejected path webpki tries the others, as with an expired root and its renewal.
         let violation = Cell::new(None);
         let check = |path: &VerifiedPath<'_>| {
-            self.check_path(path, now, purpose).map_err(|found| {
-                violation.set(Some(found));
-                webpki::Error::UnknownIssuer
-            })
+            let issuers = path
+                .intermediate_certificates()
+                .map(|copy| Some(&*intermediates[source(&shown, &copy.der())?.checked_sub(1)?]));
+            let received: Option<Vec<&[u8]>> = iter::once(Some(&**certificate)).chain(issuers).collect();
+            self.check_chain(&received.ok_or(webpki::Error::UnknownIssuer)?, path.anchor(), now, purpose).map_err(
+                |found| {
+                    violation.set(Some(found));
+                    webpki::Error::UnknownIssuer
+                },
+            )
         };
         match leaf.verify_for_usage(&algorithms, &self.roots.store().roots, &chain[1..], now, usage, None, Some(&check))
         {
@@ -97,10 +103,21 @@ impl Trust {
         }
     }
 
-    fn check_path(&self, path: &VerifiedPath<'_>, now: UnixTime, purpose: Purpose) -> Result<(), Violation> {
-        let intermediates = path.intermediate_certificates().map(|certificate| certificate.der());
-        let issuers = intermediates.chain(self.roots.certificate_of(path.anchor()).cloned());
-        issuers.enumerate().try_for_each(|(below, issuer)| constraints::check_issuer(&issuer, below, now, purpose))
+    /// `chain` has the certificates as they were received, from the end-entity certificate to the last intermediate CA.
+    fn check_chain(
+        &self,
+        chain: &[&[u8]],
+        anchor: &TrustAnchor<'_>,
+        now: UnixTime,
+        purpose: Purpose,
+    ) -> Result<(), Violation> {
+        let issuers = chain.iter().copied().chain(self.roots.certificate_of(anchor).map(AsRef::as_ref));
+        issuers
+            .enumerate()
+            .skip(1)
+            .try_for_each(|(at, issuer)| constraints::check_issuer(issuer, &chain[..at], now, purpose))?;
+        constraints::check_leaf(chain[0], now, purpose)?;
+        constraints::check_policies(chain)
     }
 }
 

@@ -1,10 +1,12 @@
-//! The checks of Go's `crypto/x509` that webpki does not apply to trusted certificates.
+//! The checks of Go's `crypto/x509` that webpki lacks, or does not apply to trusted certificates.
 
 use rustls::pki_types::UnixTime;
 use x509_parser::certificate::X509Certificate;
 use x509_parser::error::X509Error;
-use x509_parser::extensions::X509Extension;
+use x509_parser::extensions::{ParsedExtension, X509Extension};
 use x509_parser::x509::X509Version;
+
+use crate::name_constraints;
 
 /// The extensions 2.5.29.N that Go understands, and so accepts as critical.
 const KNOWN_EXTENSIONS: [u8; 12] = [14, 15, 17, 19, 30, 31, 32, 33, 35, 36, 37, 54];
@@ -40,17 +42,21 @@ enum Defect {
     NotYetValid(String),
     #[error("has an extended key usage that does not include {0}")]
     ExtendedKeyUsage(&'static str),
-    #[error("has the unknown critical extension {0}")]
+    #[error("has the unsupported critical extension {0}")]
     CriticalExtension(String),
+    #[error("has name constraints that do not allow {0}")]
+    Name(String),
+    #[error("requires a certificate policy that not all certificates of the chain have")]
+    Policy,
 }
 
-/// Checks a certificate that is in the CA file itself, and so needs no issuer.
-pub(crate) fn check_pinned(der: &[u8], now: UnixTime, purpose: Purpose) -> Result<(), Violation> {
+/// Checks an end-entity certificate, apart from its issuer.
+pub(crate) fn check_leaf(der: &[u8], now: UnixTime, purpose: Purpose) -> Result<(), Violation> {
     check("certificate", der, |certificate| check_use(certificate, now, purpose))
 }
 
-/// Checks a root or an intermediate CA that has `below` intermediate CAs between it and the end-entity certificate.
-pub(crate) fn check_issuer(der: &[u8], below: usize, now: UnixTime, purpose: Purpose) -> Result<(), Violation> {
+/// Checks a root or an intermediate CA against the certificates below it, of which the first is the end-entity certificate.
+pub(crate) fn check_issuer(der: &[u8], below: &[&[u8]], now: UnixTime, purpose: Purpose) -> Result<(), Violation> {
     check("issuer", der, |certificate| {
         let constraints = certificate.basic_constraints()?.map(|extension| extension.value);
         // Versions 1 and 2 have no extensions. webpki rejects them as intermediates, as Go does.
@@ -60,10 +66,50 @@ pub(crate) fn check_issuer(der: &[u8], below: usize, now: UnixTime, purpose: Pur
         if certificate.key_usage()?.is_some_and(|usage| usage.value.flags != 0 && !usage.value.key_cert_sign()) {
             return Err(Defect::KeyUsage);
         }
+        check_names(certificate, below)?;
+        let found = below.len().saturating_sub(1);
         match constraints.and_then(|constraints| constraints.path_len_constraint) {
-            Some(allowed) if below > allowed as usize => Err(Defect::PathLength { allowed, found: below }),
+            Some(allowed) if found > allowed as usize => Err(Defect::PathLength { allowed, found }),
             _ => check_use(certificate, now, purpose),
         }
+    })
+}
+
+fn parse(der: &[u8]) -> Result<X509Certificate<'_>, X509Error> {
+    Ok(x509_parser::parse_x509_certificate(der)?.1)
+}
+
+fn check_names(issuer: &X509Certificate<'_>, below: &[&[u8]]) -> Result<(), Defect> {
+    let Some(constraints) = issuer.name_constraints()? else { return Ok(()) };
+    below.iter().try_for_each(|der| {
+        let certificate = parse(der)?;
+        let mut names =
+            certificate.subject_alternative_name()?.into_iter().flat_map(|names| &names.value.general_names);
+        names
+            .find(|name| !name_constraints::allow(constraints.value, name))
+            .map_or(Ok(()), |name| Err(Defect::Name(name.to_string())))
+    })
+}
+
+/// Checks `requireExplicitPolicy` in a chain without its root. Policy mappings and `anyPolicy` are not followed, so it is stricter than Go.
+pub(crate) fn check_policies(chain: &[&[u8]]) -> Result<(), Violation> {
+    let policies = |der: &&[u8]| -> Vec<String> {
+        let Ok(certificate) = parse(der) else { return Vec::new() };
+        let lists = certificate.extensions().iter().filter_map(|extension| match extension.parsed_extension() {
+            ParsedExtension::CertificatePolicies(policies) => Some(policies),
+            _ => None,
+        });
+        lists.flatten().map(|policy| policy.policy_id.to_id_string()).collect()
+    };
+    let common =
+        || chain.iter().map(policies).reduce(|common, own| common.into_iter().filter(|id| own.contains(id)).collect());
+    chain.iter().enumerate().try_for_each(|(below, der)| {
+        check("certificate", der, |certificate| {
+            let skipped =
+                certificate.policy_constraints()?.and_then(|constraints| constraints.value.require_explicit_policy);
+            let is_required = skipped.is_some_and(|skipped| skipped as usize <= below);
+            if is_required && common().unwrap_or_default().is_empty() { Err(Defect::Policy) } else { Ok(()) }
+        })
     })
 }
 
@@ -72,8 +118,8 @@ fn check(
     der: &[u8],
     check: impl FnOnce(&X509Certificate<'_>) -> Result<(), Defect>,
 ) -> Result<(), Violation> {
-    let unparsed = |error| Violation { role, subject: String::new(), defect: X509Error::from(error).into() };
-    let (_, certificate) = x509_parser::parse_x509_certificate(der).map_err(unparsed)?;
+    let unparsed = |error| Violation { role, subject: String::new(), defect: Defect::Malformed(error) };
+    let certificate = parse(der).map_err(unparsed)?;
     check(&certificate).map_err(|defect| Violation { role, subject: certificate.subject().to_string(), defect })
 }
 
@@ -98,5 +144,8 @@ fn check_use(certificate: &X509Certificate<'_>, now: UnixTime, purpose: Purpose)
 }
 
 fn is_known(extension: &X509Extension<'_>) -> bool {
+    if let ParsedExtension::NameConstraints(constraints) = extension.parsed_extension() {
+        return name_constraints::are_supported(constraints);
+    }
     matches!(extension.oid.as_bytes(), [0x55, 0x1d, id] if KNOWN_EXTENSIONS.contains(id))
 }

@@ -6,6 +6,7 @@ mod as_go;
 mod constraints;
 mod ecdsa;
 mod hostname;
+mod name_constraints;
 mod pair;
 mod provider;
 mod reason;

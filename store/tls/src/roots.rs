@@ -26,7 +26,12 @@ impl Roots {
     /// # Errors
     /// The certificate cannot be parsed.
     pub fn add(&mut self, certificate: CertificateDer<'static>) -> Result<(), Error> {
-        Arc::make_mut(&mut self.store).add(certificate.clone())?;
+        let store = Arc::make_mut(&mut self.store);
+        store.add(certificate.clone())?;
+        if let Some(anchor) = store.roots.last_mut() {
+            // `constraints` checks them on the certificate.
+            anchor.name_constraints = None;
+        }
         self.certificates.push((self.store.len() - 1, certificate));
         Ok(())
     }

@@ -1,7 +1,8 @@
 //! A copy of a certificate for webpki, without the parts that Go's programs ignore and webpki refuses.
 //!
-//! webpki reads only version 3. It refuses a CA as a program's certificate, critical policies, and the usage "any". The copy lacks only
-//! these. Its signature would be wrong, so [`Originals`] verifies the signature of the original instead.
+//! webpki reads only version 3. It refuses a CA as a program's certificate, critical policies, the usage "any" and dates before 1970.
+//! The copy lacks only these, and the constraints that `constraints` checks on the original.
+//! Its signature would be wrong, so [`Originals`] verifies the signature of the original instead.
 
 use rustls::pki_types::{AlgorithmIdentifier, CertificateDer, InvalidSignature, SignatureVerificationAlgorithm};
 use x509_parser::asn1_rs::{Any, FromDer, ParseResult};
@@ -17,7 +18,8 @@ const VERSION_3: [u8; 5] = [VERSION, 3, 2, 1, 2];
 
 /// The ids of some extensions (RFC 5280, 4.2.1), and of one usage.
 const BASIC_CONSTRAINTS: &[u8] = &[0x55, 0x1d, 19];
-const POLICIES: &[u8] = &[0x55, 0x1d, 32];
+/// The last numbers in the ids of name constraints, policies, policy mappings, policy constraints and inhibitAnyPolicy.
+const CHECKED_ELSEWHERE: [u8; 5] = [30, 32, 33, 36, 54];
 const USAGES: &[u8] = &[0x55, 0x1d, 37];
 const ANY_USAGE: &[u8] = &[0x55, 0x1d, 37, 0];
 
@@ -58,6 +60,14 @@ impl Shown {
 pub fn readable(certificate: &CertificateDer<'_>) -> CertificateDer<'static> {
     let shown = Shown::of(certificate, Role::Leaf).map(|shown| shown.certificate);
     shown.unwrap_or_else(|| certificate.clone().into_owned())
+}
+
+/// The index of the original whose signature [`Originals`] verifies for this copy.
+///
+/// Invariant: constraints are checked on that original. A client may send another one with the same copy, from which it has removed them.
+pub(crate) fn source(shown: &[Shown], copy: &CertificateDer<'_>) -> Option<usize> {
+    let signed = &shown.iter().find(|shown| shown.certificate == *copy)?.signed;
+    shown.iter().position(|shown| shown.signed == *signed)
 }
 
 /// Verifies the signatures of the originals when webpki asks for those of the copies.
@@ -131,7 +141,7 @@ fn fields(mut signed: &[u8], role: Role) -> Option<Vec<u8>> {
     while !signed.is_empty() {
         let field = take(&mut signed)?;
         if field.tag != EXTENSIONS {
-            copy.extend_from_slice(field.whole);
+            copy.extend_from_slice(since_1970(&field).as_deref().unwrap_or(field.whole));
             continue;
         }
         let mut list = field.contents;
@@ -148,10 +158,17 @@ fn fields(mut signed: &[u8], role: Role) -> Option<Vec<u8>> {
     Some(copy)
 }
 
+/// A validity that starts in 1970, if the field is one that starts earlier. Go writes the year 1 for an unset date.
+fn since_1970(field: &Element<'_>) -> Option<Vec<u8>> {
+    const EPOCH: &[u8] = b"\x17\x0d700101000000Z";
+    let (not_after, not_before) = x509_parser::time::ASN1Time::from_der(field.contents).ok()?;
+    (field.tag == SEQUENCE && not_before.timestamp() < 0).then(|| element(SEQUENCE, &[EPOCH, not_after].concat()))
+}
+
 fn is_overlooked(mut extension: &[u8], role: Role) -> bool {
     match take(&mut extension).map(|name| name.contents) {
         Some(BASIC_CONSTRAINTS) => role == Role::Leaf,
-        Some(POLICIES) => true,
+        Some([0x55, 0x1d, id]) if CHECKED_ELSEWHERE.contains(id) => true,
         Some(USAGES) => has_any_usage(extension).unwrap_or(false),
         _ => false,
     }

@@ -25,6 +25,8 @@ use crate::rpc::{Call, Outbound, Router, Sent};
 const NAME_IGNORED: &str =
     "CommonName of client sending a request against gateway will be ignored and not used as expected";
 
+const GRPC: &[u8] = b"application/grpc";
+
 const ORIGIN_REFUSED: &str = "--cors does not name this page's origin";
 
 /// What a connection does after it has left HTTP; nothing by default.
@@ -134,6 +136,18 @@ impl Service {
         Service { remote: Some(remote), common_name, ..self }
     }
 
+    fn reject(&self, request: Request<Incoming>, page: Page, reason: &str) -> Answering {
+        let (remote, delay) = (self.remote.as_deref().unwrap_or_default(), self.half_close.delay());
+        if crate::logging::allows_client(remote, reason) {
+            tracing::warn!(remote, reason, "rejected request");
+        }
+        Answering::Http(Box::pin(async move {
+            let _delay = delay;
+            discard(&mut request.into_body()).await;
+            page.map(Answer::Page)
+        }))
+    }
+
     fn counts_bytes(&self) {
         if !self.carries_rpc.load(Ordering::Relaxed) {
             self.carries_rpc.store(true, Ordering::Relaxed);
@@ -142,7 +156,16 @@ impl Service {
 }
 
 fn is_grpc(request: &Request<Incoming>) -> bool {
-    request.headers().get(CONTENT_TYPE).is_some_and(|value| value.as_bytes().starts_with(b"application/grpc"))
+    request.headers().get(CONTENT_TYPE).is_some_and(|value| value.as_bytes().starts_with(GRPC))
+}
+
+/// The error page for a request that grpc-go does not take for a call.
+fn refuse_grpc(request: &Request<Incoming>) -> Option<Page> {
+    let subtype = request.headers().get(CONTENT_TYPE)?.as_bytes().get(GRPC.len());
+    if !matches!(subtype, None | Some(b'+' | b';')) {
+        return Some(error(StatusCode::UNSUPPORTED_MEDIA_TYPE, "invalid gRPC request content-type"));
+    }
+    (request.method() != Method::POST).then(|| error(StatusCode::METHOD_NOT_ALLOWED, "invalid gRPC request method"))
 }
 
 impl hyper::service::Service<Request<Incoming>> for Service {
@@ -155,20 +178,29 @@ impl hyper::service::Service<Request<Incoming>> for Service {
         if let Some(rpc) = &self.rpc
             && is_grpc(&request)
         {
+            if let Some(page) = refuse_grpc(&request) {
+                return self.reject(
+                    request,
+                    page,
+                    "a gRPC call has another method than POST, or an invalid content type",
+                );
+            }
             self.counts_bytes();
             if let Some(name) = &self.common_name {
                 request.extensions_mut().insert(name.clone());
             }
             return Answering::Rpc(rpc.call_from(self.remote.clone(), request));
         }
-        let delay = self.half_close.delay();
         let moved = moved(request.method(), request.uri(), self.gateway.is_some());
-        if let Some(page) = self.refuse_host(&request).or_else(|| unescape(request.uri_mut())) {
-            return Answering::Http(Box::pin(async move {
-                let _delay = delay;
-                discard(&mut request.into_body()).await;
-                page.map(Answer::Page)
-            }));
+        if let Some(page) = self.refuse_host(&request) {
+            return self.reject(
+                request,
+                page,
+                "the Host header is missing, repeated, invalid or not in --host-whitelist",
+            );
+        }
+        if let Some(page) = unescape(request.uri_mut()) {
+            return self.reject(request, page, "the path is invalid");
         }
         let is_for_gateway = Gateway::serves(request.uri().path()) && request.method() != Method::OPTIONS;
         let gateway = self.gateway.clone().filter(|_| is_for_gateway);
@@ -178,7 +210,7 @@ impl hyper::service::Service<Request<Incoming>> for Service {
         let is_named = self.common_name.as_ref().is_some_and(|name| !name.0.is_empty());
         let (pages, origins, afterwards) = (self.pages.clone(), self.origins.clone(), self.afterwards());
         // As in etcd, the end of the input cancels a call through the gateway.
-        let delay = gateway.is_none().then_some(delay);
+        let delay = gateway.is_none().then(|| self.half_close.delay());
         Answering::Http(Box::pin(async move {
             let _delay = delay;
             let Some((pages, surface)) = pages else {

@@ -215,7 +215,8 @@ impl AsyncRead for Counted {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         let before = buf.filled().len();
-        ready!(Pin::new(&mut this.transport).poll_read(cx, buf))?;
+        // An end of TLS without close_notify is an error, which the next read repeats.
+        let read = ready!(Pin::new(&mut this.transport).poll_read(cx, buf));
         let bytes = buf.filled().len() - before;
         if bytes == 0 {
             ready!(this.half_close.poll_end(cx));
@@ -224,7 +225,7 @@ impl AsyncRead for Counted {
         if this.rpc.load(Ordering::Relaxed) {
             this.metrics.network.client_received_bytes.inc_by(bytes as u64);
         }
-        Poll::Ready(Ok(()))
+        Poll::Ready(read)
     }
 }
 

@@ -8,11 +8,11 @@ use tempfile::TempDir;
 use crate::process::Server;
 
 const CA: &str = "basicConstraints=critical,CA:TRUE";
-const LEAF: &str = "subjectAltName=DNS:m0.etcd,IP:127.0.0.1";
+const LEAF: &str = "subjectAltName=DNS:*.etcd,IP:127.0.0.1,URI:spiffe://a.etcd/m0,email:m0@a.etcd";
 const P256: &str = "EC -pkeyopt ec_paramgen_curve:P-256";
 
 /// One property of a certificate: a name, its extensions, and options of `openssl x509`. `+` stands for the usual extensions.
-const VARIANTS: [(&str, &str, &str); 21] = [
+const VARIANTS: [(&str, &str, &str); 30] = [
     ("plain", "+", ""),
     ("version-1", "", ""),
     ("ca", CA, ""),
@@ -28,6 +28,19 @@ const VARIANTS: [(&str, &str, &str); 21] = [
     ("permits", "+\nnameConstraints=critical,permitted;DNS:etcd", ""),
     ("permits-other", "+\nnameConstraints=critical,permitted;DNS:example", ""),
     ("excludes", "+\nnameConstraints=critical,excluded;IP:127.0.0.0/255.0.0.0", ""),
+    (
+        "permits-all",
+        "+\nnameConstraints=critical,permitted;URI:.etcd,permitted;email:A.etcd,permitted;IP:127.0.0.0/255.0.0.0",
+        "",
+    ),
+    ("permits-suffix", "+\nnameConstraints=permitted;DNS:tcd", ""),
+    ("permits-other-uri", "+\nnameConstraints=permitted;URI:.a.etcd", ""),
+    ("excludes-email", "+\nnameConstraints=excluded;email:m0@a.etcd", ""),
+    ("excludes-host", "+\nnameConstraints=excluded;DNS:m1.etcd", ""),
+    ("directory", "+\nnameConstraints=permitted;dirName:name\n[name]\nO=other", ""),
+    ("directory-critical", "+\nnameConstraints=critical,permitted;dirName:name\n[name]\nO=other", ""),
+    ("inhibits", "+\ninhibitAnyPolicy=critical,0", ""),
+    ("requires-policy", "+\npolicyConstraints=critical,requireExplicitPolicy:1", ""),
     ("policy", "+\ncertificatePolicies=critical,1.2.3.4", ""),
     ("unknown", "+\n1.2.3.4=ASN1:NULL", ""),
     ("unknown-critical", "+\n1.2.3.4=critical,ASN1:NULL", ""),
@@ -173,4 +186,40 @@ fn any_server_name_is_served_in_every_kind_of_handshake() {
             assert_eq!(pki.served(&servers, "server", &options), [true; 2], "{options}");
         }
     }
+}
+
+#[test]
+fn an_altered_copy_of_an_intermediate_ca_does_not_lift_its_constraints() {
+    let pki = Pki::new();
+    pki.issue("root", None, CA, "");
+    pki.issue("issuer", Some("root"), &format!("{CA}\nnameConstraints=permitted;DNS:else"), "");
+    pki.issue("leaf", Some("issuer"), LEAF, "");
+    pki.openssl("x509 -in issuer.crt -outform der -out issuer.der");
+    // One copy has the signed fields, and the other the signature.
+    let mut unsigned = std::fs::read(pki.path("issuer.der")).unwrap();
+    let (mut altered, at) = (unsigned.clone(), unsigned.windows(4).position(|bytes| bytes == b"else").unwrap());
+    altered[at..at + 4].copy_from_slice(b"etcd");
+    *unsigned.last_mut().unwrap() ^= 1;
+    let [unsigned, altered] = [unsigned, altered].map(|der| {
+        std::fs::write(pki.path("copy"), der).unwrap();
+        pki.command("x509 -inform der -in copy").output().unwrap().stdout
+    });
+    let servers = pki.serve("root");
+    for chain in [[&unsigned[..], &altered], [&altered, &unsigned]] {
+        std::fs::write(pki.path("chain"), chain.concat()).unwrap();
+        assert_eq!(pki.served(&servers, "leaf", "-cert_chain chain"), [false; 2]);
+    }
+    let [quorate, _] = servers;
+    assert!(quorate.stop().1.contains("has name constraints that do not allow"));
+}
+
+#[test]
+fn a_certificate_may_be_valid_since_the_year_1() {
+    let (pki, key, mut params) = (Pki::new(), rcgen::KeyPair::generate().unwrap(), rcgen::CertificateParams::default());
+    pki.issue("root", None, CA, "");
+    params.not_before = rcgen::date_time_ymd(1, 1, 1);
+    std::fs::write(pki.path("leaf.key"), key.serialize_pem()).unwrap();
+    std::fs::write(pki.path("dates"), params.self_signed(&key).unwrap().pem()).unwrap();
+    pki.openssl("x509 -in dates -CA root.crt -CAkey root.key -preserve_dates -out leaf.crt");
+    assert_eq!(pki.served(&pki.serve("root"), "leaf", ""), [true; 2]);
 }
