@@ -24,7 +24,7 @@ pub use answer::Json;
 
 use crate::access::Credentials;
 use crate::http::discard;
-use crate::memory::{Budget, Part, Share, Upload};
+use crate::memory::{Budget, Part, Share};
 use crate::rpc::{Router, is_always_admitted, keeps_reservation, message_bytes_max};
 use crate::store::Store;
 use request::Text;
@@ -92,12 +92,11 @@ impl Gateway {
     async fn call(&self, route: &Route, metadata: HeaderMap, body: impl Text) -> Result<Response<Json>, Status> {
         let (budget, json_bytes_max) = (self.store.budget(), self.json_bytes_max());
         let charge = || budget.charge(Part::Requests, 0);
-        let mut upload = Upload::new();
-        let messages = match route.client_streams {
-            true => request::stream(body, route.input.clone(), json_bytes_max, charge()),
-            false => request::single(body, &route.input, json_bytes_max, &charge(), &mut upload).await?,
+        let (messages, reservation) = match route.client_streams {
+            true => (request::stream(body, route.input.clone(), json_bytes_max, charge()), None),
+            false => request::single(body, &route.input, json_bytes_max, &charge()).await?,
         };
-        let _reservation = upload.finish().filter(|_| keeps_reservation(route.method));
+        let _reservation = reservation.filter(|_| keeps_reservation(route.method));
         let mut call = Request::new(messages);
         *call.method_mut() = Method::POST;
         *call.uri_mut() = http::Uri::from_static(route.method);

@@ -89,6 +89,8 @@ pub struct Budget {
     refused: AtomicU64,
     connections: Connections,
     uploads: Pools,
+    /// The KiB that the responses of writes may take at worst before they are measured.
+    unmeasured: tokio::sync::Semaphore,
     /// The queue of connections whose large reads wait for memory that others hold.
     large_reads: Arc<tokio::sync::Mutex<()>>,
 }
@@ -103,6 +105,7 @@ impl Budget {
             refused: AtomicU64::new(0),
             connections: Connections::default(),
             uploads: Pools::new(bytes_max),
+            unmeasured: tokio::sync::Semaphore::new((bytes_max / ANSWERS_PART / HELD_TIMES) >> 10),
             large_reads: Arc::default(),
         })
     }
@@ -221,7 +224,8 @@ impl Charge {
 
     /// Marks these bytes as waiting for the client to read them.
     pub(crate) fn unsent(&self) -> Option<Tally> {
-        self.share.clone().map(|share| share.tally(Counter::UnsentBytes, self.bytes()))
+        let counter = if self.bytes() > 2 * ROOM_STEP_BYTES { Counter::UnsentLargeBytes } else { Counter::UnsentBytes };
+        self.share.clone().map(|share| share.tally(counter, self.bytes()))
     }
 
     pub fn add(&self, bytes: usize) {

@@ -16,6 +16,7 @@ mod elsewhere;
 mod guard;
 mod health;
 mod held;
+mod inbound;
 mod interceptor;
 mod kv;
 mod leader_loss;
@@ -51,7 +52,8 @@ pub use bounded::message_bytes_max;
 pub use health::Health;
 pub use held::Sent;
 pub(crate) use held::{keeps_reservation, part_of};
-pub use observe::{Call, Inbound, Outbound, Requests};
+pub use inbound::Inbound;
+pub use observe::{Call, Outbound, Requests};
 pub(crate) use router::is_always_admitted;
 pub use router::{Gate, Router, patience};
 

@@ -1,8 +1,8 @@
 //! Finds out how much a write will read for its answer, before it is proposed. Once it is committed, it must be applied whatever the answer
 //! needs.
 //!
-//! Ranges at the present revision are measured by the small rows of their keys. Single keys are not counted: a value is no larger than a
-//! request.
+//! Ranges at the present revision are measured by the small rows of their keys. Single keys are measured separately, and only when
+//! memory may run short, because nearly every write of Kubernetes has one.
 
 use quorate_api::etcdserverpb::{self as pb, request_op::Request as Op};
 
@@ -37,7 +37,40 @@ fn any_reads(txn: &pb::TxnRequest) -> bool {
     })
 }
 
-/// Counts those ranges as `View::admits` does when they are read.
+/// Visits the single keys whose values the response of a write may contain, in either branch.
+pub fn each_returned_key(request: &Request, visit: &mut impl FnMut(&[u8])) {
+    match request {
+        Request::Put(put) if put.prev_kv => visit(&put.key),
+        Request::DeleteRange(delete) if delete.prev_kv && delete.range_end.is_empty() => visit(&delete.key),
+        Request::Txn(txn) => each_key_of_txn(txn, visit),
+        _ => {}
+    }
+}
+
+fn each_key_of_txn(txn: &pb::TxnRequest, visit: &mut impl FnMut(&[u8])) {
+    for op in txn.success.iter().chain(&txn.failure) {
+        match &op.request {
+            Some(Op::RequestRange(range)) if range.range_end.is_empty() && read::reads_values(range) => {
+                visit(&range.key)
+            }
+            Some(Op::RequestPut(put)) if put.prev_kv => visit(&put.key),
+            Some(Op::RequestDeleteRange(delete)) if delete.prev_kv && delete.range_end.is_empty() => visit(&delete.key),
+            Some(Op::RequestTxn(nested)) => each_key_of_txn(nested, visit),
+            _ => {}
+        }
+    }
+}
+
+/// The current size of those keys with their values. An unreadable row counts as empty; applying the write reports it.
+pub fn returned_bytes(view: &dyn View, request: &Request) -> usize {
+    let mut bytes = 0;
+    each_returned_key(request, &mut |key| {
+        bytes += read::lookup(view, key).ok().flatten().map_or(0, |row| row.row_bytes as usize)
+    });
+    bytes
+}
+
+/// Counts the ranges as `View::admits` does when they are read.
 ///
 /// # Errors
 /// `NoRoom`, or the store's.

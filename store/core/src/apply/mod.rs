@@ -26,7 +26,7 @@ pub use crate::alarms::Alarms;
 pub use adopt::{Adopted, Error as AdoptError};
 pub use auth::TokenChange;
 pub use downgrade::{Downgrade, newer_in_use};
-pub use estimate::{admit_answer, reads_ranges};
+pub use estimate::{admit_answer, each_returned_key, reads_ranges, returned_bytes};
 pub use lease::{Lease, attached_keys, each_attached, each_lease};
 pub use meta::AppliedIndex;
 pub use parts::{Holds, Parts, Unfinished};

@@ -25,6 +25,11 @@ enum End {
 pub struct RangeEmpty;
 
 impl KeyRange {
+    /// The size of its keys.
+    pub(super) fn bytes(&self) -> usize {
+        self.start.len() + if let End::Before(end) = &self.end { end.len() } else { 0 }
+    }
+
     /// Converts etcd's key and range end. An empty key means the smallest one. An empty end means this key only, and the end `"\0"` means
     /// every key from the start on.
     ///

@@ -95,6 +95,7 @@ struct Watchers {
     by_id: BTreeMap<i64, u32>,
     /// How many want previous values.
     with_previous: usize,
+    key_bytes: usize,
 }
 
 impl Watchers {
@@ -103,6 +104,7 @@ impl Watchers {
         let slot = self.free.pop().unwrap_or(end);
         let taken = self.by_id.insert(watcher.id, slot);
         assert_eq!(taken, None, "an id names one watcher");
+        self.key_bytes += watcher.range.bytes();
         self.with_previous += usize::from(watcher.prev_kv);
         if slot == end {
             if end == 0 {
@@ -119,6 +121,7 @@ impl Watchers {
     fn remove(&mut self, slot: u32) -> Watcher {
         let watcher = self.slots[slot as usize].take().expect("only a watcher that exists is removed");
         self.by_id.remove(&watcher.id);
+        self.key_bytes -= watcher.range.bytes();
         self.with_previous -= usize::from(watcher.prev_kv);
         if self.by_id.is_empty() {
             *self = Watchers::default();
@@ -187,6 +190,11 @@ impl Stream {
     /// Number of watchers that want previous values.
     pub fn with_previous_len(&self) -> usize {
         self.watchers.with_previous
+    }
+
+    /// The size of the keys of all watchers.
+    pub fn key_bytes(&self) -> usize {
+        self.watchers.key_bytes
     }
 
     /// The ranges of all watchers. The same range may appear several times.

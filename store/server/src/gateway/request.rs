@@ -15,7 +15,7 @@ use super::answer::CONVERTED_IN_PLACE_MAX;
 use super::pieces::Pieces;
 use super::{METADATA_PREFIX, TIMEOUT, decode};
 use crate::http::discard;
-use crate::memory::{Charge, Upload};
+use crate::memory::{Charge, Reservation, Upload};
 
 /// What brings the JSON: a request of HTTP, or the messages of a WebSocket.
 pub trait Text: hyper::body::Body<Data = Bytes, Error = Status> + Send + Unpin + 'static {}
@@ -72,8 +72,8 @@ pub(super) async fn single(
     input: &MessageDescriptor,
     bytes_max: usize,
     charge: &Charge,
-    upload: &mut Upload,
-) -> Result<Body, Status> {
+) -> Result<(Body, Option<Reservation>), Status> {
+    let mut upload = Upload::new();
     let mut text = BytesMut::new();
     let length = body.size_hint().exact().map(|bytes| usize::try_from(bytes).unwrap_or(usize::MAX).min(bytes_max));
     loop {
@@ -87,8 +87,9 @@ pub(super) async fn single(
             return Err(status);
         }
     }
+    let reservation = upload.finish();
     if text.iter().all(u8::is_ascii_whitespace) {
-        return Ok(Body::new(Full::new(framed(&DynamicMessage::new(input.clone())))));
+        return Ok((Body::new(Full::new(framed(&DynamicMessage::new(input.clone())))), None));
     }
     let message = if text.len() > CONVERTED_IN_PLACE_MAX {
         let input = input.clone();
@@ -97,7 +98,7 @@ pub(super) async fn single(
     } else {
         transcoded(&text, input)
     };
-    Ok(Body::new(Full::new(message.map_err(|error| Status::invalid_argument(error.to_string()))?)))
+    Ok((Body::new(Full::new(message.map_err(|error| Status::invalid_argument(error.to_string()))?)), reservation))
 }
 
 /// The messages of a call that streams them, each as soon as its value has arrived whole. What is no message ends the call.

@@ -228,7 +228,7 @@ async fn an_answer_that_a_client_of_http_1_does_not_read_is_counted_until_it_goe
     });
     let served = tokio::spawn(async move {
         // This ends when its client disconnects.
-        let _ = builder(&settings()).serve_connection(TokioIo::new(io), answer).await;
+        let _ = builder(&settings(), None).serve_connection(TokioIo::new(io), answer).await;
     });
     client.write_all(b"GET / HTTP/1.1\r\nHost: a\r\n\r\n").await.unwrap();
     assert!(client.read(&mut [0; 64]).await.unwrap() > 0);

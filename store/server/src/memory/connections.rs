@@ -48,6 +48,7 @@ impl Connection {
         let [unsent, unreceived, transferred] =
             [Counter::UnsentBytes, Counter::UnreceivedBytes, Counter::TransferredBytes]
                 .map(|counter| self.share.get(counter));
+        let unsent = unsent + self.share.get(Counter::UnsentLargeBytes);
         let unchanged = self.progress.filter(|(before, _)| transferred.wrapping_sub(*before) < PROGRESS_BYTES);
         self.progress = (unsent + unreceived > 0).then(|| unchanged.unwrap_or((transferred, now)));
         let is_stalled = self.progress.is_some_and(|(_, since)| now - since >= STALL_TIMEOUT);
@@ -83,6 +84,11 @@ impl Budget {
     /// The bytes of the connection that holds the most.
     pub(crate) fn largest_connection_bytes(&self) -> usize {
         self.connections.largest().first().map_or(0, |(bytes, _)| *bytes)
+    }
+
+    /// Large requests that wait to be read.
+    pub(crate) fn waiting_uploads(&self) -> usize {
+        self.connections.state().open.iter().map(|(_, open)| open.share.get(Counter::WaitingUploads)).sum()
     }
 
     /// Connections that were closed to free memory.

@@ -4,10 +4,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::OwnedMutexGuard;
+use tokio::sync::{OwnedMutexGuard, SemaphorePermit};
 
 use super::share::{Counter, GUARANTEED_BYTES, Share};
-use super::{Budget, Part};
+use super::{Budget, Charge, HELD_TIMES, Part, ROOM_STEP_BYTES};
 
 /// Only the head of a queue polls, with exponential backoff in this range, so that freeing memory costs no notification.
 const POLL_INTERVAL: (Duration, Duration) = (Duration::from_millis(1), Duration::from_millis(32));
@@ -34,6 +34,25 @@ impl Budget {
         wait_while(|| self.relieve_if(self.left() < bytes)).await;
     }
 
+    /// Lets a write skip measuring its response, if even the largest possible one fits.
+    pub(crate) fn skip_measuring(&self, bytes_max: usize) -> Option<SemaphorePermit<'_>> {
+        let kibibytes = u32::try_from(bytes_max >> 10).ok()?;
+        let is_deferred = Share::current().is_some_and(|share| share.defers_large_reads());
+        if is_deferred { None } else { self.unmeasured.try_acquire_many(kibibytes).ok() }
+    }
+
+    /// Waits as a read of this size would, and keeps the memory for the response of a write.
+    pub(crate) async fn promise(self: &Arc<Self>, bytes: usize) -> Charge {
+        let (bytes, mut _turn) = (bytes.saturating_mul(HELD_TIMES).min(self.bytes_max), None);
+        if let Some(share) = Share::current().filter(|share| share.defers_large_reads()) {
+            match bytes > ROOM_STEP_BYTES {
+                true => _turn = Some(Box::pin(share.read_turn()).await),
+                false => Box::pin(share.drained()).await,
+            }
+        }
+        self.charge(Part::Promised, bytes)
+    }
+
     /// Returns its argument.
     fn relieve_if(&self, lacks_memory: bool) -> bool {
         if lacks_memory {
@@ -45,7 +64,9 @@ impl Budget {
     /// Connections that have responses pending wait from half of the budget on, and the others from three quarters.
     fn is_congested(&self, is_idle: bool) -> bool {
         let quarters = if is_idle { 3 } else { 2 };
-        self.charged(Part::Answers) + self.charged(Part::Promised) > self.available() / 4 * quarters
+        // The first comparison reads nothing that other threads write often.
+        self.accounts.charged_at_most() > self.bytes_max / 8
+            && self.charged(Part::Answers) + self.charged(Part::Promised) > self.available() / 4 * quarters
     }
 }
 
@@ -84,7 +105,7 @@ impl Share {
     fn is_backlogged(&self) -> bool {
         let unsent = self.get(Counter::UnsentBytes);
         unsent > BACKLOG_BYTES_MIN
-            && (self.budget.relieve_if(self.budget.is_congested(true)) || unsent > self.budget.available() / 2)
+            && (self.budget.relieve_if(self.budget.is_congested(true)) || unsent > self.budget.available() / 4)
     }
 
     pub async fn drained(&self) {

@@ -25,8 +25,9 @@ tokio::task_local! {
 pub(crate) enum Counter {
     RequestBytes,
     ResponseBytes,
-    /// The bytes of responses that wait for the client to read them.
+    /// The bytes of responses that wait for the client to read them, in pieces of a small read and in larger ones.
     UnsentBytes,
+    UnsentLargeBytes,
     /// The expected bytes of requests that wait for the client to send them.
     UnreceivedBytes,
     /// Bytes that were read from the connection or written to it.

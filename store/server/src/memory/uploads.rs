@@ -9,7 +9,7 @@ use futures::future::BoxFuture;
 use quorate_api::Error;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::connections::SCAN_INTERVAL;
+use super::connections::{SCAN_INTERVAL, STALL_TIMEOUT};
 use super::share::{Counter, Share, Tally};
 use super::{Budget, Charge, Part};
 
@@ -32,12 +32,19 @@ pub(super) struct Pools {
     bytes: usize,
     all: Arc<Semaphore>,
     anonymous: Arc<Semaphore>,
+    /// Only for requests that have started to wait recently, so that they overtake a long queue of slow or stalled ones.
+    spare: Arc<Semaphore>,
 }
 
 impl Pools {
     pub fn new(budget_bytes: usize) -> Pools {
         let bytes = (budget_bytes / POOL_PART).clamp(POOL_BYTES.0, POOL_BYTES.1);
-        Pools { bytes, all: Arc::new(Semaphore::new(bytes)), anonymous: Arc::new(Semaphore::new(bytes / 4)) }
+        Pools {
+            bytes,
+            all: Arc::new(Semaphore::new(bytes)),
+            anonymous: Arc::new(Semaphore::new(bytes / 4)),
+            spare: Arc::new(Semaphore::new(bytes / 2)),
+        }
     }
 
     pub fn for_connection(&self) -> Arc<Semaphore> {
@@ -69,15 +76,30 @@ async fn reserve(share: Arc<Share>, bytes: usize) -> Reservation {
     let count = u32::try_from(bytes.min(pools.bytes / 4)).expect("a pool is far smaller than 4 GiB");
     let acquire = |pool: &Arc<Semaphore>| pool.clone().acquire_many_owned(count);
     let mut permits = vec![acquire(&share.uploads).await];
-    let anonymous = share.is_anonymous.load(Ordering::Relaxed).then_some(&pools.anonymous);
-    for pool in anonymous.into_iter().chain([&pools.all]) {
-        let mut permit = std::pin::pin!(acquire(pool));
-        permits.push(loop {
-            match tokio::time::timeout(SCAN_INTERVAL, &mut permit).await {
-                Ok(permit) => break permit,
-                Err(_) => budget.connections.relieve(&[Part::Requests], pools.bytes),
-            }
+    let shared = async {
+        if share.is_anonymous.load(Ordering::Relaxed) {
+            permits.push(acquire(&pools.anonymous).await);
+        }
+        let spare = async {
+            tokio::time::sleep(SCAN_INTERVAL).await;
+            tokio::time::timeout(STALL_TIMEOUT - SCAN_INTERVAL, acquire(&pools.spare)).await
+        };
+        permits.push(tokio::select! {
+            biased;
+            permit = acquire(&pools.all) => permit,
+            Ok(permit) = spare => permit,
         });
+    };
+    let relief = async {
+        loop {
+            tokio::time::sleep(SCAN_INTERVAL).await;
+            budget.connections.relieve(&[Part::Requests], pools.bytes);
+        }
+    };
+    tokio::select! {
+        biased;
+        () = shared => {}
+        () = relief => {}
     }
     Reservation { _permits: permits.into_iter().map(|permit| permit.expect("a pool is never closed")).collect() }
 }

@@ -11,6 +11,7 @@ pub struct Memory {
     refused: IntCounter,
     largest_connection: IntGauge,
     evictions: IntCounter,
+    waiting: IntGauge,
 }
 
 impl Memory {
@@ -26,6 +27,11 @@ impl Memory {
                 r,
                 "quorate_memory_largest_connection_bytes",
                 "Bytes of requests and responses of the client connection that holds the most.",
+            ),
+            waiting: gauge(
+                r,
+                "quorate_memory_waiting_requests",
+                "Large requests that wait for memory before they are read.",
             ),
             evictions: counter(
                 r,
@@ -44,6 +50,7 @@ impl Memory {
         // Two scrapes at once may both see the same growth; a counter that is ahead by it is corrected by the next.
         self.refused.inc_by(budget.refused().saturating_sub(self.refused.get()));
         self.evictions.inc_by(budget.evictions().saturating_sub(self.evictions.get()));
+        self.waiting.set(signed(budget.waiting_uploads()));
         self.largest_connection.set(signed(budget.largest_connection_bytes()));
     }
 }

@@ -8,7 +8,7 @@ use tonic::body::Body;
 use tonic::server::NamedService;
 use tower_service::Service;
 
-use super::observe::Inbound;
+use super::inbound::Inbound;
 use super::router::Answer;
 use crate::store::Store;
 

@@ -24,8 +24,8 @@ use tower_service::Service;
 
 use super::bounded::{Bounded, message_bytes_max};
 use super::held::{Built, Read};
+use super::inbound::Inbound;
 use super::kv::Kv;
-use super::observe::Inbound;
 use super::router::Answer;
 use super::{GZIP, held, list};
 use crate::memory::{Budget, Part};

@@ -147,11 +147,24 @@ impl Kv {
         Ok(response)
     }
 
+    /// Proposes a write when there is memory for its response, which cannot wait once the write is committed.
+    async fn write(&self, mut request: Command) -> Result<(apply::Response, Option<Charge>), Error> {
+        let (budget, mut keys, mut room, mut _unmeasured) = (self.store.budget(), 0_usize, None, None);
+        apply::each_returned_key(&request, &mut |_| keys += 1);
+        if apply::reads_ranges(&request) {
+            (request, room) = Box::pin(self.with_room(request)).await?;
+        } else if keys > 0 {
+            _unmeasured = budget.skip_measuring(keys.saturating_mul(self.store.limits().request_bytes_max));
+            if _unmeasured.is_none() {
+                let bytes = self.store.look(|rows, _| apply::returned_bytes(rows, &request))?;
+                room = Some(budget.promise(bytes).await);
+            }
+        }
+        Ok((self.store.propose(request).await?, room.map(Charge::kept)))
+    }
+
     /// Keeps room for what a write is going to read for its answer; refused where it does not fit, as it cannot be later.
     async fn with_room(&self, request: Command) -> Result<(Command, Option<Charge>), Error> {
-        if !apply::reads_ranges(&request) {
-            return Ok((request, None));
-        }
         self.store.authorize(&request).await?;
         let request = Arc::new(request);
         let asked = Arc::clone(&request);
@@ -164,11 +177,10 @@ impl Kv {
     }
 
     async fn write_txn(&self, request: pb::TxnRequest) -> Result<Read<pb::TxnResponse>, Error> {
-        let (request, room) = self.with_room(Command::Txn(request)).await?;
-        match self.store.propose(request).await? {
-            apply::Response::Txn(mut response) => {
+        match self.write(Command::Txn(request)).await? {
+            (apply::Response::Txn(mut response), charge) => {
                 self.complete(&mut response.header);
-                Ok(Read::new(response, room.map(Charge::kept)))
+                Ok(Read::new(response, charge))
             }
             other => unreachable!("a transaction is answered with {other:?}"),
         }
@@ -198,10 +210,10 @@ impl Kv {
 
     pub async fn answer_put(&self, request: pb::PutRequest) -> Result<Read<pb::PutResponse>, Status> {
         validate::put(&request)?;
-        match self.store.propose(Command::Put(request)).await? {
-            apply::Response::Put(mut response) => {
+        match self.write(Command::Put(request)).await? {
+            (apply::Response::Put(mut response), charge) => {
                 self.complete(&mut response.header);
-                Ok(Read::new(response, None))
+                Ok(Read::new(response, charge))
             }
             other => unreachable!("a put is answered with {other:?}"),
         }
@@ -212,11 +224,10 @@ impl Kv {
         request: pb::DeleteRangeRequest,
     ) -> Result<Read<pb::DeleteRangeResponse>, Status> {
         validate::delete_range(&request)?;
-        let (request, room) = self.with_room(Command::DeleteRange(request)).await?;
-        match self.store.propose(request).await? {
-            apply::Response::DeleteRange(mut response) => {
+        match self.write(Command::DeleteRange(request)).await? {
+            (apply::Response::DeleteRange(mut response), charge) => {
                 self.complete(&mut response.header);
-                Ok(Read::new(response, room.map(Charge::kept)))
+                Ok(Read::new(response, charge))
             }
             other => unreachable!("a delete is answered with {other:?}"),
         }

@@ -14,14 +14,13 @@ use hyper::body::{Body, Frame, Incoming, SizeHint};
 use tokio::time::Sleep;
 use tonic::{Code, Status};
 
-use super::held::{Built, Held, Received, Sent, keeps_reservation};
-use crate::memory::Upload;
+use super::held::{Built, Held, Received, Sent};
 use crate::metrics::{Kind, Method};
 use crate::traces::Span;
 
 /// A call that is counted; one that is dropped before it ended counts as canceled.
 pub struct Observation {
-    method: Arc<Method>,
+    pub(super) method: Arc<Method>,
     at: Instant,
     warning: Duration,
     /// Of a call that is traced, until it has ended.
@@ -308,111 +307,22 @@ impl From<tonic::body::Body> for Requests {
     }
 }
 
-/// The body of a request; the messages of a stream are counted as they arrive. A connection's fails only because its client ended the call
-/// or the connection, whatever hyper calls it; tonic takes that for the end of the requests.
-pub struct Inbound {
-    body: Requests,
-    counting: Option<Arc<Method>>,
-    messages: Messages,
-    upload: Upload,
-    keeps_reservation: bool,
-    /// Of a call with one request, which is held until the call has ended.
-    received: Option<Arc<Received>>,
-    is_compressed: bool,
-}
-
-impl Inbound {
-    pub fn new(body: Requests, observation: Option<&Observation>, held: Option<&Held>) -> Inbound {
-        let method = observation.map(|observation| &observation.method);
-        let counting = method.filter(|method| method.kind() != Kind::Unary);
-        Inbound {
-            body,
-            counting: counting.cloned(),
-            messages: Messages::default(),
-            upload: Upload::new(),
-            keeps_reservation: method.is_some_and(|method| keeps_reservation(method.path())),
-            received: held.and_then(Held::received),
-            is_compressed: false,
-        }
-    }
-
-    /// Notes that the messages are compressed. Unpacked they may have so many bytes, which are counted, too.
-    pub fn compressed(self, unpacked_bytes_max: usize) -> Inbound {
-        if let Some(received) = &self.received {
-            received.add(unpacked_bytes_max);
-        }
-        Inbound { is_compressed: true, ..self }
-    }
-
-    pub fn is_compressed(&self) -> bool {
-        self.is_compressed
-    }
-
-    fn arrived(&mut self, data: &[u8]) {
-        if (1..=data.len()).contains(&self.messages.rest) {
-            let reservation = self.upload.finish().filter(|_| self.keeps_reservation);
-            self.received.as_ref().inspect(|received| received.set_reservation(reservation));
-        }
-        let count = self.messages.count(data);
-        self.received.as_ref().inspect(|received| received.arrived(data));
-        self.counting.as_ref().inspect(|method| method.received(count));
-    }
-}
-
-impl Body for Inbound {
-    type Data = Bytes;
-    type Error = Status;
-
-    fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-        let this = self.get_mut();
-        if this.messages.rest > 0 {
-            ready!(this.upload.poll_ready(cx, this.messages.length, this.messages.length))?;
-        }
-        let frame = match &mut this.body {
-            Requests::Connection(body) => {
-                let frame = ready!(Pin::new(body).poll_frame(cx));
-                frame.map(|frame| frame.map_err(|error| Status::cancelled(error.to_string())))
-            }
-            Requests::Gateway(body) => ready!(Pin::new(body).poll_frame(cx)),
-        };
-        match &frame {
-            Some(Ok(frame)) => frame.data_ref().into_iter().for_each(|data| this.arrived(data)),
-            _ => drop(this.upload.finish()),
-        }
-        Poll::Ready(frame)
-    }
-
-    fn is_end_stream(&self) -> bool {
-        match &self.body {
-            Requests::Connection(body) => body.is_end_stream(),
-            Requests::Gateway(body) => body.is_end_stream(),
-        }
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        match &self.body {
-            Requests::Connection(body) => body.size_hint(),
-            Requests::Gateway(body) => body.size_hint(),
-        }
-    }
-}
-
 /// Counts the messages of a byte stream by their prefixes (a flag and four bytes of length), however it is cut.
 #[derive(Debug, Default)]
-struct Messages {
+pub(super) struct Messages {
     prefix: [u8; Self::PREFIX],
     prefix_read: usize,
     /// Of the current message.
-    length: usize,
+    pub length: usize,
     /// Bytes of the current message that are still to come.
-    rest: usize,
+    pub rest: usize,
 }
 
 impl Messages {
     const PREFIX: usize = 5;
 
     /// The messages that begin in these bytes.
-    fn count(&mut self, mut data: &[u8]) -> u64 {
+    pub fn count(&mut self, mut data: &[u8]) -> u64 {
         let mut count = 0;
         while !data.is_empty() {
             if self.rest > 0 {

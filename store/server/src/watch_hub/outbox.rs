@@ -92,7 +92,8 @@ impl Outbox {
             return;
         }
         self.0.count(|events| &events.queued, messages.iter().map(|message| message.events.len()).sum());
-        for message in messages {
+        for mut message in messages {
+            self.0.shares.deduplicate(&mut message);
             ends.shared_bytes += self.0.shares.add(&message);
             ends.queue.push(message);
         }

@@ -17,6 +17,8 @@ use crate::places::Apart;
 const MESSAGE_BYTES_MIN: usize = 1 << 10;
 /// The same for an event or a previous value.
 const PIECE_BYTES_MIN: usize = 64;
+/// Smaller copies are not worth comparing: the connection holds as much for a stream anyway.
+const LARGE_BYTES_MIN: usize = 16 << 10;
 /// Each has a lock of its own.
 const SHARDS: usize = 16;
 /// A shard that was emptied keeps room for so many pieces.
@@ -26,6 +28,8 @@ const ROOM_KEPT: usize = 64;
 pub(super) struct Shares {
     shards: [Apart<Shard>; SHARDS],
     budget: Arc<Budget>,
+    /// Large pieces that are held, by their [`fingerprint`]. Each stream that reads the log gets a separate copy at first.
+    large: Mutex<HashMap<(usize, u32), Bytes>>,
 }
 
 struct Shard {
@@ -47,17 +51,38 @@ fn pieces(message: &Message) -> impl Iterator<Item = &Bytes> {
     all.filter(|piece| piece.len() >= PIECE_BYTES_MIN)
 }
 
+/// `None` for a small piece. The key and the revision are at the start.
+fn fingerprint(piece: &Bytes) -> Option<(usize, u32)> {
+    (piece.len() >= LARGE_BYTES_MIN).then(|| (piece.len(), crc32c::crc32c(&piece[..MESSAGE_BYTES_MIN])))
+}
+
 impl Shares {
     pub fn new(budget: &Arc<Budget>) -> Shares {
         let shard = |_| Apart(Shard { holders: Mutex::default(), charge: budget.charge(Part::Watches, 0) });
-        Shares { shards: std::array::from_fn(shard), budget: Arc::clone(budget) }
+        Shares { shards: std::array::from_fn(shard), budget: Arc::clone(budget), large: Mutex::default() }
+    }
+
+    /// While memory is short, replaces large pieces by equal ones that other messages hold. The message must be added next.
+    pub fn deduplicate(&self, message: &mut Message) {
+        if !self.budget.is_short() {
+            return;
+        }
+        for piece in
+            message.events.iter_mut().flat_map(|event| std::iter::once(&mut event.body).chain(&mut event.previous))
+        {
+            let Some(fingerprint) = fingerprint(piece) else { continue };
+            let held = lock(&self.large).entry(fingerprint).or_insert_with(|| piece.clone()).clone();
+            if held.as_ptr() != piece.as_ptr() && held == *piece {
+                *piece = held;
+            }
+        }
     }
 
     /// Counts a message as a holder of its pieces, until `remove`. Returns the part of its charge that they have.
     pub fn add(&self, message: &Message) -> usize {
-        self.each(message, |holders, bytes, charge| {
+        self.each(message, |holders, piece, charge| {
             *holders.or_insert_with(|| {
-                charge.add(bytes);
+                charge.add(piece.len());
                 0
             }) += 1;
         })
@@ -65,23 +90,29 @@ impl Shares {
 
     /// Returns what `add` did.
     pub fn remove(&self, message: &Message) -> usize {
-        self.each(message, |holders, bytes, charge| match holders {
+        self.each(message, |holders, piece, charge| match holders {
             Entry::Occupied(mut holders) if *holders.get() > 1 => *holders.get_mut() -= 1,
             Entry::Occupied(last) => {
                 last.remove();
-                charge.take(bytes);
+                charge.take(piece.len());
+                if let Some(fingerprint) = fingerprint(piece)
+                    && let Entry::Occupied(held) = lock(&self.large).entry(fingerprint)
+                    && held.get().as_ptr() == piece.as_ptr()
+                {
+                    held.remove();
+                }
             }
             Entry::Vacant(_) => unreachable!("a message is removed as it was added"),
         })
     }
 
-    fn each(&self, message: &Message, count: impl Fn(Entry<'_, (usize, usize), usize>, usize, &Charge)) -> usize {
+    fn each(&self, message: &Message, count: impl Fn(Entry<'_, (usize, usize), usize>, &Bytes, &Charge)) -> usize {
         let one = |piece: &Bytes| {
             let address = piece.as_ptr().addr();
             // The allocator gives each thread its own blocks of this size, so threads mostly keep to their shards.
             let Shard { holders, charge } = &self.shards[(address >> 16) % SHARDS].0;
             let mut holders = lock(holders);
-            count(holders.entry((address, piece.len())), piece.len(), charge);
+            count(holders.entry((address, piece.len())), piece, charge);
             if holders.is_empty() {
                 holders.shrink_to(ROOM_KEPT);
             }
@@ -90,7 +121,8 @@ impl Shares {
         pieces(message).map(one).sum()
     }
 
-    pub fn hold(self: &Arc<Self>, message: Message) -> Held {
+    pub fn hold(self: &Arc<Self>, mut message: Message) -> Held {
+        self.deduplicate(&mut message);
         let own = self.budget.charge(Part::Watches, message.charge() - self.add(&message));
         Held { message, shares: Arc::clone(self), _own: own }
     }

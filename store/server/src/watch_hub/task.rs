@@ -222,7 +222,8 @@ impl<S: Source> Task<S> {
             }
         };
         if let Some(tally) = self.watchers.as_mut().filter(|_| before.watchers != watchers) {
-            tally.set(watchers);
+            // Each KiB of keys counts as another watcher.
+            tally.set(watchers + (stream.key_bytes() >> 10));
         }
         let hub = &self.member.hub;
         change(&hub.counters.watchers, before.watchers, now.watchers);

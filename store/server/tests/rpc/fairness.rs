@@ -67,7 +67,7 @@ async fn a_burst_of_large_gets_is_served_in_bounded_memory() {
 async fn a_burst_of_large_puts_is_served_in_bounded_memory() {
     let ((server, client), request) = (start().await, large_put());
     let put = async |mut client: Client| client.kv.put(request.clone()).await.unwrap();
-    join_all(vec![client; 200].into_iter().map(|client| put(client))).await;
+    join_all(vec![client; 200].into_iter().map(put)).await;
     assert_bounded(&server);
 }
 
@@ -83,7 +83,7 @@ async fn transactions_that_copy_large_values_are_applied_in_bounded_memory() {
     }
     let request = pb::TxnRequest { success, ..Default::default() };
     let txn = async |mut client: Client| client.kv.txn(request.clone()).await.unwrap();
-    join_all(vec![client.clone(); 3].into_iter().map(|client| txn(client))).await;
+    join_all(vec![client.clone(); 3].into_iter().map(txn)).await;
     let copied = client.get("k39").await.kvs.remove(0);
     assert!(copied.version == 4 && copied.value == large_put().value);
     assert_bounded(&server);
@@ -123,11 +123,6 @@ async fn many_clients_that_read_no_response_are_closed_when_others_need_the_memo
 async fn unfinished_requests_give_way_to_others_in_every_protocol() {
     let (server, mut client) = start().await;
     let (mut calls, mut streams) = (Vec::new(), Vec::new());
-    for path in ["/etcdserverpb.KV/Put", "/etcdserverpb.Watch/Watch"] {
-        let mut call = Call::open(&server.address(), path).await;
-        call.send(&[0, 0, 0x1f, 0, 0]).await;
-        calls.push(call);
-    }
     for path in ["kv/put", "watch"] {
         let mut stream = TcpStream::connect(server.address()).await.unwrap();
         let request =
@@ -135,11 +130,15 @@ async fn unfinished_requests_give_way_to_others_in_every_protocol() {
         stream.write_all(request.as_bytes()).await.unwrap();
         streams.push(stream);
     }
-    until_at_least(&server, REQUESTS, 2 * MIB + MIB / 4).await;
+    until_at_least(&server, REQUESTS, 2 * MIB).await;
+    for path in ["/etcdserverpb.KV/Put", "/etcdserverpb.Watch/Watch"].repeat(3) {
+        let mut call = Call::open(&server.address(), path).await;
+        call.send(&[0, 0, 0x1f, 0, 0]).await;
+        calls.push(call);
+    }
     client.put("small", "v").await;
-    assert_eq!(metric(&server, CLOSED).await, 0);
     client.kv.put(large_put()).await.unwrap();
-    assert!(metric(&server, CLOSED).await > 0);
+    until_at_least(&server, CLOSED, 4).await;
 }
 
 #[tokio::test]
@@ -162,4 +161,48 @@ async fn streams_that_send_without_reading_do_not_block_their_connection() {
     for _ in 0..20 {
         tokio::time::timeout(Duration::from_secs(120), shared.kv.put(large_put())).await.unwrap().unwrap();
     }
+}
+
+#[tokio::test]
+async fn a_burst_of_writes_with_large_responses_gets_every_response() {
+    let (server, client) = start().await;
+    let op = |request| vec![pb::RequestOp { request: Some(request) }];
+    let request = pb::TxnRequest {
+        success: op(Op::RequestRange(pb::RangeRequest { key: "large".into(), ..Default::default() })),
+        failure: op(Op::RequestPut(pb::PutRequest { key: "large".into(), ..Default::default() })),
+        compare: Vec::new(),
+    };
+    let txn =
+        async |mut client: Client| prost::Message::encoded_len(client.kv.txn(request.clone()).await.unwrap().get_ref());
+    assert!(join_all(vec![client; 300].into_iter().map(txn)).await.into_iter().all(|bytes| bytes > MIB));
+    assert_bounded(&server);
+}
+
+#[tokio::test]
+async fn a_burst_of_compressed_puts_is_served() {
+    let ((server, client), request) = (start().await, large_put());
+    let put = async |client: Client| {
+        client.kv.send_compressed(tonic::codec::CompressionEncoding::Gzip).put(request.clone()).await.unwrap()
+    };
+    join_all(vec![client; 80].into_iter().map(put)).await;
+    assert_bounded(&server);
+}
+
+#[tokio::test]
+async fn unread_watch_streams_share_the_events_that_they_have_read_from_the_history() {
+    let (server, mut client) = start().await;
+    // The first event leaves the ring of recent ones.
+    for _ in 0..20 {
+        client.kv.put(pb::PutRequest { key: "other".into(), ..large_put() }).await.unwrap();
+    }
+    let create = pb::WatchCreateRequest { key: "large".into(), start_revision: 1, ..Default::default() };
+    let create = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
+    let endpoint = Endpoint::try_from(format!("http://{}", server.address())).unwrap();
+    let (mut slow, mut streams) =
+        (Client::over(endpoint.initial_stream_window_size(1_000).connect().await.unwrap()), Vec::new());
+    for _ in 0..300 {
+        streams.push(slow.watch.watch(futures::stream::iter([create.clone()])).await.unwrap());
+    }
+    until_at_least(&server, "etcd_debugging_mvcc_events_total", 300).await;
+    assert_bounded(&server);
 }

@@ -51,7 +51,7 @@ async fn oversized_calls_do_not_close_their_connection() {
             assert_eq!(error.code(), tonic::Code::ResourceExhausted, "{error}");
         }
     };
-    futures::future::join_all(vec![client; 8].into_iter().map(|client| calls(client))).await;
+    futures::future::join_all(vec![client; 8].into_iter().map(calls)).await;
     assert!(!server.stop().1.contains("rejected connection"));
 }
 
