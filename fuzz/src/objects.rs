@@ -13,7 +13,7 @@ fn children(dir: &Path) -> Vec<PathBuf> {
 pub(crate) fn seeds() -> Vec<Vec<u8>> {
     let (fixtures, mut seeds) = (Path::new(env!("CARGO_MANIFEST_DIR")).join("../store/ctl/tests/fixtures"), Vec::new());
     for destination in children(&fixtures) {
- let mut paths = children(&destination);
+        let mut paths = children(&destination);
         while let Some(path) = paths.pop() {
             paths.extend(children(&path));
             let Some(object) = std::fs::read(&path).ok().filter(|object| !object.is_empty()) else { continue };

@@ -77,6 +77,11 @@ pub enum Credentials {
 }
 
 impl Options {
+    /// For a connection that transfers the database. On a slow link the response to a ping waits behind megabytes of data.
+    pub(crate) fn for_transfer(self) -> Options {
+        Options { keepalive_timeout: self.keepalive_timeout.saturating_mul(10), ..self }
+    }
+
     /// etcdctl's defaults for the given endpoints, without TLS.
     pub fn new(endpoints: impl IntoIterator<Item = impl Into<String>>) -> Options {
         Options {

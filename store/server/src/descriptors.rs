@@ -1,8 +1,11 @@
 //! Open files: how many this process may have, and who gets them. Clients take what files and peers leave, and wait for it; so no number of
 //! them keeps the log or the database from opening a file.
 
+use std::sync::OnceLock;
+
 use nix::errno::Errno;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use nix::sys::stat::{Mode, umask};
 
 /// For the log, snapshots, peers and scrapers; etcd's reserve.
 const RESERVED: u64 = 150;
@@ -11,6 +14,18 @@ const TABLES_MAX: u64 = 4096;
 
 /// What to do when there is no descriptor left all the same.
 pub const REMEDY: &str = "raise the limit of open files (LimitNOFILE of a systemd unit, `ulimit -n`)";
+
+static INHERITED_UMASK: OnceLock<Mode> = OnceLock::new();
+
+/// Makes all new files private. RocksDB creates its files by the umask.
+pub fn restrict_umask() {
+    INHERITED_UMASK.get_or_init(|| umask(Mode::S_IRWXG | Mode::S_IRWXO));
+}
+
+/// The mode of a socket file by the umask that the process was started with, as in etcd; `None` if that still applies.
+pub(crate) fn socket_mode() -> Option<u32> {
+    INHERITED_UMASK.get().map(|mask| 0o777 & !mask.bits())
+}
 
 /// Raises the soft limit to the hard one, as Go's programs do: it is there for programs that cannot count far.
 ///

@@ -213,10 +213,7 @@ impl Acceptor {
         loop {
             if self.connections.available_permits() == 0 && crate::logging::allows_client("", "connection limit") {
                 let limit = descriptors::connections();
-                tracing::warn!(
-                    limit,
-                    "too many client connections: new ones wait. Raise the limit of open files (LimitNOFILE)"
-                );
+                tracing::warn!(limit, "too many client connections: new ones wait; {}", descriptors::REMEDY);
             }
             let accept = async {
                 let permit = self.connections.clone().acquire_owned().await.expect("it is never closed");

@@ -27,8 +27,7 @@ fn settings(arguments: impl Iterator<Item = String>) -> Result<Config, ExitCode>
 }
 
 fn main() -> ExitCode {
-    // Everything that this process writes is its own: RocksDB makes its files by the umask, not by a mode of ours.
-    nix::sys::stat::umask(nix::sys::stat::Mode::S_IRWXG | nix::sys::stat::Mode::S_IRWXO);
+    quorate::descriptors::restrict_umask();
     let mut arguments = std::env::args().skip(1).peekable();
     if arguments.next_if(|first| first == "snapshot").is_some() {
         return backup::command(arguments);

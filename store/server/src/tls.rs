@@ -115,7 +115,7 @@ impl Plane {
     /// Reads all files again; new connections use them.
     ///
     /// # Errors
-    /// The first file that cannot be used; then nothing changes.
+    /// The first file that cannot be used; then only the revocation list changes.
     pub fn reload(&self) -> Result<(), Error> {
         self.live.reload()
     }

@@ -5,11 +5,14 @@ use std::sync::Arc;
 use p521::ecdsa::signature::Signer as _;
 use p521::ecdsa::signature::hazmat::PrehashVerifier;
 use p521::ecdsa::{Signature, SigningKey};
+use p521::pkcs8::der::Encode;
+use p521::pkcs8::{AssociatedOid, PrivateKeyInfoRef};
 use rustls::pki_types::{
     AlgorithmIdentifier, InvalidSignature, PrivateKeyDer, SignatureVerificationAlgorithm, SubjectPublicKeyInfoDer,
     alg_id,
 };
 use rustls::{Error, SignatureAlgorithm, SignatureScheme};
+use sec1::EcPrivateKey;
 use sha2::{Digest, Sha256, Sha384, Sha512};
 
 /// The only TLS scheme for P-521.
@@ -65,6 +68,7 @@ impl SignatureVerificationAlgorithm for Verification {
 /// Encodes a P-256 or P-384 private key with its public key, which ring requires and Java omits. `None` for any other key.
 pub fn with_public_key(der: &[u8]) -> Option<PrivateKeyDer<'static>> {
     use p521::pkcs8::EncodePrivateKey;
+    let der = &unpadded(der)?;
     let pkcs8 = match p256::SecretKey::from_der(der) {
         Ok(key) => key.to_pkcs8_der(),
         Err(_) => p384::SecretKey::from_der(der).ok()?.to_pkcs8_der(),
@@ -72,9 +76,21 @@ pub fn with_public_key(der: &[u8]) -> Option<PrivateKeyDer<'static>> {
     Some(PrivateKeyDer::Pkcs8(pkcs8.ok()?.as_bytes().to_vec().into()))
 }
 
+/// Converts a key to SEC 1 with its curve, and with a scalar of the curve's length. GnuTLS adds a leading zero, and others omit some.
+fn unpadded(der: &[u8]) -> Option<Vec<u8>> {
+    let info = PrivateKeyInfoRef::try_from(der).ok();
+    let key = EcPrivateKey::try_from(info.as_ref().map_or(der, |info| info.private_key.as_bytes())).ok()?;
+    let curve = info.and_then(|info| info.algorithm.parameters_oid().ok()).or_else(|| key.parameters?.named_curve())?;
+    let lengths = [(p256::NistP256::OID, 32_usize), (p384::NistP384::OID, 48), (p521::NistP521::OID, 66)];
+    let (_, length) = lengths.into_iter().find(|(known, _)| *known == curve)?;
+    let digits = &key.private_key[key.private_key.iter().position(|byte| *byte != 0)?..];
+    let scalar = [&vec![0; length.checked_sub(digits.len())?], digits].concat();
+    EcPrivateKey { private_key: &scalar, parameters: Some(curve.into()), public_key: None }.to_der().ok()
+}
+
 /// Parses PKCS #8 or SEC 1; `None` if it is not a P-521 key.
 pub(crate) fn p521_key(der: &[u8]) -> Option<Arc<dyn rustls::sign::SigningKey>> {
-    Some(Arc::new(Key(Arc::new(p521::SecretKey::from_der(der).ok()?.into()))))
+    Some(Arc::new(Key(Arc::new(p521::SecretKey::from_der(&unpadded(der)?).ok()?.into()))))
 }
 
 #[derive(Debug, Clone)]
@@ -103,5 +119,20 @@ impl rustls::sign::Signer for Key {
 
     fn scheme(&self) -> SignatureScheme {
         P521_SCHEME
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn leading_zeros_of_a_scalar_do_not_matter() {
+        let key = |zeros: usize| {
+            let (scalar, parameters) = ([vec![0; zeros], vec![0x80; 31]].concat(), Some(p256::NistP256::OID.into()));
+            with_public_key(&EcPrivateKey { private_key: &scalar, parameters, public_key: None }.to_der().unwrap())
+                .unwrap()
+        };
+        assert!(key(0) == key(1) && key(1) == key(2));
     }
 }

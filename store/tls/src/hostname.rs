@@ -1,7 +1,8 @@
-//! Matches host names with certificates as Go does. webpki rejects a wildcard with a single label after it, such as `*.etcd`.
+//! Reads the names in a certificate as Go does. webpki rejects a wildcard with a single label after it, such as `*.etcd`.
 
 use std::net::IpAddr;
 
+use x509_parser::asn1_rs::Tag;
 use x509_parser::extensions::GeneralName;
 
 /// Whether a subject alternative name of the certificate matches this DNS name or IP address. The common name is ignored.
@@ -15,6 +16,20 @@ pub fn has_hostname(certificate: &[u8], host: &str) -> bool {
         (GeneralName::DNSName(pattern), None) => matches(pattern, host),
         _ => false,
     })
+}
+
+/// The common name of the subject. Of several the last one counts.
+pub fn common_name(certificate: &[u8]) -> Option<String> {
+    let (_, certificate) = x509_parser::parse_x509_certificate(certificate).ok()?;
+    let name = certificate.subject().iter_common_name().last()?;
+    match (name.attr_value().tag(), name.as_slice()) {
+        (Tag::T61String, latin1) => Some(latin1.iter().copied().map(char::from).collect()),
+        (Tag::BmpString, utf16) => {
+            let (units, []) = utf16.as_chunks() else { return None };
+            char::decode_utf16(units.iter().copied().map(u16::from_be_bytes)).map(Result::ok).collect()
+        }
+        _ => name.as_str().ok().map(str::to_owned),
+    }
 }
 
 fn parse_address(bytes: &[u8]) -> Option<IpAddr> {

@@ -18,7 +18,7 @@ mod shown;
 pub use any_server::AnyServer;
 pub use as_go::AsGo;
 pub use ecdsa::with_public_key;
-pub use hostname::has_hostname;
+pub use hostname::{common_name, has_hostname};
 pub use pair::pair;
 pub use provider::provider;
 pub use reason::{of_tls, reason};

@@ -29,14 +29,20 @@ pub(crate) fn allow(constraints: &NameConstraints<'_>, name: &GeneralName<'_>) -
         bases(&constraints.permitted_subtrees).filter(|base| discriminant(*base) == discriminant(name)).peekable();
     (matches!(name, IPAddress(_)) || domain(name).is_some())
         && (permitted.peek().is_none() || permitted.any(|base| contains(base, name)))
-        && !bases(&constraints.excluded_subtrees).any(|base| contains(base, name) || wildcard_matches(name, base))
+        && !bases(&constraints.excluded_subtrees)
+            .any(|base| is_malformed(base) || contains(base, name) || wildcard_matches(name, base))
+}
+
+/// Such an exclusion would match nothing, so Go rejects its CA.
+fn is_malformed(base: &GeneralName<'_>) -> bool {
+    matches!(base, DNSName(text) | RFC822Name(text) | URI(text) if text.ends_with('.') || text.contains(".."))
 }
 
 /// The domain in a name; `None` if it has no valid one.
 fn domain<'a>(name: &GeneralName<'a>) -> Option<&'a str> {
     let domain = match *name {
         DNSName(domain) => domain,
-        RFC822Name(address) => address.split_once('@')?.1,
+        RFC822Name(address) => address.split_once('@').filter(|(local, _)| !local.contains(['"', '\\']))?.1,
         URI(uri) => {
             let authority = uri.split_once("://")?.1.split(['/', '?', '#']).next()?;
             let host = authority.rsplit('@').next()?.split(':').next()?;

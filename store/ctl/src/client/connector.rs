@@ -169,9 +169,12 @@ impl Target {
     /// Spaces around an endpoint are ignored, because people write `a, b`. The path of a URL is ignored, too, as in etcd's client.
     fn parse(endpoint: &str, tls_by_default: bool) -> Result<Target, Error> {
         let error = || Error::Endpoint { endpoint: endpoint.to_owned() };
-        let (scheme, authority) = match endpoint.trim().split_once("://") {
+        let text = endpoint.trim().trim_matches('"');
+        let is_path =
+            |(scheme, rest): &(&str, &str)| ["unix", "unixs"].contains(scheme) && rest.parse::<u16>().is_err();
+        let (scheme, authority) = match text.split_once("://").or_else(|| text.split_once(':').filter(is_path)) {
             Some((scheme, rest)) => (scheme.to_ascii_lowercase(), rest),
-            None => (String::new(), endpoint.trim()),
+            None => (String::new(), text),
         };
         let tls = match scheme.as_str() {
             "" => tls_by_default,
@@ -187,12 +190,17 @@ impl Target {
             Some((authority, _)) if !scheme.is_empty() => authority,
             _ => authority,
         };
+        let authority = if authority.starts_with(':') && !authority.starts_with("::") {
+            format!("{HERE}{authority}")
+        } else {
+            authority.to_owned()
+        };
         let (host, port) = authority.rsplit_once(':').ok_or_else(error)?;
         let host = host.trim_start_matches('[').trim_end_matches(']');
         if host.is_empty() || port.parse::<u16>().is_err() {
             return Err(error());
         }
-        Ok(Target { host: host.to_owned(), authority: authority.to_owned(), file: None, tls })
+        Ok(Target { host: host.to_owned(), authority, file: None, tls })
     }
 
     /// The endpoint as it is shown to people.
@@ -213,12 +221,14 @@ mod tests {
             ("http://localhost:1/", true, "localhost:1", "localhost", false),
             (" https://a.b:2 ", false, "a.b:2", "a.b", true),
             ("HTTP://a.b:2/path", true, "a.b:2", "a.b", false),
+            ("\":2379\"", false, "localhost:2379", "localhost", false),
+            ("unix:/run/a", false, "localhost", "localhost", false),
             ("[::1]:2379", false, "[::1]:2379", "::1", false),
         ] {
             let expected = Target { host: host.into(), authority: authority.into(), file: None, tls };
             assert_eq!(Target::parse(endpoint, by_default).unwrap(), expected);
         }
-        for endpoint in ["127.0.0.1", "ftp://a:1", ":2379", "a:x", "", "a:70000", "a:1/path", "unix://"] {
+        for endpoint in ["127.0.0.1", "ftp://a:1", ":", "a:x", "", "a:70000", "a:1/path", "unix://"] {
             assert!(matches!(Target::parse(endpoint, false), Err(Error::Endpoint { .. })), "{endpoint:?}");
         }
     }

@@ -73,7 +73,7 @@ async fn fetch(context: &Context, part: &Path) -> Result<String, Error> {
     let opened = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(part);
     let mut file = opened.map_err(|source| Error::SaveFile { path: part.display().to_string(), source })?;
     let until = Instant::now() + settings.command_timeout;
-    let client = connect(&settings.client, until).await?;
+    let client = connect(&settings.client.clone().for_transfer(), until).await?;
     // A database takes as long as it takes, unless somebody said how long it may.
     let is_limited = context.parsed.given(&COMMAND_TIMEOUT);
     let patience = is_limited.then(|| until.saturating_duration_since(Instant::now()) + LATER);

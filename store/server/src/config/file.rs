@@ -45,8 +45,8 @@ const SECTIONS: &[Section] = &[
     Section {
         name: "client-transport-security",
         prefix: "",
-        renamed: &[("allowed-hostname", "client-cert-allowed-hostname")],
-        missing: &["allowed-cn", "skip-client-san-verification"],
+        renamed: &[("allowed-cn", "client-cert-allowed-cn"), ("allowed-hostname", "client-cert-allowed-hostname")],
+        missing: &["skip-client-san-verification"],
     },
     Section {
         name: "peer-transport-security",
@@ -334,7 +334,7 @@ discovery-config:
     #[test]
     fn what_a_section_says_and_nothing_here_does_is_refused() {
         for (text, key) in [
-            ("client-transport-security: {allowed-cn: [a]}", "client-transport-security.allowed-cn"),
+            ("discovery-config: {client: {secure: {server-name: a}}}", "discovery-config.client.secure.server-name"),
             ("peer-transport-security: on", "peer-transport-security"),
             ("discovery-config: {client: {auth: {token: t}}}", "discovery-config.client.auth.token"),
             ("name: {a: b}", "name"),

@@ -66,8 +66,19 @@ fn pair(values: &Values, cert: &'static str, key: &'static str) -> Result<Option
     }
 }
 
+/// The values of two flags that exclude each other.
+fn allowed_names(
+    values: &Values,
+    common: &'static str,
+    hosts: &'static str,
+) -> Result<(Vec<String>, Vec<String>), Error> {
+    let names = (values.list(common), values.list(hosts));
+    if names.0.is_empty() || names.1.is_empty() { Ok(names) } else { Err(Error::Exclusive(common, hosts)) }
+}
+
 /// Which certificates of clients are taken; nothing without a CA that signs them.
-const CLIENT_CERTIFICATE_RULES: [&str; 2] = ["client-crl-file", "client-cert-allowed-hostname"];
+const CLIENT_CERTIFICATE_RULES: [&str; 3] =
+    ["client-crl-file", "client-cert-allowed-cn", "client-cert-allowed-hostname"];
 /// Which certificates of peers are taken, and what is presented to them.
 const PEER_CERTIFICATE_RULES: [&str; 4] =
     ["peer-crl-file", "peer-cert-allowed-cn", "peer-cert-allowed-hostname", "peer-client-cert-file"];
@@ -150,7 +161,14 @@ struct PlaneFlags {
 const CLIENT_FLAGS: PlaneFlags = PlaneFlags {
     self_signed: "auto-tls",
     callers: "client-cert-auth",
-    files: &["cert-file", "key-file", "trusted-ca-file", "client-crl-file", "client-cert-allowed-hostname"],
+    files: &[
+        "cert-file",
+        "key-file",
+        "trusted-ca-file",
+        "client-crl-file",
+        "client-cert-allowed-cn",
+        "client-cert-allowed-hostname",
+    ],
 };
 
 const PEER_FLAGS: PlaneFlags = PlaneFlags {
@@ -199,13 +217,15 @@ pub fn client_tls(
         refuse_without(values, "trusted-ca-file", &CLIENT_CERTIFICATE_RULES)?;
     }
     warn_unused("client", &urls[0], warnings);
+    let (allowed_common_names, allowed_hostnames) =
+        allowed_names(values, "client-cert-allowed-cn", "client-cert-allowed-hostname")?;
     Ok(Some(tls::Files {
         client: server.clone(),
         server,
         trusted_ca,
         revoked: values.path("client-crl-file"),
-        allowed_common_names: Vec::new(),
-        allowed_hostnames: values.list("client-cert-allowed-hostname"),
+        allowed_common_names,
+        allowed_hostnames,
         protocol: protocol.clone(),
         self_signed: None,
         machines_ca: None,
@@ -224,11 +244,8 @@ pub fn peer_tls(
     data_dir: &Path,
     warnings: &mut Vec<Warning>,
 ) -> Result<Option<tls::Files>, Error> {
-    let allowed_common_names = values.list("peer-cert-allowed-cn");
-    let allowed_hostnames = values.list("peer-cert-allowed-hostname");
-    if !allowed_common_names.is_empty() && !allowed_hostnames.is_empty() {
-        return Err(Error::Exclusive("peer-cert-allowed-cn", "peer-cert-allowed-hostname"));
-    }
+    let (allowed_common_names, allowed_hostnames) =
+        allowed_names(values, "peer-cert-allowed-cn", "peer-cert-allowed-hostname")?;
     let urls = values.urls("listen-peer-urls");
     let Some(secure) = urls.iter().find(|url| url.is_tls()) else {
         return pass_over(values, "peer", &PEER_FLAGS, &urls, warnings).map(|()| None);

@@ -333,6 +333,7 @@ pub const GROUPS: &[Group] = &[
             etcd("key-file", Text, "", "Its private key (PEM)."),
             etcd("trusted-ca-file", Text, "", "CAs of client certificates (PEM). If set, clients must present one."),
             etcd("client-cert-auth", Bool, "false", "Clients must present a certificate of --trusted-ca-file."),
+            ours("client-cert-allowed-cn", List, "", "Common names of which a client certificate must carry one."),
             etcd("client-cert-allowed-hostname", List, "", "Names of which a client certificate must carry one (SAN)."),
             etcd("client-crl-file", Text, "", "Revoked client certificates (PEM or DER)."),
             etcd(

@@ -35,6 +35,10 @@ pub enum Error {
         "{path} was copied to where etcd keeps its database, which restores nothing here. Move the file away; to restore it, use `quoratectl snapshot restore`"
     )]
     SnapshotCopied { path: PathBuf },
+    #[error(
+        "{path} is a partial copy of a member: `snap` holds no data in Quorate. Copy the whole directory, restore a snapshot, or remove {path} to start empty"
+    )]
+    PartialCopy { path: PathBuf },
     #[error("an etcd has data on this machine that are not moved yet: {} says how to go on with them, or without", .note.display())]
     EtcdNotMoved { note: PathBuf },
     #[error(
@@ -151,6 +155,7 @@ impl Error {
             | Error::MemberMissing { .. }
             | Error::Etcd { .. }
             | Error::SnapshotCopied { .. }
+            | Error::PartialCopy { .. }
             | Error::EtcdNotMoved { .. }
             | Error::MarkerMissing { .. }
             | Error::MarkerReplaced { .. }

@@ -1,6 +1,6 @@
 //! Keeps etcd and Quorate from starting on each other's data. Both use `member`, and each would serve an empty database next to the files of
 //! the other. etcd needs the file `member/snap/db`, so Quorate has a directory with that name. Scripts that test for `member/snap` then
-//! find the member, and those that copy etcd's database fail.
+//! find the member, and a plain `cp` of etcd's database fails.
 
 use std::path::Path;
 
@@ -21,11 +21,14 @@ database beside them.\nThe way back to etcd: start Quorate here, `quoratectl sna
 `etcdutl snapshot restore backup.db --data-dir=NEW`.\n";
 
 /// # Errors
-/// `Etcd` if the `member` of this data directory was written by etcd, or `SnapshotCopied`.
+/// `Etcd` if the `member` of this data directory was written by etcd, `PartialCopy` or `SnapshotCopied`.
 pub(super) fn reject_data_of_etcd(data: &Path) -> Result<(), Error> {
     let member_dir = data.join(MEMBER_DIR);
     let (snap, database) = (member_dir.join(SNAP), member_dir.join(SNAP).join(DATABASE));
     if database.is_dir() {
+        if names(&member_dir)?.iter().all(|name| [SNAP, LOG].contains(&name.as_str())) {
+            return Err(Error::PartialCopy { path: member_dir });
+        }
         let copied = names(&database)?.into_iter().find(|name| name != NOTE && !atomic::is_temporary(name));
         return copied.map_or(Ok(()), |name| Err(Error::SnapshotCopied { path: database.join(name) }));
     }

@@ -151,11 +151,11 @@ impl Directory {
         {
             tracing::warn!(%error, log = %log.display(), "cannot give back what the log keeps ready");
         }
-        if member_dir != path {
-            etcd::keep_out(&member_dir)?;
-        }
         if format.is_none() {
             atomic::replace(&member_dir, FORMAT_FILE, format!("{FORMAT_WORD} {FORMAT}\n").as_bytes())?;
+        }
+        if member_dir != path {
+            etcd::keep_out(&member_dir)?;
         }
         let mut member = member.unwrap_or_else(|| Member::born(rand::random(), unix_seconds()));
         let now_micros = u64::try_from(since_1970().as_micros()).unwrap_or(0);

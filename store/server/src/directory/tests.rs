@@ -207,7 +207,9 @@ fn foreign_content_is_refused_by_name_and_left_alone() {
 fn a_directory_takes_the_name_of_the_database_that_etcd_needs() {
     let volume = TempDir::new().unwrap();
     let snap = volume.path().join("data/member").join(etcd::SNAP);
-    std::fs::create_dir_all(&snap).unwrap();
+    std::fs::create_dir_all(snap.join("db")).unwrap();
+    assert!(refusal(&volume).contains("partial copy"));
+    std::fs::remove_dir(snap.join("db")).unwrap();
     for _ in 0..2 {
         drop(open(&volume).unwrap());
         std::fs::write(snap.join("db/snapshot.db"), "").unwrap();

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -53,7 +54,11 @@ impl SocketFile {
             }
             std::fs::remove_file(&path)?;
         }
-        Ok(SocketFile { listener: UnixListener::bind(&path)?, path })
+        let file = SocketFile { listener: UnixListener::bind(&path)?, path };
+        if let Some(mode) = crate::descriptors::socket_mode() {
+            std::fs::set_permissions(&file.path, PermissionsExt::from_mode(mode))?;
+        }
+        Ok(file)
     }
 
     /// # Errors

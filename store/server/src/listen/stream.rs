@@ -60,10 +60,7 @@ impl Transport {
     pub fn common_name(&self) -> Option<CommonName> {
         let Transport::Tls(stream) = self else { return None };
         let leaf = stream.get_ref().1.peer_certificates()?.first()?;
-        let (_, certificate) = x509_parser::parse_x509_certificate(leaf).ok()?;
-        // Of several the last one counts, as in Go.
-        let name = certificate.subject().iter_common_name().last().and_then(|name| name.as_str().ok());
-        Some(CommonName(name.unwrap_or_default().into()))
+        Some(CommonName(quorate_tls::common_name(leaf).unwrap_or_default().into()))
     }
 }
 

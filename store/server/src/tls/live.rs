@@ -104,7 +104,12 @@ impl Live {
     }
 
     fn replace(&self) -> Result<(), Error> {
-        let material = Material::load(&self.files, &self.provider)?;
+        let material = Material::load(&self.files, &self.provider).inspect_err(|_| {
+            // A revocation must not wait for the repair of another file.
+            if let Some(material) = self.current().with_current_revocations(&self.files) {
+                self.material.store(Arc::new(material));
+            }
+        })?;
         tracing::info!(certificate = %self.files.server.certificate.display(), "reloaded TLS files");
         self.material.store(Arc::new(material));
         Ok(())

@@ -32,6 +32,7 @@ pub struct Verifiers {
     pub of_servers: Arc<dyn ServerCertVerifier>,
     /// They do not look at it.
     pub revoked: Revoked,
+    trusted: Vec<CertificateDer<'static>>,
 }
 
 impl Material {
@@ -49,6 +50,20 @@ impl Material {
             None => (None, String::new()),
         };
         Ok(Material { server, client, verifiers, ca_sha256 })
+    }
+
+    /// The same with the current revocation list; `None` if there is no usable one.
+    pub fn with_current_revocations(&self, files: &Files) -> Option<Material> {
+        let Verifiers { of_clients, of_servers, trusted, revoked: _ } = self.verifiers.as_ref()?;
+        let revoked = Revoked::load(files.revoked.as_ref()?, trusted).ok()?;
+        let verifiers = Verifiers {
+            of_clients: of_clients.clone(),
+            of_servers: of_servers.clone(),
+            revoked,
+            trusted: trusted.clone(),
+        };
+        let (server, client, ca_sha256) = (self.server.clone(), self.client.clone(), self.ca_sha256.clone());
+        Some(Material { server, client, verifiers: Some(verifiers), ca_sha256 })
     }
 }
 
@@ -138,6 +153,7 @@ fn verifiers(files: &Files, path: &Path, bytes: &[u8], provider: &Arc<CryptoProv
             Some(path) => Revoked::load(path, &trusted)?,
             None => Revoked::default(),
         },
+        trusted,
     })
 }
 

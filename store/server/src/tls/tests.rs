@@ -446,3 +446,22 @@ fn unusable_files_are_named_with_a_remedy() {
         assert!(error.to_string().contains(expected), "{error}");
     }
 }
+
+#[tokio::test]
+async fn a_revocation_takes_effect_while_another_file_is_unusable() {
+    let dir = tempfile::tempdir().unwrap();
+    let (ca, own) = own_ca(dir.path(), 7);
+    let (trusted_ca, revoked) = (Some(own.certificate.clone()), Some(revocation(dir.path(), &ca, 8)));
+    let files = Files {
+        server: own.clone(),
+        client: own,
+        trusted_ca,
+        revoked,
+        ..files(dir.path(), "other", "other", &ca, None)
+    };
+    let plane = Plane::load(&files, &["h2"]).unwrap();
+    handshake(&plane, &plane).await.unwrap();
+    std::fs::remove_file(&files.server.key).unwrap();
+    revocation(dir.path(), &ca, 7);
+    assert!(plane.reload().is_err() && handshake(&plane, &plane).await.is_err());
+}

@@ -7,7 +7,6 @@ use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, Server
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
-use x509_parser::prelude::{FromDer, X509Certificate};
 
 use super::live::Live;
 use super::material::Verifiers;
@@ -48,17 +47,14 @@ fn check_names(files: &Files, certificate: &CertificateDer<'_>) -> Result<(), Er
     if files.allowed_common_names.is_empty() && files.allowed_hostnames.is_empty() {
         return Ok(());
     }
-    let (_, parsed) = X509Certificate::from_der(certificate).map_err(|_| CertificateError::BadEncoding)?;
-    let common_name = parsed
-        .subject()
-        .iter_common_name()
-        .filter_map(|name| name.as_str().ok())
-        .any(|name| files.allowed_common_names.iter().any(|allowed| allowed == name));
+    let common_name = quorate_tls::common_name(certificate).unwrap_or_default();
     let hostname = files.allowed_hostnames.iter().any(|allowed| quorate_tls::has_hostname(certificate, allowed));
-    if common_name || hostname {
+    if files.allowed_common_names.contains(&common_name) || hostname {
         return Ok(());
     }
-    tracing::warn!(subject = %parsed.subject(), "refused a certificate that carries none of the allowed names");
+    if crate::logging::allows_client("", &common_name) {
+        tracing::warn!(common_name, "refused a certificate that carries none of the allowed names");
+    }
     Err(CertificateError::ApplicationVerificationFailure.into())
 }
 

@@ -102,7 +102,7 @@ impl Pki {
     }
 
     /// Whether each server responds to a client with this certificate and these options of `openssl s_client`.
-    fn served(&self, servers: &[Server; 2], name: &str, options: &str) -> [bool; 2] {
+    fn served<const N: usize>(&self, servers: &[Server; N], name: &str, options: &str) -> [bool; N] {
         servers.each_ref().map(|server| {
             let client =
                 format!("-cert {name}.crt -key {name}.key -cipher DEFAULT@SECLEVEL=0 -CAfile {name}.crt {options}");
@@ -222,4 +222,31 @@ fn a_certificate_may_be_valid_since_the_year_1() {
     std::fs::write(pki.path("dates"), params.self_signed(&key).unwrap().pem()).unwrap();
     pki.openssl("x509 -in dates -CA root.crt -CAkey root.key -preserve_dates -out leaf.crt");
     assert_eq!(pki.served(&pki.serve("root"), "leaf", ""), [true; 2]);
+}
+
+#[test]
+fn only_the_last_common_name_counts_in_any_string_type() {
+    let pki = Pki::new();
+    pki.issue("root", None, CA, "");
+    pki.key("leaf", P256);
+    let (certificate, key) = (pki.path("root.crt"), pki.path("root.key"));
+    let server = Server::quorate_tls(&[
+        "--cert-file",
+        &certificate,
+        "--key-file",
+        &key,
+        "--trusted-ca-file",
+        &certificate,
+        "--client-cert-allowed-cn=zoë",
+    ]);
+    let servers = [server];
+    // UTF8String, T61String and BMPString.
+    for mask in ["0x2000", "0x4", "0x800"] {
+        std::fs::write(pki.path("config"), format!("[req]\nstring_mask=MASK:{mask}\ndistinguished_name=req")).unwrap();
+        for (subject, is_served) in [("/CN=other/CN=zoë", true), ("/CN=zoë/CN=other", false)] {
+            pki.openssl(&format!("req -new -config config -utf8 -key leaf.key -subj {subject} -out request"));
+            pki.openssl("x509 -req -in request -CA root.crt -CAkey root.key -out leaf.crt");
+            assert_eq!(pki.served(&servers, "leaf", ""), [is_served], "{mask} {subject}");
+        }
+    }
 }

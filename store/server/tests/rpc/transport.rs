@@ -75,3 +75,24 @@ async fn rejected_streams_and_connections_are_logged_with_their_cause_but_not_ea
     }
     assert!(!log.contains("secret"), "{log}");
 }
+
+#[tokio::test]
+async fn a_stream_limit_of_zero_is_no_limit() {
+    for start in [Server::etcd, Server::quorate] {
+        let server = start(&["--max-concurrent-streams=0"]);
+        let mut call = Call::open(&server.address(), STATUS).await;
+        call.send_last(&[0; 5]).await;
+        assert!(call.has_response().await);
+    }
+}
+
+#[test]
+fn a_socket_file_has_the_mode_that_etcd_gives_it() {
+    let [etcd, quorate] = [Server::etcd, Server::quorate].map(|start| {
+        let dir = tempfile::tempdir().unwrap();
+        let socket = dir.path().join("socket");
+        let _server = start(&[&format!("--listen-client-urls=unix://{}", socket.display())]);
+        socket.metadata().unwrap().permissions()
+    });
+    assert_eq!(quorate, etcd);
+}

@@ -51,7 +51,7 @@ fn may_answer_elsewhere(error: &Error) -> bool {
 impl Source {
     /// Connects to the first endpoint that answers.
     pub async fn connect(context: &Context) -> Result<Source, Error> {
-        let (options, patience) = (context.settings.client.clone(), context.settings.command_timeout);
+        let (options, patience) = (context.settings.client.clone().for_transfer(), context.settings.command_timeout);
         let client = connect(&options, Instant::now() + patience).await?;
         let attempts_max = options.endpoints.len().min(ATTEMPTS_MAX);
         Ok(Source { client, options, patience, attempts: 1, attempts_max })

@@ -69,7 +69,8 @@ impl Follower {
         // The backup is made while changes are shipped, so that the log has no gap after it.
         let backup = async {
             if !is_restorable {
-                let client = self.logged_in().await;
+                let client =
+                    Client::connect(&self.options.clone().for_transfer()).await.unwrap_or_else(|_| self.client.clone());
                 eprintln!("Made backup {}", back_up((&client, &self.options), place, key, None).await?.name);
                 is_backed_up.set(true);
                 self.told.lag().backed_up();
