@@ -125,7 +125,7 @@ impl Budget {
     }
 
     /// The part of the budget that watchers leave to others.
-    fn available(&self) -> usize {
+    pub(crate) fn available(&self) -> usize {
         self.bytes_max.saturating_sub(self.charged_for(true)).max(self.bytes_max / KEPT_FROM_WATCHERS_PART)
     }
 
@@ -169,9 +169,13 @@ impl Budget {
     }
 
     fn reject(&self, share: Option<&Arc<Share>>) -> quorate_api::Error {
-        self.refused.fetch_add(1, Ordering::Relaxed);
-        share.inspect(|share| share.log_rejection("the connection has used up its share of --memory-budget-bytes"));
+        self.note_rejection(share, "the connection has used up its share of --memory-budget-bytes");
         quorate_api::Error::RequestTooManyRequests
+    }
+
+    pub(crate) fn note_rejection(&self, share: Option<&Arc<Share>>, reason: &str) {
+        self.refused.fetch_add(1, Ordering::Relaxed);
+        share.inspect(|share| share.log_rejection(reason));
     }
 
     /// What was refused since the start.

@@ -40,6 +40,13 @@ pub(super) fn check(data: &Path) -> Result<(), Error> {
         // An empty file is the result of `touch`, which the errors recommend.
         let is_marker =
             marker.is_file() && read_if_exists(&marker)?.is_some_and(|text| text.is_empty() || text == etcd::TEXT);
+        if is_marker && is_newer_than_last_start(data) {
+            tracing::warn!(
+                path = %marker.display(),
+                "this marker is newer than the last start. If it was moved here from a restore by an earlier version, that restored nothing, and \
+                 this member serves its old data: restore again with this version"
+            );
+        }
         return if is_marker { Ok(()) } else { Err(Error::MarkerReplaced { path: data.to_owned() }) };
     }
     // The conversion removes the marker itself, and a member that is in no cluster has no data.
@@ -54,6 +61,14 @@ pub(super) fn check(data: &Path) -> Result<(), Error> {
         "serving the data of an earlier version that had no `member` in its data directory; removing `member` before this start wiped nothing"
     );
     Ok(())
+}
+
+/// Every start rewrites `member.json`, and the first one writes the marker a moment later. A copy of the directory may have any times.
+fn is_newer_than_last_start(data: &Path) -> bool {
+    let modified = |name: &str| data.join(name).metadata().and_then(|metadata| metadata.modified()).ok();
+    modified(MEMBER_DIR)
+        .zip(modified(MEMBER_FILE))
+        .is_some_and(|(marker, start)| marker > start + std::time::Duration::from_secs(1))
 }
 
 /// Moves the member's files into `member`. Returns false if that is impossible, for example because `db` is a mount point; the directory is

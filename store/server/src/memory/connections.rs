@@ -3,7 +3,7 @@
 //! Invariant: a connection is closed only while a request needs memory, and only if the member waits for that connection's client.
 
 use std::cmp::Reverse;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -26,6 +26,8 @@ const LARGEST: usize = 3;
 pub(super) struct Connections {
     state: Mutex<State>,
     evictions: AtomicU64,
+    pub streams: AtomicUsize,
+    pub watchers: AtomicUsize,
 }
 
 #[derive(Debug, Default)]
@@ -100,6 +102,11 @@ impl Budget {
 impl Connections {
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// At least 1.
+    pub fn count(&self) -> usize {
+        self.state().open.len().max(1)
     }
 
     fn largest(&self) -> Vec<(usize, Arc<str>)> {

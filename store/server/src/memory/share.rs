@@ -16,6 +16,9 @@ const STREAMS_MIN: usize = 16_384;
 /// The same for watchers, which take less than 1 KiB.
 const WATCHERS_PER_STREAM: usize = 8;
 
+/// The limit on both for each connection, once all connections together have twice as many as one may.
+const GUARANTEED_STREAMS: usize = 16;
+
 tokio::task_local! {
     static CURRENT: Option<Arc<Share>>;
 }
@@ -32,6 +35,8 @@ pub(crate) enum Counter {
     UnreceivedBytes,
     /// Bytes that were read from the connection or written to it.
     TransferredBytes,
+    /// Events that were read from the history and wait for the client.
+    HistoryBytes,
     WaitingUploads,
     Streams,
     Watchers,
@@ -50,7 +55,7 @@ impl Counter {
 
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "etcdserver: this connection has reached its limit of {limit} {what}: close some, use another connection, or raise --memory-budget-bytes"
+    "etcdserver: this connection has reached its limit of {limit} {what}: close unused watches, or raise --memory-budget-bytes"
 )]
 pub(crate) struct LimitReached {
     what: &'static str,
@@ -120,6 +125,18 @@ impl Share {
 
     pub fn change(&self, counter: Counter, before: usize, now: usize) {
         self.counters[counter as usize].fetch_add(now.wrapping_sub(before), Ordering::Relaxed);
+        if let Some(total) = self.total(counter) {
+            total.fetch_add(now.wrapping_sub(before), Ordering::Relaxed);
+        }
+    }
+
+    /// The sum over all connections, for the counters that have one.
+    fn total(&self, counter: Counter) -> Option<&AtomicUsize> {
+        match counter {
+            Counter::Streams => Some(&self.budget.connections.streams),
+            Counter::Watchers => Some(&self.budget.connections.watchers),
+            _ => None,
+        }
     }
 
     pub fn tally(self: Arc<Self>, counter: Counter, amount: usize) -> Tally {
@@ -139,7 +156,8 @@ impl Share {
         let available = self.budget.available();
         if self.budget.is_full() {
             self.budget.connections.relieve(&[Part::Requests, Part::Answers], available);
-            return false;
+            // Modest connections may together exceed the budget by a quarter, instead of failing because of a greedy one.
+            return self.held_bytes() <= available / 4 / self.budget.connections.count();
         }
         self.get(Counter::RequestBytes) < available - available / 4
     }
@@ -155,11 +173,25 @@ impl Share {
         self.check(Counter::Watchers, "watchers", self.streams_max() * WATCHERS_PER_STREAM)
     }
 
+    /// Checks that a watcher of the connection may read more of the history.
+    pub fn check_history(&self) -> Result<(), LimitReached> {
+        if !self.budget.is_full_for(Part::Watches) {
+            return Ok(());
+        }
+        self.check(
+            Counter::HistoryBytes,
+            "bytes of unread watch events",
+            self.budget.bytes_max.max(super::DEFAULT_BYTES_MIN) / 2,
+        )
+    }
+
     fn streams_max(&self) -> usize {
         (self.budget.bytes_max / BYTES_PER_STREAM).max(STREAMS_MIN)
     }
 
     fn check(&self, counter: Counter, what: &'static str, limit: usize) -> Result<(), LimitReached> {
+        let is_crowded = self.total(counter).is_some_and(|total| total.load(Ordering::Relaxed) >= 2 * limit);
+        let limit = if is_crowded { GUARANTEED_STREAMS } else { limit };
         if self.get(counter) < limit {
             return Ok(());
         }
@@ -189,7 +221,9 @@ impl Tally {
     }
 
     pub fn set(&mut self, amount: usize) {
-        self.share.change(self.counter, std::mem::replace(&mut self.amount, amount), amount);
+        if amount != self.amount {
+            self.share.change(self.counter, std::mem::replace(&mut self.amount, amount), amount);
+        }
     }
 }
 

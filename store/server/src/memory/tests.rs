@@ -134,4 +134,8 @@ fn a_connection_has_limits_on_streams_and_watchers() {
     let _watchers = greedy.share.clone().tally(Counter::Watchers, 131_072);
     assert!(greedy.share.check_watchers().unwrap_err().to_string().contains("limit of 131072 watchers"));
     assert!(other.share.check_watchers().is_ok());
+    let (_more, late) = (other.share.clone().tally(Counter::Watchers, 131_072), budget.connect("late".into()));
+    assert!(late.share.check_watchers().is_ok());
+    let _few = late.share.clone().tally(Counter::Watchers, 16);
+    assert!(late.share.check_watchers().is_err(), "the member has twice the limit");
 }

@@ -18,8 +18,9 @@ use super::direct::{PREFIX_BYTES, prefix, success};
 use super::held::Read;
 use crate::memory::Charge;
 
-/// Shorter answers are joined, because a frame of HTTP/2 for each piece would cost more. It is the usual size of such a frame.
-const JOINED_BYTES_MAX: usize = 16 << 10;
+/// Shorter answers are joined, because a frame of HTTP/2 for each piece would cost more. This includes all reads that are too small to have
+/// a charge, so that the connection counts them as a whole.
+const JOINED_BYTES_MAX: usize = 80 << 10;
 
 /// The response with a list as a RangeResponse.
 ///

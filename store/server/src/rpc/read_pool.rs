@@ -17,8 +17,10 @@ use crate::store::{ReadView, Store};
 /// Reads that walk at the same time, a core: more would only share the disk and the cache; the others wait in order.
 const WALKS_PER_CORE: usize = 4;
 
-/// How long the first read in the queue waits for memory that others hold. This is less than clients wait by default, so that they receive the reason.
-const ROOM_PATIENCE: Duration = Duration::from_secs(4);
+/// How long the first read in the queue waits for memory that other requests hold, and for memory that watchers hold. The second is less than
+/// clients wait by default, so that they receive the reason.
+const MEMORY_TIMEOUT: Duration = Duration::from_secs(60);
+const WATCHERS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Bounds the reads that walk.
 #[derive(Clone)]
@@ -91,11 +93,15 @@ impl ReadPool {
                 continue;
             }
             let needed = needed.ok_or_else(|| too_large(store))?;
+            let timeout = if needed < store.budget().available() { MEMORY_TIMEOUT } else { WATCHERS_TIMEOUT };
             let until = match &retry {
                 Some((_, until)) => *until,
-                None => retry.insert((self.again.lock().await, Instant::now() + ROOM_PATIENCE)).1,
+                None => retry.insert((self.again.lock().await, Instant::now() + timeout)).1,
             };
             if Instant::now() >= until || Box::pin(timeout_at(until, store.budget().wait_for(needed))).await.is_err() {
+                store
+                    .budget()
+                    .note_rejection(Share::current().as_ref(), "a large response has waited too long for memory");
                 return Err(Error::RequestTooManyRequests);
             }
         }
@@ -104,6 +110,7 @@ impl ReadPool {
 
 /// The error for an answer that is too large for the memory budget even without others.
 fn too_large(store: &Store) -> Error {
+    store.budget().note_rejection(Share::current().as_ref(), "a response exceeds half of --memory-budget-bytes");
     Error::Unmapped(format!(
         "etcdserver: the answer is larger than this member may hold for its clients now, of the {} MiB that --memory-budget-bytes \
          gives all of them: ask for less at a time, with a limit or by RangeStream",

@@ -11,7 +11,7 @@ use tonic::Status;
 
 use super::shares::{Held, Shares};
 use super::{Counters, Events, lock};
-use crate::memory::{Budget, Charge, Part};
+use crate::memory::{Budget, Charge, Counter, Part, Share, Tally};
 
 /// The task's end.
 pub(super) struct Outbox(Arc<Shared>);
@@ -33,6 +33,8 @@ struct Ends {
     queue: Queue,
     /// The part of the queue's bytes that `shares` charges.
     shared_bytes: usize,
+    /// What the last read of the log has queued, until the client has taken all of it.
+    from_log: Option<Tally>,
     /// The client is gone.
     abandoned: bool,
     task: TaskState,
@@ -65,7 +67,9 @@ enum TaskState {
 
 pub(super) fn outbox(counters: Arc<Counters>, shares: Arc<Shares>, budget: &Arc<Budget>) -> (Outbox, Responses) {
     let (budget, charge) = (Arc::clone(budget), budget.charge(Part::Watches, 0));
-    let shared = Arc::new(Shared { ends: Mutex::default(), counters, budget, shares, charge });
+    let from_log = Share::current().map(|share| share.tally(Counter::HistoryBytes, 0));
+    let shared =
+        Arc::new(Shared { ends: Mutex::new(Ends { from_log, ..Ends::default() }), counters, budget, shares, charge });
     (Outbox(Arc::clone(&shared)), Responses(shared))
 }
 
@@ -101,6 +105,13 @@ impl Outbox {
         if let Some(reader) = ends.reader.take() {
             drop(ends);
             reader.wake();
+        }
+    }
+
+    /// Counts messages from the log towards the connection, because other streams may share none of them. They must be pushed next.
+    pub fn count_history(&self, messages: &[Message]) {
+        if let Some(tally) = lock(&self.0.ends).from_log.as_mut().filter(|_| !messages.is_empty()) {
+            tally.set(messages.iter().map(Message::charge).sum());
         }
     }
 
@@ -196,6 +207,9 @@ impl Stream for Responses {
                 tell_drained(ends);
             }
             return Poll::Ready(Some(Ok(message)));
+        }
+        if let Some(tally) = &mut ends.from_log {
+            tally.set(0);
         }
         if matches!(ends.task, TaskState::Runs) {
             if !ends.reader.as_ref().is_some_and(|reader| reader.will_wake(context.waker())) {

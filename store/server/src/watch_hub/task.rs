@@ -414,6 +414,10 @@ impl<S: Source> Task<S> {
     /// Reads a chunk of the log.
     async fn catch_up(&mut self, permit: OwnedSemaphorePermit) -> Result<(), End> {
         let began = Instant::now();
+        if let Some(Err(limit)) = self.watchers.as_ref().map(|tally| tally.share().check_history()) {
+            // After this code clients resume their watches. Waiting could block a client that reads its streams one at a time.
+            return Err(End::With(Status::unavailable(limit.to_string())));
+        }
         self.lull.read();
         let read = self.elsewhere(move |session, member| {
             let read = session.catch_up(member);
@@ -422,6 +426,7 @@ impl<S: Source> Task<S> {
         });
         let messages = read.await?;
         self.read_due = self.session.lacks_room().then(|| Instant::now() + ROOM_AGAIN);
+        self.outbox.count_history(&messages);
         self.send_timed(messages, began);
         Ok(())
     }

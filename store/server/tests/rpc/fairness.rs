@@ -206,3 +206,38 @@ async fn unread_watch_streams_share_the_events_that_they_have_read_from_the_hist
     until_at_least(&server, "etcd_debugging_mvcc_events_total", 300).await;
     assert_bounded(&server);
 }
+
+#[tokio::test]
+async fn unread_watch_streams_at_different_revisions_end_when_they_fill_the_budget() {
+    const STREAMS: i64 = 100;
+    let (server, mut client) = start().await;
+    // The last ones fill the ring of recent events.
+    for key in 0..STREAMS + 20 {
+        client.kv.put(pb::PutRequest { key: key.to_string().into(), ..large_put() }).await.unwrap();
+    }
+    let endpoint = Endpoint::try_from(format!("http://{}", server.address())).unwrap();
+    let (mut slow, mut streams) =
+        (Client::over(endpoint.initial_stream_window_size(1_000).connect().await.unwrap()), Vec::new());
+    for key in 0..STREAMS {
+        let create = pb::WatchCreateRequest { key: key.to_string().into(), start_revision: 1, ..Default::default() };
+        let create = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
+        streams.push(slow.watch.watch(futures::stream::iter([create])).await.unwrap());
+    }
+    let ended = r#"grpc_server_handled_total{grpc_code="Unavailable",grpc_method="Watch",grpc_service="etcdserverpb.Watch",grpc_type="bidi_stream"}"#;
+    until_at_least(&server, ended, 20).await;
+    drop(streams);
+    assert!(server.stop().1.contains("bytes of unread watch events"));
+}
+
+#[tokio::test]
+async fn unread_responses_of_small_reads_are_charged_and_hold_back_further_ones() {
+    let (server, mut client) = start().await;
+    client.put("medium", &"v".repeat(30_000)).await;
+    for mut frozen in vec![frozen(&server).await; 1_500] {
+        tokio::spawn(async move { frozen.get("medium").await });
+    }
+    until_at_least(&server, REQUESTS, 1_500 << 12).await;
+    until_at_least(&server, RESPONSES, 15 * MIB).await;
+    assert!(metric(&server, RESPONSES).await < 20 << 20);
+    assert_eq!(client.get("large").await.kvs[0].value.len(), MIB);
+}

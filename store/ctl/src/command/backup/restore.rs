@@ -101,7 +101,7 @@ pub const VERIFY: &[Flag] = &[TIMELINE, SCRATCH_DIR];
 
 /// The warning for a restore or verification that reads a log from before feature level 6.
 pub const LEGACY_LOG: &str = "Warning: this log was written without the cluster's change log (feature level 6). Its order and completeness \
-cannot be proved: leases and users may be from another moment than the keys, and a fork of the history is not detected. Check users and roles \
+cannot be proved: leases and users may be from another moment than the keys, --to-time may include later writes, and a fork of the history is not detected. Check users and roles \
 after a restore.";
 const LEGACY_REWIND: &str = "Warning: this backup was made without the cluster's change log (feature level 6). The keys are those of the \
 requested revision, but it cannot be proved that leases and users are: they are those of the backup. Check users and roles after the restore.";
