@@ -43,6 +43,10 @@ pub enum Error {
         "--config-file: unknown key {key:?} in a security section, where a typing error could admit any client: correct or remove it"
     )]
     UnknownSecurityKey { key: String },
+    #[error(
+        "--config-file: a name in {key} is empty, or has a comma or surrounding spaces: allow certificates by another name"
+    )]
+    AllowedName { key: String },
     #[error("{0}")]
     Bind(#[from] url::Error),
     #[error(

@@ -157,6 +157,11 @@ fn says_nothing(value: &Yaml) -> bool {
 }
 
 fn setting(key: String, flag: &'static Flag, value: &Yaml) -> Result<Setting, Error> {
+    let is_altered =
+        |name: &Yaml| name.as_str().is_some_and(|name| name.is_empty() || name.contains(',') || name.trim() != name);
+    if flag.name.contains("-allowed-") && value.as_sequence().is_some_and(|names| names.iter().any(is_altered)) {
+        return Err(Error::AllowedName { key });
+    }
     let text = match value {
         Yaml::Sequence(values) => {
             values.iter().map(|value| scalar(value, None)).collect::<Option<Vec<_>>>().map(|texts| texts.join(","))
@@ -362,6 +367,14 @@ discovery-config:
             let known = parse("file", &bytes).unwrap().known;
             let set: HashMap<_, _> = known.iter().map(|setting| (setting.flag.name, setting.text.as_str())).collect();
             assert_eq!(set, [("name", "b"), ("data-dir", "c"), ("trusted-ca-file", "é")].into());
+        }
+    }
+
+    #[test]
+    fn an_allowed_name_that_a_flag_cannot_hold_is_an_error_and_admits_no_other() {
+        for name in ["", "Acme, Inc.", " a"] {
+            let error = read(&format!("peer-transport-security: {{allowed-cn: [{name:?}]}}")).unwrap_err();
+            assert_eq!(error, Error::AllowedName { key: "peer-transport-security.allowed-cn".to_owned() });
         }
     }
 }
