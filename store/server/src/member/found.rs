@@ -79,8 +79,16 @@ pub async fn found(
         .collect();
     let founding = membership::founding(&named, token);
     let own = founding.by_name(&config.name).expect("it was checked that this member is in the list");
-    let answers = ask::ask(config, members, tls, PATIENCE).await;
-    ask::refuse_second_start(config, directory, &answers, own.id)?;
+    // After a power failure, a member with data starts listening later than those that have lost theirs.
+    let deadline = tokio::time::Instant::now() + PATIENCE;
+    let answers = loop {
+        let answers = ask::ask(config, members, tls, PATIENCE).await;
+        ask::refuse_second_start(config, directory, &answers, own.id)?;
+        if answers.failures.is_empty() || tokio::time::Instant::now() >= deadline {
+            break answers;
+        }
+        tokio::time::sleep(PATIENCE / 10).await;
+    };
     if let Some(cluster) = expecting(&answers.configurations, (founding.cluster_id, own.id), &own.peer_urls) {
         return Err(Error::Expected { cluster, urls: own.peer_urls.join(",") });
     }
