@@ -222,12 +222,12 @@ mod tests {
             (" https://a.b:2 ", false, "a.b:2", "a.b", true),
             ("HTTP://a.b:2/path", true, "a.b:2", "a.b", false),
             ("\":2379\"", false, "localhost:2379", "localhost", false),
-            ("unix:/run/a", false, "localhost", "localhost", false),
             ("[::1]:2379", false, "[::1]:2379", "::1", false),
         ] {
             let expected = Target { host: host.into(), authority: authority.into(), file: None, tls };
             assert_eq!(Target::parse(endpoint, by_default).unwrap(), expected);
         }
+        assert_eq!(Target::parse("unix:/run/a", false).unwrap().name(), "/run/a");
         for endpoint in ["127.0.0.1", "ftp://a:1", ":", "a:x", "", "a:70000", "a:1/path", "unix://"] {
             assert!(matches!(Target::parse(endpoint, false), Err(Error::Endpoint { .. })), "{endpoint:?}");
         }
