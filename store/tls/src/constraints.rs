@@ -18,12 +18,19 @@ pub(crate) enum Purpose {
     Server,
 }
 
-#[derive(Debug, thiserror::Error)]
+#[derive(thiserror::Error)]
 #[error("the {role} {subject:?} {defect}")]
 pub(crate) struct Violation {
     role: &'static str,
     subject: String,
     defect: Defect,
+}
+
+/// rustls puts the debug format into its error messages.
+impl std::fmt::Debug for Violation {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{self}")
+    }
 }
 
 #[derive(Debug, thiserror::Error)]

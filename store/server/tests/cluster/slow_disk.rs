@@ -81,14 +81,14 @@ async fn cluster_with_slow_disks(folder: &Path) -> (Vec<Member>, PathBuf) {
 
 #[tokio::test]
 async fn more_writes_than_slow_disks_can_queue_are_refused_and_nobody_is_elected() {
-    /// Of 1 MiB each: twice what the queue of proposals holds.
-    const PUTS: usize = 256;
+    /// Of 200 KiB each: twice what the queue of proposals holds. Larger ones would wait in the client instead.
+    const PUTS: usize = 1_280;
     let folder = tempfile::tempdir().unwrap();
     let (members, slow) = cluster_with_slow_disks(folder.path()).await;
     let before = members[0].until(|state| state.leader_id != 0).await;
 
     std::fs::write(&slow, "").unwrap();
-    let (kv, value) = (members[0].kv(), bytes::Bytes::from(vec![b'x'; 1 << 20]));
+    let (kv, value) = (members[0].kv(), bytes::Bytes::from(vec![b'x'; 200 << 10]));
     let put = |number: usize| {
         let put = pb::PutRequest { key: number.to_string().into(), value: value.clone(), ..Default::default() };
         let mut kv = kv.clone();
