@@ -53,6 +53,8 @@ enum Defect {
     CriticalExtension(String),
     #[error("has name constraints that do not allow {0}")]
     Name(String),
+    #[error("has an empty name constraints extension; issue it without one")]
+    EmptyNameConstraints,
     #[error("requires a certificate policy that not all certificates of the chain have")]
     Policy,
 }
@@ -106,7 +108,13 @@ pub(crate) fn check_policies(chain: &[&[u8]]) -> Result<(), Violation> {
             ParsedExtension::CertificatePolicies(policies) => Some(policies),
             _ => None,
         });
-        lists.flatten().map(|policy| policy.policy_id.to_id_string()).collect()
+        let Ok(mappings) = certificate.policy_mappings() else { return Vec::new() };
+        let mappings = || mappings.iter().flat_map(|extension| &extension.value.mappings);
+        let ids = lists.flatten().map(|policy| &policy.policy_id);
+        // A mapped policy does not apply to the certificates below.
+        ids.filter(|id| mappings().all(|mapping| mapping.issuer_domain_policy != **id))
+            .map(|id| id.to_id_string())
+            .collect()
     };
     let common =
         || chain.iter().map(policies).reduce(|common, own| common.into_iter().filter(|id| own.contains(id)).collect());
@@ -142,6 +150,9 @@ fn check_use(certificate: &X509Certificate<'_>, now: UnixTime, purpose: Purpose)
         certificate.extensions().iter().find(|extension| extension.critical && !is_known(extension))
     {
         return Err(Defect::CriticalExtension(extension.oid.to_id_string()));
+    }
+    if certificate.name_constraints()?.is_some_and(|constraints| name_constraints::are_empty(constraints.value)) {
+        return Err(Defect::EmptyNameConstraints);
     }
     match (certificate.extended_key_usage()?.map(|extension| extension.value).filter(|usage| !usage.any), purpose) {
         (Some(usage), Purpose::Client) if !usage.client_auth => Err(Defect::ExtendedKeyUsage("clientAuth")),

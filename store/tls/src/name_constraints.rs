@@ -12,6 +12,10 @@ pub(crate) fn are_supported(constraints: &NameConstraints<'_>) -> bool {
     bases(&constraints.permitted_subtrees).chain(bases(&constraints.excluded_subtrees)).all(is_supported)
 }
 
+pub(crate) fn are_empty(constraints: &NameConstraints<'_>) -> bool {
+    bases(&constraints.permitted_subtrees).chain(bases(&constraints.excluded_subtrees)).next().is_none()
+}
+
 fn is_supported(name: &GeneralName<'_>) -> bool {
     matches!(name, DNSName(_) | IPAddress(_) | RFC822Name(_) | URI(_))
 }

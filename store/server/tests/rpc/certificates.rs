@@ -143,6 +143,30 @@ fn each_property_at_each_position_of_a_chain_is_accepted_or_rejected_as_by_etcd(
 }
 
 #[test]
+fn a_required_policy_that_the_issuer_maps_to_another_is_not_met() {
+    const POLICY: &str = "certificatePolicies=1.2.3.4";
+    let pki = Pki::new();
+    pki.issue("root", None, CA, "");
+    let servers = pki.serve("root");
+    for (mapping, is_served) in [("1.2.3.4:1.2.3.5", false), ("1.2.3.6:1.2.3.5", true)] {
+        let extensions = format!("{CA}\n{POLICY}\npolicyConstraints=requireExplicitPolicy:0\npolicyMappings={mapping}");
+        pki.issue("issuer", Some("root"), &extensions, "");
+        pki.issue("leaf", Some("issuer"), &format!("{LEAF}\n{POLICY}"), "");
+        assert_eq!(pki.served(&servers, "leaf", "-cert_chain issuer.crt"), [is_served; 2], "{mapping}");
+    }
+}
+
+/// Not among the variants, because etcd serves no client if its CA file has such a certificate.
+#[test]
+fn an_issuer_with_empty_name_constraints_is_rejected() {
+    let pki = Pki::new();
+    pki.issue("root", None, CA, "");
+    pki.issue("issuer", Some("root"), &format!("{CA}\n2.5.29.30=DER:3000"), "");
+    pki.issue("leaf", Some("issuer"), LEAF, "");
+    assert_eq!(pki.served(&pki.serve("root"), "leaf", "-cert_chain issuer.crt"), [false; 2]);
+}
+
+#[test]
 fn an_expired_root_does_not_hide_its_renewal() {
     let pki = Pki::new();
     pki.issue("root", None, CA, "-days -1");
