@@ -23,7 +23,7 @@ use accounts::Accounts;
 use connections::Connections;
 pub(crate) use limit::DEFAULT_BYTES_MIN;
 pub use limit::default_part_bytes;
-pub(crate) use share::{Counter, Share, Tally};
+pub(crate) use share::{Counter, Share, Tally, Watchers};
 use uploads::Pools;
 pub(crate) use uploads::{Reservation, Upload};
 
@@ -93,6 +93,8 @@ pub struct Budget {
     unmeasured: tokio::sync::Semaphore,
     /// The queue of connections whose large reads wait for memory that others hold.
     large_reads: Arc<tokio::sync::Mutex<()>>,
+    /// The queue of writes with large responses that wait for earlier ones to be applied.
+    promises: tokio::sync::Mutex<()>,
 }
 
 impl Budget {
@@ -107,6 +109,7 @@ impl Budget {
             uploads: Pools::new(bytes_max),
             unmeasured: tokio::sync::Semaphore::new((bytes_max / ANSWERS_PART / HELD_TIMES) >> 10),
             large_reads: Arc::default(),
+            promises: tokio::sync::Mutex::default(),
         })
     }
 
@@ -298,6 +301,11 @@ impl Room {
             is_deferrable: AtomicBool::new(false),
             is_deferred: AtomicBool::new(false),
         }
+    }
+
+    /// Another reader of the same budget.
+    pub(crate) fn fork(&self) -> Room {
+        Room::new(&self.budget)
     }
 
     /// Makes the read fail at its first step if large reads of its connection must wait. The caller repeats it in its turn.

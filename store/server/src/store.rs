@@ -281,6 +281,11 @@ impl Store {
         if command::counted_bytes(&data, self.0.identity.member_id) > self.0.limits.load().request_bytes_max {
             return Err(ApiError::RequestTooLarge);
         }
+        let turn = self.0.budget.proposal_turn(data.len()).await;
+        if turn.is_some() {
+            // The member may have been fenced during the wait.
+            self.refuse_fenced()?;
+        }
         let (begun, until) = (Begun::now(&self.0.status.load()), self.deadline());
         let (waiting, answer) = self.0.proposals.wait(&self.0.inbox, id, until);
         let patience_ms = Some(waiting.patience_ms());

@@ -62,8 +62,13 @@ impl Interval {
 
     /// The part of this interval that follows `key`. Not for points.
     pub(crate) fn after(&self, key: &[u8]) -> Interval {
+        self.starting_at([key, &[0]].concat())
+    }
+
+    /// The same, including `key`.
+    pub(crate) fn starting_at(&self, key: Vec<u8>) -> Interval {
         assert!(self.as_point().is_none());
-        Interval { start: [key, &[0]].concat().into(), end: self.end.clone() }
+        Interval { start: key.into(), end: self.end.clone() }
     }
 
     /// Its bounds in the family `keys`.

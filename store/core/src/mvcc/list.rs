@@ -1,6 +1,8 @@
 //! Answers lists with the bytes of the stored rows. A row of `values` is what an answer has for its key, so nothing is decoded and encoded.
 //! Keys without values are encoded as they are visited.
 
+use std::ops::RangeInclusive;
+
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::Message;
 use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint, key_len};
@@ -9,7 +11,7 @@ use quorate_api::mvccpb::KeyValue;
 
 use super::walk::{walk_bare, walk_newest, walk_values};
 use super::{Error, Interval, State, keys, read};
-use crate::backend::View;
+use crate::backend::{Family, View};
 
 /// The number of the field `kvs` in a RangeResponse.
 pub(super) const KVS: u32 = 2;
@@ -39,55 +41,125 @@ pub fn is_list(request: &pb::RangeRequest) -> bool {
 /// # Errors
 /// As `range`.
 pub fn list(view: &dyn View, state: &State, request: &pb::RangeRequest) -> Result<List, Error> {
+    list_head(view, state, request, usize::MAX..=usize::MAX).map(|(list, _)| list)
+}
+
+/// Like [`list`], but `kvs` ends when its length reaches the end of `bytes`, or earlier in that range if memory runs out. The remaining keys
+/// are only measured, so that the length of the response is known. `more` and `count` describe the whole response.
+///
+/// # Errors
+/// As `range`.
+pub fn list_head(
+    view: &dyn View,
+    state: &State,
+    request: &pb::RangeRequest,
+    bytes: RangeInclusive<usize>,
+) -> Result<(List, Option<ListTail>), Error> {
     assert!(is_list(request), "the caller answers everything else by `range`");
-    let revision = state.readable(request.revision)?;
-    let interval = Interval::new(&request.key, &request.range_end);
+    let (revision, keys_only) = (state.readable(request.revision)?, request.keys_only);
+    let rows = Rows { interval: Interval::new(&request.key, &request.range_end), revision, keys_only };
     let keys_max = usize::try_from(request.limit).ok().filter(|limit| *limit > 0).unwrap_or(usize::MAX);
-    let mut taken = Taken { view, keys_max, pieces: Pieces::default(), keys: 0, last: Vec::new(), more: false };
-    let mut whole =
-        |row_key: &[u8], row: &[u8]| taken.take(row, || Ok(keys::user_key(keys::split_values_key(row_key)?.0)));
-    let mut bare = Bare::default();
-    match (revision == state.revision, request.keys_only) {
-        (true, false) => walk_newest(view, &interval, &mut whole)?,
-        (false, false) => walk_values(view, &interval, revision, &mut whole)?,
-        (_, true) => walk_bare(view, state, &interval, revision, |key, kv| {
-            taken.take(bare.encode(key, &kv), || Ok(key.to_vec()))
-        })?,
-    }
-    let Taken { pieces, keys, last, more, .. } = taken;
-    let behind = if more { read::count(view, state, &interval.after(&last), revision)? } else { 0 };
-    Ok(List { kvs: pieces.into_bytes(), more, count: read::to_count(keys + behind), revision: state.revision })
-}
-
-/// The keys of an answer so far.
-struct Taken<'v> {
-    view: &'v dyn View,
-    keys_max: usize,
-    pieces: Pieces,
-    keys: usize,
-    /// The last key that is wanted, once it is taken.
-    last: Vec<u8>,
-    /// Whether there is one behind it.
-    more: bool,
-}
-
-impl Taken<'_> {
-    /// Takes a KeyValue in wire format, unless there are enough. Returns whether to go on.
-    fn take(&mut self, encoded: &[u8], key: impl FnOnce() -> Result<Vec<u8>, Error>) -> Result<bool, Error> {
-        if self.keys == self.keys_max {
-            self.more = true;
+    let (mut pieces, mut tail) = (Pieces::default(), None::<ListTail>);
+    let (mut keys, mut last, mut more) = (0, Vec::new(), false);
+    rows.walk(view, state, |row, key| {
+        if keys == keys_max {
+            more = true;
             return Ok(false);
         }
-        if !self.view.admits(size_of::<KeyValue>() + encoded.len()) {
-            return Err(Error::NoRoom);
+        match &mut tail {
+            Some(tail) => tail.bytes += field_bytes(row),
+            None if pieces.bytes < *bytes.end() && view.admits(size_of::<KeyValue>() + row.len()) => pieces.push(row),
+            None if pieces.bytes < *bytes.start() => return Err(Error::NoRoom),
+            None => tail = Some(ListTail { rows: rows.starting_at(key()?), bytes: field_bytes(row) }),
         }
-        self.pieces.push(encoded);
-        self.keys += 1;
-        if self.keys == self.keys_max {
-            self.last = key()?;
+        keys += 1;
+        if keys == keys_max {
+            last = key()?;
         }
         Ok(true)
+    })?;
+    let behind = if more { read::count(view, state, &rows.interval.after(&last), revision)? } else { 0 };
+    Ok((List { kvs: pieces.into_bytes(), more, count: read::to_count(keys + behind), revision: state.revision }, tail))
+}
+
+/// The keys of a list that were measured and have yet to be read.
+#[derive(Debug)]
+pub struct ListTail {
+    rows: Rows,
+    bytes: usize,
+}
+
+impl ListTail {
+    /// Their length in wire format; 0 when all have been read.
+    pub fn bytes(&self) -> usize {
+        self.bytes
     }
+
+    /// Reads the next keys, at least one, until they have `bytes_max`. The view must be the snapshot that the head was read from.
+    ///
+    /// # Errors
+    /// The database's.
+    pub fn read(&mut self, view: &dyn View, state: &State, bytes_max: usize) -> Result<Bytes, Error> {
+        let bytes_max = bytes_max.min(self.bytes);
+        let (mut piece, mut next) = (BytesMut::with_capacity(bytes_max), None);
+        self.rows.walk(view, state, |row, key| {
+            put_field(row, &mut piece);
+            if piece.len() >= bytes_max {
+                next = Some(self.rows.interval.after(&key()?));
+            }
+            Ok(next.is_none())
+        })?;
+        let changed = || Error::malformed(Family::Values, &[], "two reads of one snapshot differ");
+        (self.rows.interval, self.bytes) = next.zip(self.bytes.checked_sub(piece.len())).ok_or_else(changed)?;
+        Ok(piece.freeze())
+    }
+}
+
+/// The rows that a list selects.
+#[derive(Debug)]
+struct Rows {
+    interval: Interval,
+    revision: i64,
+    keys_only: bool,
+}
+
+/// Returns the key of a row, which is rarely needed.
+type LazyKey<'a> = &'a dyn Fn() -> Result<Vec<u8>, Error>;
+
+impl Rows {
+    fn starting_at(&self, key: Vec<u8>) -> Rows {
+        Rows { interval: self.interval.starting_at(key), ..*self }
+    }
+
+    /// Visits each KeyValue in wire format, until `visit` returns false.
+    fn walk(
+        &self,
+        view: &dyn View,
+        state: &State,
+        mut visit: impl FnMut(&[u8], LazyKey<'_>) -> Result<bool, Error>,
+    ) -> Result<(), Error> {
+        let mut whole =
+            |row_key: &[u8], row: &[u8]| visit(row, &|| Ok(keys::user_key(keys::split_values_key(row_key)?.0)));
+        let mut bare = Bare::default();
+        match (self.revision == state.revision, self.keys_only) {
+            (true, false) => walk_newest(view, &self.interval, &mut whole),
+            (false, false) => walk_values(view, &self.interval, self.revision, &mut whole),
+            (_, true) => walk_bare(view, state, &self.interval, self.revision, |key, kv| {
+                visit(bare.encode(key, &kv), &|| Ok(key.to_vec()))
+            }),
+        }
+    }
+}
+
+/// The length of a row as a field `kvs`.
+fn field_bytes(row: &[u8]) -> usize {
+    key_len(KVS) + encoded_len_varint(row.len() as u64) + row.len()
+}
+
+fn put_field(row: &[u8], piece: &mut BytesMut) {
+    encode_key(KVS, WireType::LengthDelimited, piece);
+    encode_varint(row.len() as u64, piece);
+    piece.put_slice(row);
 }
 
 /// Memory in which one key after the other is encoded without value and lease.
@@ -112,21 +184,20 @@ impl Bare {
 struct Pieces {
     full: Vec<Bytes>,
     last: BytesMut,
+    bytes: usize,
 }
 
 impl Pieces {
     /// Appends a key, given as it is stored.
     fn push(&mut self, row: &[u8]) {
-        let length = row.len() as u64;
-        let bytes = key_len(KVS) + encoded_len_varint(length) + row.len();
+        let bytes = field_bytes(row);
+        self.bytes += bytes;
         if self.last.capacity() - self.last.len() < bytes {
             let next_bytes = (2 * self.last.len()).clamp(PIECE_BYTES_MIN, PIECE_BYTES_MAX).max(bytes);
             let full = std::mem::replace(&mut self.last, BytesMut::with_capacity(next_bytes));
             self.full.extend(Some(full.freeze()).filter(|full| !full.is_empty()));
         }
-        encode_key(KVS, WireType::LengthDelimited, &mut self.last);
-        encode_varint(length, &mut self.last);
-        self.last.put_slice(row);
+        put_field(row, &mut self.last);
     }
 
     fn into_bytes(mut self) -> Vec<Bytes> {

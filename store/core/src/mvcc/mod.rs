@@ -36,7 +36,7 @@ pub use hash_all::hash_all;
 pub use interval::Interval;
 pub use key_count::KeyCount;
 pub use keys::APPLIED_KEY;
-pub use list::{List, is_list, list};
+pub use list::{List, ListTail, is_list, list, list_head};
 pub use peak::Peak;
 pub use point::{is_point, point};
 pub use read::{count, lookup, range, range_part, range_uncounted, value_at};

@@ -111,6 +111,7 @@ impl View for Newest<'_> {
 }
 
 /// Sees the rows as they were when it was taken.
+#[derive(Clone)]
 pub struct Snapshot {
     /// Invariant: declared before `database`, so that it is released before the database can close.
     seen: Arc<Seen>,

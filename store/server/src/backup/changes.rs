@@ -12,13 +12,14 @@ use quorate_api::Error as ApiError;
 use quorate_api::admin::{ChangeBatch, Position};
 use quorate_core::changes::{ReadError, Reader};
 use tokio::sync::broadcast::{self, error::TryRecvError};
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
 use super::client::Client;
 use super::pace;
 use super::refusal::replaced;
+use super::slots::Slots;
 use crate::backend::Snapshot;
 use crate::store::Store;
 
@@ -34,11 +35,11 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const QUORUM_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Limits the number of concurrent streams.
-pub(crate) struct ChangeStreams(Arc<Semaphore>);
+pub(crate) struct ChangeStreams(Slots);
 
 impl Default for ChangeStreams {
     fn default() -> ChangeStreams {
-        ChangeStreams(Arc::new(Semaphore::new(STREAMS_MAX)))
+        ChangeStreams(Slots::new(STREAMS_MAX))
     }
 }
 
@@ -53,16 +54,15 @@ impl ChangeStreams {
         user: String,
         after: &Position,
     ) -> Result<impl Stream<Item = Result<ChangeBatch, Status>> + use<>, Status> {
-        let permit = self.0.clone().try_acquire_owned().map_err(|_| ApiError::RequestTooManyRequests)?;
+        let slot = self.0.acquire()?;
         let compacted = store.0.compacted_views.subscribe();
         let reader = Reader::open(&store.served_view()?, after).map_err(|error| status(store, error))?;
         let (batches, waiting) = mpsc::channel(BATCHES_WAITING_MAX);
         let (alive, canceled): (SyncSender<()>, _) = sync_channel(0);
-        let client = Client::new(batches.clone(), store);
+        let client = Client::new(batches.clone(), store, slot);
         let stream = ChangeStream { store: store.clone(), user, reader, compacted, canceled };
         pace::spawn(batches, move || {
             let ended = stream.run(&client);
-            drop(permit);
             if let Err(status) = ended {
                 client.fail(status);
             }

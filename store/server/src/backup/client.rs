@@ -4,12 +4,14 @@
 //! backup tool that hangs would let the disk of a busy cluster fill up.
 
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tonic::Status;
 
+use super::slots::Slot;
 use crate::store::Store;
 
 /// A client may take nothing for so long, such as while its own disk or bucket does not answer.
@@ -18,12 +20,13 @@ const SILENCE_MAX: Duration = Duration::from_secs(600);
 pub(super) struct Client<T> {
     messages: mpsc::Sender<Result<T, Status>>,
     runtime: Handle,
+    slot: Arc<Slot>,
     silence_max: Duration,
 }
 
 impl<T> Client<T> {
-    pub fn new(messages: mpsc::Sender<Result<T, Status>>, store: &Store) -> Client<T> {
-        Client { messages, runtime: store.0.runtime.clone(), silence_max: SILENCE_MAX }
+    pub fn new(messages: mpsc::Sender<Result<T, Status>>, store: &Store, slot: Arc<Slot>) -> Client<T> {
+        Client { messages, runtime: store.0.runtime.clone(), slot, silence_max: SILENCE_MAX }
     }
 
     pub fn is_there(&self) -> bool {
@@ -35,29 +38,22 @@ impl<T> Client<T> {
     /// # Errors
     /// The client is gone, or takes nothing.
     pub fn send(&self, message: T) -> io::Result<()> {
-        self.send_in_time(Ok(message))
+        let sending = async { tokio::time::timeout(self.silence_max, self.messages.send(Ok(message))).await };
+        let reason = match self.runtime.block_on(self.slot.wait(sending)) {
+            Some(Ok(sent)) => return sent.map_err(|_| io::ErrorKind::BrokenPipe.into()),
+            Some(Err(_)) => format!("the client has read nothing for {} s", self.silence_max.as_secs()),
+            None => "the client had stopped reading, and another backup has replaced this one".to_owned(),
+        };
+        Err(io::Error::new(io::ErrorKind::TimedOut, reason))
     }
 
-    /// Ends the stream with an error. This may wait for the client too, so the data must have been let go before.
-    pub fn fail(self, status: Status) {
-        if let Err(error) = self.send_in_time(Err(status)) {
-            tracing::debug!(%error, "a client cannot be told why it gets no backup");
-        }
-    }
-
-    fn send_in_time(&self, message: Result<T, Status>) -> io::Result<()> {
-        let sent = self.runtime.block_on(async {
-            let sending = self.messages.send(message);
-            tokio::time::timeout(self.silence_max, sending).await
-        });
-        match sent {
-            Ok(Ok(())) => Ok(()),
-            Ok(Err(_)) => Err(io::ErrorKind::BrokenPipe.into()),
-            Err(_) => {
-                let reason = format!("the client has taken nothing for {} s", self.silence_max.as_secs());
-                Err(io::Error::new(io::ErrorKind::TimedOut, reason))
-            }
-        }
+    /// Ends the stream with an error, which waits for the client without a thread or a slot.
+    pub fn fail(self, status: Status)
+    where
+        T: Send + 'static,
+    {
+        let messages = self.messages;
+        self.runtime.spawn(async move { messages.send(Err(status)).await });
     }
 }
 
@@ -71,7 +67,12 @@ mod tests {
     fn a_client_that_takes_nothing_is_given_up() {
         let runtime = Runtime::new().unwrap();
         let (messages, mut taken) = mpsc::channel(1);
-        let client = Client { messages, runtime: runtime.handle().clone(), silence_max: Duration::from_millis(10) };
+        let client = Client {
+            messages,
+            runtime: runtime.handle().clone(),
+            slot: Arc::default(),
+            silence_max: Duration::from_millis(10),
+        };
         client.send(1).unwrap();
         assert_eq!(client.send(2).unwrap_err().kind(), io::ErrorKind::TimedOut);
         assert!(client.is_there());

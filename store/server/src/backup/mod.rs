@@ -17,6 +17,7 @@ mod interrupt;
 mod pace;
 mod refusal;
 mod restore;
+mod slots;
 mod source;
 mod state;
 mod stream;

@@ -4,7 +4,6 @@
 //! read yet are in memory.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::Stream;
@@ -15,7 +14,7 @@ use quorate_api::admin::{ReadStateRequest, StateBegin, StateBlock, StateEnd, Sta
 use quorate_core::apply;
 use quorate_core::changes::{ChangeLog, uncompacted_records};
 use quorate_core::mvcc::{self, KeyCount, Wanted};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
@@ -23,6 +22,7 @@ use super::buckets::{self, Target, fill};
 use super::client::Client;
 use super::pace::{self, Unhurried};
 use super::refusal::{refusal, replaced};
+use super::slots::Slots;
 use crate::clock::unix_millis;
 use crate::store::{ReadView, Store, patience_left};
 use crate::version;
@@ -37,11 +37,11 @@ const STREAMS_MAX: usize = 4;
 type Block = Result<StateBlock, Status>;
 
 /// Limits the number of states that are sent at the same time.
-pub struct States(Arc<Semaphore>);
+pub struct States(Slots);
 
 impl Default for States {
     fn default() -> States {
-        States(Arc::new(Semaphore::new(STREAMS_MAX)))
+        States(Slots::new(STREAMS_MAX))
     }
 }
 
@@ -61,12 +61,12 @@ impl States {
         request: ReadStateRequest,
         time_ms: i64,
     ) -> Result<impl Stream<Item = Block> + use<>, ApiError> {
-        let permit = self.0.clone().try_acquire_owned().map_err(|_| ApiError::RequestTooManyRequests)?;
+        let slot = self.0.acquire()?;
         let view = store.served_view()?.past_the_cache();
         let (blocks, waiting) = mpsc::channel(BLOCKS_WAITING_MAX);
         let (store, patience) = (store.clone(), patience_left());
-        let client = Client::new(blocks.clone(), &store);
-        pace::spawn(blocks, move || send(&store, view, patience, client, (request, time_ms), permit));
+        let client = Client::new(blocks.clone(), &store, slot);
+        pace::spawn(blocks, move || send(&store, view, patience, client, (request, time_ms)));
         Ok(ReceiverStream::new(waiting))
     }
 }
@@ -77,7 +77,6 @@ fn send(
     patience: Option<Duration>,
     client: Client<StateBlock>,
     (request, time_ms): (ReadStateRequest, i64),
-    permit: OwnedSemaphorePermit,
 ) {
     let (began, revision) = (Instant::now(), view.state.revision);
     let failure = match write(store, &view, patience, time_ms, &mut Blocks::new(&client, request)) {
@@ -101,7 +100,6 @@ fn send(
     };
     // The view is dropped first, so that old rows can be deleted before another state is sent.
     drop(view);
-    drop(permit);
     if let Some(status) = failure {
         client.fail(status);
     }

@@ -4,7 +4,6 @@
 //! page for each level of a tree, the longest value, and the pieces that the client has yet to take.
 
 use std::io::{self, Write};
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::Stream;
@@ -12,7 +11,7 @@ use quorate_api::Error as ApiError;
 use quorate_api::etcdserverpb::SnapshotResponse;
 use quorate_core::apply;
 use sha2::{Digest, Sha256};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
@@ -20,6 +19,7 @@ use super::buckets;
 use super::client::Client;
 use super::pace::{self, Unhurried};
 use super::refusal::{refusal, replaced};
+use super::slots::Slots;
 use crate::store::{ReadView, Store, patience_left};
 
 /// Of the file in one message, as etcd.
@@ -32,11 +32,11 @@ const STREAMS_MAX: usize = 4;
 type Piece = Result<SnapshotResponse, Status>;
 
 /// Bounds the files that are sent.
-pub struct Snapshots(Arc<Semaphore>);
+pub struct Snapshots(Slots);
 
 impl Default for Snapshots {
     fn default() -> Snapshots {
-        Snapshots(Arc::new(Semaphore::new(STREAMS_MAX)))
+        Snapshots(Slots::new(STREAMS_MAX))
     }
 }
 
@@ -46,23 +46,17 @@ impl Snapshots {
     /// # Errors
     /// This member serves no data, or too many files are being sent.
     pub fn send(&self, store: &Store) -> Result<impl Stream<Item = Piece> + use<>, ApiError> {
-        let permit = self.0.clone().try_acquire_owned().map_err(|_| ApiError::RequestTooManyRequests)?;
+        let slot = self.0.acquire()?;
         let view = store.served_view()?.past_the_cache();
         let (pieces, waiting) = mpsc::channel(PIECES_WAITING_MAX);
         let (store, patience) = (store.clone(), patience_left());
-        let client = Client::new(pieces.clone(), &store);
-        pace::spawn(pieces, move || send(&store, view, patience, client, permit));
+        let client = Client::new(pieces.clone(), &store, slot);
+        pace::spawn(pieces, move || send(&store, view, patience, client));
         Ok(ReceiverStream::new(waiting))
     }
 }
 
-fn send(
-    store: &Store,
-    view: ReadView,
-    patience: Option<Duration>,
-    client: Client<SnapshotResponse>,
-    permit: OwnedSemaphorePermit,
-) {
+fn send(store: &Store, view: ReadView, patience: Option<Duration>, client: Client<SnapshotResponse>) {
     let began = Instant::now();
     let failure = match write(store, &view, patience, &client) {
         Ok(Err(refusal)) => Some(refusal),
@@ -87,9 +81,7 @@ fn send(
             Some(Status::unknown(error.to_string()))
         }
     };
-    // After the view: what it kept alive may go.
     drop(view);
-    drop(permit);
     if let Some(status) = failure {
         client.fail(status);
     }

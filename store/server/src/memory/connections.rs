@@ -28,6 +28,8 @@ pub(super) struct Connections {
     evictions: AtomicU64,
     pub streams: AtomicUsize,
     pub watchers: AtomicUsize,
+    pub reserved_calls: AtomicUsize,
+    pub watch_key_bytes: AtomicUsize,
 }
 
 #[derive(Debug, Default)]
@@ -88,9 +90,14 @@ impl Budget {
         self.connections.largest().first().map_or(0, |(bytes, _)| *bytes)
     }
 
-    /// Large requests that wait to be read.
+    /// Large requests that wait to be read or proposed.
     pub(crate) fn waiting_uploads(&self) -> usize {
-        self.connections.state().open.iter().map(|(_, open)| open.share.get(Counter::WaitingUploads)).sum()
+        self.connections
+            .state()
+            .open
+            .iter()
+            .map(|(_, open)| open.share.get(Counter::WaitingUploads) + open.share.get(Counter::WaitingProposals))
+            .sum()
     }
 
     /// Connections that were closed to free memory.

@@ -44,6 +44,15 @@ impl Budget {
     /// Waits as a read of this size would, and keeps the memory for the response of a write.
     pub(crate) async fn promise(self: &Arc<Self>, bytes: usize) -> Charge {
         let (bytes, mut _turn) = (bytes.saturating_mul(HELD_TIMES).min(self.bytes_max), None);
+        // Without a quorum, promises last until their writes time out. Serializable reads must not wait for that.
+        let is_exhausted = || self.charged(Part::Promised) > self.available() / 4;
+        if bytes > ROOM_STEP_BYTES && is_exhausted() {
+            Box::pin(async {
+                let _head = self.promises.lock().await;
+                wait_while(is_exhausted).await;
+            })
+            .await;
+        }
         if let Some(share) = Share::current().filter(|share| share.defers_large_reads()) {
             match bytes > ROOM_STEP_BYTES {
                 true => _turn = Some(Box::pin(share.read_turn()).await),

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use tokio::sync::{Mutex, Semaphore};
 use tokio_util::sync::CancellationToken;
 
-use super::{Budget, Part};
+use super::{Budget, Charge, Part};
 
 /// A connection may always hold this much, so that no client can lock out another.
 pub(super) const GUARANTEED_BYTES: usize = 64 << 10;
@@ -16,7 +16,9 @@ const STREAMS_MIN: usize = 16_384;
 /// The same for watchers, which take less than 1 KiB.
 const WATCHERS_PER_STREAM: usize = 8;
 
-/// The limit on both for each connection, once all connections together have twice as many as one may.
+/// The size of a watcher includes this many bytes of its key and range end.
+const WATCH_KEY_BYTES: usize = 512;
+/// Once all connections together have twice the limit of one, each gets an equal part of that limit, and at least this.
 const GUARANTEED_STREAMS: usize = 16;
 
 tokio::task_local! {
@@ -38,6 +40,11 @@ pub(crate) enum Counter {
     /// Events that were read from the history and wait for the client.
     HistoryBytes,
     WaitingUploads,
+    WaitingProposals,
+    /// Calls with one request that the budget never rejects.
+    ReservedCalls,
+    /// The bytes of watched keys beyond [`WATCH_KEY_BYTES`] for each watcher.
+    WatchKeyBytes,
     Streams,
     Watchers,
 }
@@ -55,11 +62,12 @@ impl Counter {
 
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "etcdserver: this connection has reached its limit of {limit} {what}: close unused watches, or raise --memory-budget-bytes"
+    "etcdserver: this connection has reached its limit of {limit} {what}{cause}: close unused watches, or raise --memory-budget-bytes"
 )]
 pub(crate) struct LimitReached {
     what: &'static str,
     limit: usize,
+    cause: &'static str,
 }
 
 pub(crate) struct Share {
@@ -73,6 +81,8 @@ pub(crate) struct Share {
     /// The queues of its reads that wait for memory.
     pub(super) large_reads: Arc<Mutex<()>>,
     pub(super) small_reads: Mutex<()>,
+    /// The queue of its large proposals.
+    pub(super) proposals: Mutex<()>,
     pub(super) evicted: CancellationToken,
 }
 
@@ -93,6 +103,7 @@ impl Share {
             is_anonymous: AtomicBool::new(false),
             large_reads: Arc::default(),
             small_reads: Mutex::default(),
+            proposals: Mutex::default(),
             evicted: CancellationToken::new(),
         }
     }
@@ -135,6 +146,8 @@ impl Share {
         match counter {
             Counter::Streams => Some(&self.budget.connections.streams),
             Counter::Watchers => Some(&self.budget.connections.watchers),
+            Counter::ReservedCalls => Some(&self.budget.connections.reserved_calls),
+            Counter::WatchKeyBytes => Some(&self.budget.connections.watch_key_bytes),
             _ => None,
         }
     }
@@ -148,12 +161,17 @@ impl Share {
         self.get(Counter::RequestBytes).saturating_add(self.get(Counter::ResponseBytes))
     }
 
-    /// Whether a new request is accepted. Requests of one connection never take the last quarter of the budget.
+    /// Whether a new request is accepted. Requests of one connection never take the last quarter of the budget, and
+    /// anonymous requests never take the second half.
     pub(super) fn admits(&self) -> bool {
         if self.held_bytes() <= GUARANTEED_BYTES || !self.budget.is_short() {
             return true;
         }
         let available = self.budget.available();
+        if self.is_anonymous.load(Ordering::Relaxed) {
+            self.budget.connections.relieve(&[Part::Requests], available);
+            return false;
+        }
         if self.budget.is_full() {
             self.budget.connections.relieve(&[Part::Requests, Part::Answers], available);
             // Modest connections may together exceed the budget by a quarter, instead of failing because of a greedy one.
@@ -168,8 +186,18 @@ impl Share {
         Ok(self.tally(Counter::Streams, 1))
     }
 
-    /// Checks that the connection may create another watcher.
-    pub fn check_watchers(&self) -> Result<(), LimitReached> {
+    /// Counts a call such as Status separately, so that it works on a connection that has all its streams.
+    pub fn open_reserved_call(self: Arc<Self>) -> Result<Tally, LimitReached> {
+        self.check(Counter::ReservedCalls, "status, login and membership calls", self.streams_max())?;
+        Ok(self.tally(Counter::ReservedCalls, 1))
+    }
+
+    /// Checks that the connection may create another watcher, whose key and range end have this length.
+    pub fn check_watchers(&self, key_bytes: usize) -> Result<(), LimitReached> {
+        if key_bytes > WATCH_KEY_BYTES {
+            let limit = self.budget.bytes_max.max(super::DEFAULT_BYTES_MIN) / 8;
+            self.check_more(Counter::WatchKeyBytes, key_bytes, "bytes of long watch keys", limit)?;
+        }
         self.check(Counter::Watchers, "watchers", self.streams_max() * WATCHERS_PER_STREAM)
     }
 
@@ -190,13 +218,23 @@ impl Share {
     }
 
     fn check(&self, counter: Counter, what: &'static str, limit: usize) -> Result<(), LimitReached> {
+        self.check_more(counter, 1, what, limit)
+    }
+
+    fn check_more(&self, counter: Counter, more: usize, what: &'static str, limit: usize) -> Result<(), LimitReached> {
         let is_crowded = self.total(counter).is_some_and(|total| total.load(Ordering::Relaxed) >= 2 * limit);
-        let limit = if is_crowded { GUARANTEED_STREAMS } else { limit };
-        if self.get(counter) < limit {
+        let (limit, cause) = match is_crowded {
+            true => (
+                (limit / self.budget.connections.count()).max(GUARANTEED_STREAMS),
+                ", which is reduced because other connections have many",
+            ),
+            false => (limit, ""),
+        };
+        if self.get(counter) + more <= limit {
             return Ok(());
         }
-        self.log_rejection(&format!("the connection has {limit} {what}"));
-        Err(LimitReached { what, limit })
+        self.log_rejection(&format!("the connection has reached its limit of {what}{cause}"));
+        Err(LimitReached { what, limit, cause })
     }
 
     pub(super) fn log_rejection(&self, reason: &str) {
@@ -216,10 +254,6 @@ pub(crate) struct Tally {
 }
 
 impl Tally {
-    pub fn share(&self) -> &Share {
-        &self.share
-    }
-
     pub fn set(&mut self, amount: usize) {
         if amount != self.amount {
             self.share.change(self.counter, std::mem::replace(&mut self.amount, amount), amount);
@@ -230,5 +264,30 @@ impl Tally {
 impl Drop for Tally {
     fn drop(&mut self) {
         self.set(0);
+    }
+}
+
+/// The watchers of one stream, as its connection and the budget count them.
+#[derive(Debug)]
+pub(crate) struct Watchers {
+    count: Tally,
+    long_keys: Option<Box<(Tally, Charge)>>,
+}
+
+impl Watchers {
+    pub fn new(share: Arc<Share>) -> Watchers {
+        Watchers { count: share.tally(Counter::Watchers, 0), long_keys: None }
+    }
+
+    pub fn share(&self) -> &Share {
+        &self.count.share
+    }
+
+    pub fn set(&mut self, count: usize, key_bytes: usize) {
+        self.count.set(count);
+        let (share, excess) = (&self.count.share, key_bytes.saturating_sub(count * WATCH_KEY_BYTES));
+        self.long_keys = (excess > 0).then(|| {
+            Box::new((share.clone().tally(Counter::WatchKeyBytes, excess), share.budget.charge(Part::Watches, excess)))
+        });
     }
 }

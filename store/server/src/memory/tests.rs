@@ -129,13 +129,71 @@ fn a_connection_has_limits_on_streams_and_watchers() {
     let [greedy, other] = ["greedy", "other"].map(|name| budget.connect(name.into()));
     let mut streams: Vec<Tally> = std::iter::from_fn(|| greedy.share.clone().open_stream().ok()).collect();
     assert_eq!(streams.len(), 16_384);
+    assert!(greedy.share.clone().open_reserved_call().is_ok());
     streams.pop();
     assert!(greedy.share.clone().open_stream().is_ok());
     let _watchers = greedy.share.clone().tally(Counter::Watchers, 131_072);
-    assert!(greedy.share.check_watchers().unwrap_err().to_string().contains("limit of 131072 watchers"));
-    assert!(other.share.check_watchers().is_ok());
+    assert!(greedy.share.check_watchers(1).unwrap_err().to_string().contains("limit of 131072 watchers"));
+    assert!(other.share.check_watchers(1).is_ok());
     let (_more, late) = (other.share.clone().tally(Counter::Watchers, 131_072), budget.connect("late".into()));
-    assert!(late.share.check_watchers().is_ok());
-    let _few = late.share.clone().tally(Counter::Watchers, 16);
-    assert!(late.share.check_watchers().is_err(), "the member has twice the limit");
+    assert!(late.share.check_watchers(1).is_ok());
+    let mut equal_part = late.share.clone().tally(Counter::Watchers, 131_072 / 3 - 1);
+    assert!(late.share.check_watchers(1).is_ok());
+    equal_part.set(131_072 / 3);
+    assert!(late.share.check_watchers(1).unwrap_err().to_string().contains("other connections have many"));
+}
+
+#[test]
+fn long_watch_keys_are_charged_and_do_not_limit_ordinary_watchers() {
+    let budget = Budget::new(64 << 20);
+    let connections = [(); 100].map(|()| budget.connect("greedy".into()));
+    let streams = connections.each_ref().map(|connection| {
+        let mut stream = Watchers::new(connection.share.clone());
+        (1..)
+            .take_while(|_| connection.share.check_watchers(1 << 20).is_ok())
+            .for_each(|count| stream.set(count, count << 20));
+        stream
+    });
+    assert!((15 << 20..18 << 20).contains(&budget.charged(Part::Watches)));
+    assert!(streams.iter().all(|stream| stream.share().check_watchers(100).is_ok()));
+    drop(streams);
+    assert_eq!(budget.charged(Part::Watches), 0);
+}
+
+#[test]
+fn anonymous_connections_leave_half_of_the_budget_to_users() {
+    let budget = Budget::new(64 << 20);
+    let held = [false, true].map(|has_user| {
+        let share = budget.connect("client".into()).share.clone();
+        share.authenticate(true, || has_user);
+        let charge = || Charge::of(Some(share.clone()), budget.account(), Part::Requests, 1 << 20);
+        std::iter::from_fn(|| share.admits().then(charge)).collect::<Vec<_>>()
+    });
+    assert_eq!(held.map(|charges| charges.len()), [32, 32]);
+}
+
+#[tokio::test]
+async fn slow_uploads_delay_no_other_while_the_budget_has_headroom() {
+    let budget = Budget::new(64 << 20);
+    let start = |_| {
+        Share::scope(Some(budget.connect("slow".into()).share.clone()), async {
+            let mut upload = Upload::new();
+            upload.ready(1 << 20, 1 << 20).await.unwrap();
+            upload
+        })
+    };
+    let uploads = futures::future::join_all((0..35).map(start));
+    let mut uploads = tokio::time::timeout(std::time::Duration::from_secs(60), uploads).await.unwrap();
+    let _reservations: Vec<_> = uploads.iter_mut().map(Upload::finish).collect();
+    assert_eq!(budget.charged(Part::Requests), 0);
+}
+
+#[tokio::test]
+async fn writes_that_wait_for_a_quorum_leave_memory_to_reads() {
+    let (budget, mut promises) = (Budget::new(64 << 20), Vec::new());
+    for _ in 0..100 {
+        let share = budget.connect("writer".into()).share.clone();
+        promises.push(futures::poll!(Box::pin(Share::scope(Some(share), budget.promise(1 << 20)))));
+    }
+    assert!(promises[0].is_ready() && !budget.connect("reader".into()).share.defers_large_reads());
 }

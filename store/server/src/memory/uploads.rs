@@ -4,10 +4,11 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use futures::future::BoxFuture;
 use quorate_api::Error;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 
 use super::connections::{SCAN_INTERVAL, STALL_TIMEOUT};
 use super::share::{Counter, Share, Tally};
@@ -19,12 +20,17 @@ const TRACKED_BYTES_MIN: usize = 4 << 10;
 const POOL_PART: usize = 8;
 /// The upper end is half of the proposal queue, which would reject what exceeds it.
 const POOL_BYTES: (usize, usize) = (8 << 20, 64 << 20);
-/// From HTTP/2's default to what fills a link of 1 Gbit/s at 2 ms.
-const STREAM_WINDOW_BYTES: (usize, usize) = (64 << 10, 256 << 10);
-/// The connection window has this many stream windows, so that blocked streams do not block their connection.
-const STREAM_WINDOWS: usize = 1_024;
-/// Invariant: waiting requests leave some of the connection window to those that are being read.
-const WAITING_MAX: usize = 1_000;
+/// After this wait a request bypasses the pool if half of the budget is free. By then the rest of its burst has been charged.
+const BORROW_DELAY: Duration = Duration::from_millis(50);
+/// Shorter proposals reach the queue's limit on their number before they matter in bytes.
+const PROPOSAL_BYTES_MIN: usize = 4 << 10;
+/// From HTTP/2's default to most of the largest request.
+const STREAM_WINDOW_BYTES: (usize, usize) = (64 << 10, 1 << 20);
+/// The connection window has this many stream windows, so that blocked streams do not block their connection. The lower end is for the
+/// smallest budget, and the upper one keeps the window within HTTP/2's maximum.
+const STREAM_WINDOWS: (usize, usize) = (1_024, 2_047);
+/// Invariant: waiting requests leave this many stream windows to those that are being read.
+const FREE_WINDOWS: usize = 24;
 
 /// The pools from which large requests reserve their length. A connection gets half of `all`, and all anonymous ones together a quarter.
 #[derive(Debug)]
@@ -34,6 +40,8 @@ pub(super) struct Pools {
     anonymous: Arc<Semaphore>,
     /// Only for requests that have started to wait recently, so that they overtake a long queue of slow or stalled ones.
     spare: Arc<Semaphore>,
+    /// For complete requests, from their proposal until they are applied.
+    proposals: Semaphore,
 }
 
 impl Pools {
@@ -44,6 +52,7 @@ impl Pools {
             all: Arc::new(Semaphore::new(bytes)),
             anonymous: Arc::new(Semaphore::new(bytes / 4)),
             spare: Arc::new(Semaphore::new(bytes / 2)),
+            proposals: Semaphore::new(bytes),
         }
     }
 
@@ -55,31 +64,64 @@ impl Pools {
 impl Budget {
     /// What a client may send on a stream before it is read. A full connection window takes about half of the budget at most.
     pub(crate) fn stream_window_bytes(&self) -> usize {
-        (self.bytes_max / 2 / STREAM_WINDOWS).clamp(STREAM_WINDOW_BYTES.0, STREAM_WINDOW_BYTES.1)
+        (self.bytes_max / 2 / STREAM_WINDOWS.1).clamp(STREAM_WINDOW_BYTES.0, STREAM_WINDOW_BYTES.1)
     }
 
     pub(crate) fn connection_window_bytes(&self) -> usize {
-        self.stream_window_bytes() * STREAM_WINDOWS
+        self.stream_window_bytes() * self.stream_windows()
     }
+
+    fn stream_windows(&self) -> usize {
+        (self.bytes_max / 2 / self.stream_window_bytes()).clamp(STREAM_WINDOWS.0, STREAM_WINDOWS.1)
+    }
+
+    /// Waits until a client's command of this length may be proposed. Connections take turns.
+    pub(crate) async fn proposal_turn(&self, bytes: usize) -> Option<SemaphorePermit<'_>> {
+        let share = (bytes >= PROPOSAL_BYTES_MIN).then(Share::current)??;
+        let (pool, count) = (&self.uploads.proposals, permits(bytes.min(self.uploads.bytes)));
+        if let Ok(permit) = pool.try_acquire_many(count) {
+            return Some(permit);
+        }
+        // Boxed, because every write would have to hold it.
+        Box::pin(async {
+            let _waiting = share.clone().tally(Counter::WaitingProposals, 1);
+            let _head = share.proposals.lock().await;
+            pool.acquire_many(count).await.ok()
+        })
+        .await
+    }
+}
+
+fn permits(bytes: usize) -> u32 {
+    u32::try_from(bytes).expect("a pool is far smaller than 4 GiB")
 }
 
 /// The permits of one large request.
 #[derive(Debug)]
 pub(crate) struct Reservation {
     _permits: Vec<OwnedSemaphorePermit>,
+    /// The length of a request that has bypassed the pool, until it has arrived.
+    borrowed: Option<Charge>,
 }
 
 async fn reserve(share: Arc<Share>, bytes: usize) -> Reservation {
     let _waiting = share.clone().tally(Counter::WaitingUploads, 1);
     let (budget, pools) = (&share.budget, &share.budget.uploads);
     // Every request fits into the smallest pool.
-    let count = u32::try_from(bytes.min(pools.bytes / 4)).expect("a pool is far smaller than 4 GiB");
+    let count = permits(bytes.min(pools.bytes / 4));
     let acquire = |pool: &Arc<Semaphore>| pool.clone().acquire_many_owned(count);
     let mut permits = vec![acquire(&share.uploads).await];
     let shared = async {
         if share.is_anonymous.load(Ordering::Relaxed) {
             permits.push(acquire(&pools.anonymous).await);
         }
+        // Slow or distant clients can fill the pool while the budget is nearly unused.
+        let borrow = async {
+            tokio::time::sleep(BORROW_DELAY).await;
+            while budget.is_short() {
+                tokio::time::sleep(SCAN_INTERVAL).await;
+            }
+        };
         let spare = async {
             tokio::time::sleep(SCAN_INTERVAL).await;
             tokio::time::timeout(STALL_TIMEOUT - SCAN_INTERVAL, acquire(&pools.spare)).await
@@ -87,8 +129,10 @@ async fn reserve(share: Arc<Share>, bytes: usize) -> Reservation {
         permits.push(tokio::select! {
             biased;
             permit = acquire(&pools.all) => permit,
+            () = borrow => return Some(Charge::of(Some(share.clone()), budget.account(), Part::Requests, count as usize)),
             Ok(permit) = spare => permit,
         });
+        None
     };
     let relief = async {
         loop {
@@ -96,12 +140,13 @@ async fn reserve(share: Arc<Share>, bytes: usize) -> Reservation {
             budget.connections.relieve(&[Part::Requests], pools.bytes);
         }
     };
-    tokio::select! {
+    let borrowed = tokio::select! {
         biased;
-        () = shared => {}
-        () = relief => {}
-    }
-    Reservation { _permits: permits.into_iter().map(|permit| permit.expect("a pool is never closed")).collect() }
+        borrowed = shared => borrowed,
+        never = relief => never,
+    };
+    let _permits = permits.into_iter().map(|permit| permit.expect("a pool is never closed")).collect();
+    Reservation { _permits, borrowed }
 }
 
 /// The request that is arriving on a stream.
@@ -145,7 +190,9 @@ impl Upload {
             })
         });
         if at_least > window && current.reservation.is_none() {
-            if current.waiting.is_none() && share.get(Counter::WaitingUploads) >= WAITING_MAX {
+            if current.waiting.is_none()
+                && share.get(Counter::WaitingUploads) >= share.budget.stream_windows() - FREE_WINDOWS
+            {
                 return Poll::Ready(Err(share.budget.reject(Some(share))));
             }
             // The client is not stalled while this member makes it wait.
@@ -164,6 +211,8 @@ impl Upload {
 
     /// The request is complete. The caller may keep the reservation while the request is processed.
     pub fn finish(&mut self) -> Option<Reservation> {
-        self.current.take()?.reservation
+        let mut reservation = self.current.take()?.reservation?;
+        reservation.borrowed.take();
+        Some(reservation)
     }
 }

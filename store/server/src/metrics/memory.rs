@@ -31,7 +31,7 @@ impl Memory {
             waiting: gauge(
                 r,
                 "quorate_memory_waiting_requests",
-                "Large requests that wait for memory before they are read.",
+                "Large requests that wait for memory before they are read or proposed.",
             ),
             evictions: counter(
                 r,

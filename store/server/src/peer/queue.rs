@@ -14,6 +14,10 @@ use crate::memory::{Budget, Charge, Part};
 const FRAMES_MAX: usize = 4_096;
 /// Entries and commands of the frames; a larger frame waits only alone.
 const BYTES_MAX: usize = 64 << 20;
+/// With a small budget, a stalled peer gets only this fraction of it.
+const BUDGET_PART: usize = 4;
+/// More than the appends in flight to a follower that catches up.
+const BYTES_MIN: usize = 20 << 20;
 
 /// The end that frames are put in.
 pub(super) struct Queue {
@@ -62,7 +66,7 @@ impl Queue {
         let bytes = frame.payload_bytes();
         let before = self.bytes.fetch_add(bytes, Ordering::Relaxed);
         let room = Room { of: self.bytes.clone(), bytes };
-        if before > 0 && before + bytes > BYTES_MAX {
+        if before > 0 && before + bytes > (budget.bytes_max() / BUDGET_PART).clamp(BYTES_MIN, BYTES_MAX) {
             return false;
         }
         let charge = budget.charge(Part::Peers, bytes);
@@ -83,7 +87,7 @@ mod tests {
 
     #[test]
     fn frames_wait_up_to_a_number_of_bytes_and_a_larger_one_only_alone() {
-        let budget = Budget::new(1);
+        let budget = Budget::new(1 << 30);
         let (queue, mut receiver) = Queue::new();
         let push = |bytes| queue.push(frame(bytes), &budget);
         // A proposal counts for a little more than its payload.
@@ -103,5 +107,12 @@ mod tests {
         let (queue, _receiver) = Queue::new();
         let push = || queue.push(Frame::Ping { sent: 1 }, &budget);
         assert!((0..FRAMES_MAX).all(|_| push()) && !push());
+    }
+
+    #[test]
+    fn a_stalled_peer_leaves_most_of_a_small_budget_to_clients() {
+        let (budget, (queue, _receiver)) = (Budget::new(64 << 20), Queue::new());
+        while queue.push(frame(1 << 20), &budget) {}
+        assert!(!budget.is_short());
     }
 }

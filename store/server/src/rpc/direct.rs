@@ -1,6 +1,7 @@
 //! Serves the frequent calls of KV without the streams that tonic uses for the one request and the one answer. A request is decoded in
 //! place. An answer is encoded into one buffer of its length, on another thread if it is long; keys are sent as they are stored (`rpc/list`).
-//! Compressed requests and all other calls go to the generated service.
+//! The messages of RangeStream are encoded here too, because tonic would keep an uncharged buffer for each stream.
+//! Other compressed requests and all other calls go to the generated service.
 
 use std::convert::Infallible;
 use std::future::poll_fn;
@@ -9,8 +10,10 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use futures::StreamExt;
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue, Request, Response};
+use http_body_util::StreamBody;
 use hyper::body::{Body as HttpBody, Frame};
 use prost::Message;
 use quorate_api::Error;
@@ -27,7 +30,7 @@ use super::held::{Built, Read};
 use super::inbound::Inbound;
 use super::kv::Kv;
 use super::router::Answer;
-use super::{GZIP, held, list};
+use super::{GZIP, held, list, list_tail};
 use crate::memory::{Budget, Part};
 use crate::store::Store;
 
@@ -73,11 +76,13 @@ impl Service<Request<Inbound>> for Direct {
     }
 
     fn call(&mut self, request: Request<Inbound>) -> Answer {
-        if request.body().is_compressed() {
-            return self.0.generated.clone().call(request);
-        }
         let parts = Arc::clone(&self.0);
         match request.uri().path() {
+            "/etcdserverpb.KV/RangeStream" if request.body().is_plain() => Box::pin(async move {
+                let answer = range_stream(&parts, request.into_body()).await;
+                Ok(answer.unwrap_or_else(|status| status.into_http()))
+            }),
+            _ if request.body().is_compressed() => self.0.generated.clone().call(request),
             "/etcdserverpb.KV/Range" => Box::pin(async move {
                 let answer = range(&parts, request.into_body()).await;
                 Ok(answer.unwrap_or_else(|status| status.into_http()))
@@ -113,13 +118,31 @@ where
 }
 
 async fn range(parts: &Parts, body: Inbound) -> Result<Response<Body>, Status> {
+    // The gateway converts a response as a whole, so all of it must fit into the budget.
+    let head_bytes =
+        if body.is_from_gateway() { usize::MAX..=usize::MAX } else { list_tail::head_bytes(parts.store.budget()) };
     let request = read(body, message_bytes_max(&parts.store)).await?;
     let list = match () {
-        () if mvcc::is_point(&request) => parts.kv.answer_point(&request).await?,
-        () if mvcc::is_list(&request) => parts.kv.answer_list(request).await?,
+        () if mvcc::is_point(&request) => parts.kv.answer_point(&request).await?.map(|list| (list, None)),
+        () if mvcc::is_list(&request) => parts.kv.answer_list(request, head_bytes).await?,
         () => return finish(parts.store.budget(), parts.kv.answer_range(request).await?).await,
     };
-    list::respond(parts.store.header(list.answer.revision), list)
+    list::respond(parts.store.header(list.answer.0.revision), list)
+}
+
+async fn range_stream(parts: &Parts, body: Inbound) -> Result<Response<Body>, Status> {
+    let messages = parts.kv.answer_stream(read(body, message_bytes_max(&parts.store)).await?).await?;
+    let frames = futures::stream::unfold(Some(Box::pin(messages)), async |messages| {
+        let mut messages = messages?;
+        Some(match messages.next().await.map(|read| framed(&read?.answer)) {
+            Some(Ok(data)) => (Frame::data(data), Some(messages)),
+            Some(Err(status)) => (Frame::trailers(failure(&status)), None),
+            None => (Frame::trailers(success()), None),
+        })
+    });
+    let mut response = Response::new(Body::new(StreamBody::new(frames.fuse().map(Ok::<_, Status>))));
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
+    Ok(response)
 }
 
 /// The number of keys in an answer, which shows how long it takes to encode.
@@ -264,18 +287,31 @@ pub(super) fn success() -> HeaderMap {
     HeaderMap::from_iter([(Status::GRPC_STATUS, HeaderValue::from_static("0"))])
 }
 
-fn encode<A: Message>(answer: tonic::Response<A>) -> Result<Response<Body>, Status> {
-    let (metadata, message, extensions) = answer.into_parts();
+/// The trailers of a call that has failed after its headers were sent.
+pub(super) fn failure(status: &Status) -> HeaderMap {
+    let mut trailers = HeaderMap::new();
+    status.add_header(&mut trailers).expect("its text is percent-encoded");
+    trailers
+}
+
+/// A message with its prefix.
+fn framed(message: &impl Message) -> Result<Bytes, Status> {
     let bytes = message.encoded_len();
     let prefix = prefix(bytes)?;
     let mut data = BytesMut::with_capacity(PREFIX_BYTES + bytes);
     data.put_slice(&prefix);
     message.encode_raw(&mut data);
+    Ok(data.freeze())
+}
+
+fn encode<A: Message>(answer: tonic::Response<A>) -> Result<Response<Body>, Status> {
+    let (metadata, message, extensions) = answer.into_parts();
+    let data = framed(&message)?;
     drop(message);
     if let Some(built) = extensions.get::<Built>() {
         built.encoded(data.len());
     }
-    let mut response = Response::new(Body::new(Whole::Message(data.freeze())));
+    let mut response = Response::new(Body::new(Whole::Message(data)));
     *response.headers_mut() = metadata.into_headers();
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
     *response.extensions_mut() = extensions;

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use hyper::body::{Body, Frame, SizeHint};
 use tonic::Status;
 
+use super::gzip::{Compressed, Step};
 use super::held::{Held, Received, keeps_reservation};
 use super::observe::{Messages, Observation, Requests};
 use crate::memory::Upload;
@@ -23,9 +24,9 @@ pub struct Inbound {
     keeps_reservation: bool,
     /// Of a call with one request, which is held until the call has ended.
     received: Option<Arc<Received>>,
-    unpacked_bytes_max: Option<usize>,
-    /// The end of a compressed request that waits for memory, and its unpacked length.
-    packed: Option<(Bytes, usize)>,
+    is_compressed: bool,
+    /// The compressed request of a unary call, until it is passed on.
+    gzip: Option<Box<Compressed>>,
 }
 
 impl Inbound {
@@ -39,18 +40,33 @@ impl Inbound {
             upload: Upload::new(),
             keeps_reservation: method.is_some_and(|method| keeps_reservation(method.path())),
             received: held.and_then(Held::received),
-            unpacked_bytes_max: None,
-            packed: None,
+            is_compressed: false,
+            gzip: None,
         }
     }
 
-    /// Notes that the messages are compressed, and may have this many bytes when they are unpacked.
+    /// Notes that the messages are compressed with gzip, and may have this many bytes when they are decompressed.
     pub fn compressed(self, unpacked_bytes_max: usize) -> Inbound {
-        Inbound { unpacked_bytes_max: Some(unpacked_bytes_max), ..self }
+        let gzip = self.received.as_ref().map(|_| Box::new(Compressed::new(unpacked_bytes_max)));
+        Inbound { gzip, ..self.encoded() }
+    }
+
+    /// Notes that the messages have an encoding, which the service handles or rejects.
+    pub(super) fn encoded(self) -> Inbound {
+        Inbound { is_compressed: true, ..self }
     }
 
     pub fn is_compressed(&self) -> bool {
-        self.unpacked_bytes_max.is_some()
+        self.is_compressed
+    }
+
+    /// Whether the service will read an uncompressed request.
+    pub(super) fn is_plain(&self) -> bool {
+        !self.is_compressed || self.gzip.is_some()
+    }
+
+    pub(super) fn is_from_gateway(&self) -> bool {
+        matches!(self.body, Requests::Gateway(_))
     }
 
     fn arrived(&mut self, data: &[u8]) {
@@ -58,7 +74,7 @@ impl Inbound {
         let count = self.messages.count(data);
         self.received.as_ref().inspect(|received| received.arrived(data));
         self.counting.as_ref().inspect(|method| method.received(count));
-        if ends_message && self.unpacked_bytes(data).is_none() {
+        if ends_message && self.gzip.is_none() {
             self.finish_upload();
         }
     }
@@ -68,23 +84,23 @@ impl Inbound {
         self.received.as_ref().inspect(|received| received.set_reservation(reservation));
     }
 
-    /// If `last` has completed the compressed request of a unary call: the unpacked length, with which gzip ends.
-    fn unpacked_bytes(&self, last: &[u8]) -> Option<usize> {
-        let max = self
-            .unpacked_bytes_max
-            .filter(|_| self.received.is_some() && self.messages.rest == 0 && !last.is_empty())?;
-        Some(last.last_chunk().map_or(max, |length| max.min(u32::from_le_bytes(*length) as usize)))
-    }
-
-    /// Returns `last` when there is memory to unpack the request.
-    fn poll_unpack(&mut self, cx: &mut Context<'_>, last: Bytes, bytes: usize) -> Poll<Result<Frame<Bytes>, Status>> {
-        if self.upload.poll_ready(cx, bytes, bytes)?.is_pending() {
-            self.packed = Some((last, bytes));
-            return Poll::Pending;
+    /// The next frame as the client has sent it.
+    fn poll_received(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        if self.messages.rest > 0 {
+            ready!(self.upload.poll_ready(cx, self.messages.length, self.messages.length))?;
         }
-        self.finish_upload();
-        self.received.as_ref().inspect(|received| received.add(bytes));
-        Poll::Ready(Ok(Frame::data(last)))
+        let frame = match &mut self.body {
+            Requests::Connection(body) => {
+                let frame = ready!(Pin::new(body).poll_frame(cx));
+                frame.map(|frame| frame.map_err(|error| Status::cancelled(error.to_string())))
+            }
+            Requests::Gateway(body) => ready!(Pin::new(body).poll_frame(cx)),
+        };
+        match frame.as_ref().and_then(|frame| frame.as_ref().ok()?.data_ref()) {
+            Some(data) => self.arrived(data),
+            None => drop(self.upload.finish()),
+        }
+        Poll::Ready(frame)
     }
 }
 
@@ -94,36 +110,32 @@ impl Body for Inbound {
 
     fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         let this = self.get_mut();
-        if let Some((last, bytes)) = this.packed.take() {
-            return this.poll_unpack(cx, last, bytes).map(Some);
-        }
-        if this.messages.rest > 0 {
-            ready!(this.upload.poll_ready(cx, this.messages.length, this.messages.length))?;
-        }
-        let frame = match &mut this.body {
-            Requests::Connection(body) => {
-                let frame = ready!(Pin::new(body).poll_frame(cx));
-                frame.map(|frame| frame.map_err(|error| Status::cancelled(error.to_string())))
-            }
-            Requests::Gateway(body) => ready!(Pin::new(body).poll_frame(cx)),
-        };
-        match &frame {
-            Some(Ok(frame)) => {
-                if let Some(data) = frame.data_ref() {
-                    this.arrived(data);
-                    if let Some(bytes) = this.unpacked_bytes(data) {
-                        return this.poll_unpack(cx, data.clone(), bytes).map(Some);
+        let data = loop {
+            let Some(gzip) = &mut this.gzip else { return this.poll_received(cx) };
+            match gzip.step()? {
+                Step::Pass => break gzip.take(),
+                Step::Decompress(bytes) => {
+                    ready!(this.upload.poll_ready(cx, bytes, bytes))?;
+                    let message = gzip.decompress(bytes)?;
+                    this.received.as_ref().inspect(|received| received.add(bytes));
+                    this.finish_upload();
+                    break message;
+                }
+                Step::Receive => {
+                    match (ready!(this.poll_received(cx)).transpose()?.map(Frame::into_data), &mut this.gzip) {
+                        (Some(Ok(data)), Some(gzip)) => gzip.add(&data),
+                        _ => return Poll::Ready(Some(Err(Status::internal("Unexpected EOF decoding stream.")))),
                     }
                 }
             }
-            _ => drop(this.upload.finish()),
-        }
-        Poll::Ready(frame)
+        };
+        this.gzip = None;
+        Poll::Ready(Some(Ok(Frame::data(data))))
     }
 
     fn is_end_stream(&self) -> bool {
         match &self.body {
-            _ if self.packed.is_some() => false,
+            _ if self.gzip.is_some() => false,
             Requests::Connection(body) => body.is_end_stream(),
             Requests::Gateway(body) => body.is_end_stream(),
         }

@@ -1,10 +1,11 @@
 //! KV: Range, Put, DeleteRange, Txn and Compact.
 
+use std::ops::RangeInclusive;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Instant;
 
-use futures::Stream;
+use futures::{Stream, TryStreamExt};
 use quorate_api::Error;
 use quorate_api::etcdserverpb::{self as pb, kv_server};
 use quorate_core::apply;
@@ -14,14 +15,12 @@ use quorate_core::{mvcc, validate};
 use tonic::{Request, Response, Status};
 
 use super::held::Read;
+use super::list_tail::Tail;
 use super::read_pool::ReadPool;
 use super::{elsewhere, held, range_stream};
 use crate::memory::{Charge, Share};
 use crate::metrics::Metrics;
 use crate::store::{Permit, ReadView, Store};
-
-/// A way to read a range.
-type ReadRange<T> = fn(&ReadView, &pb::RangeRequest) -> Result<T, mvcc::Error>;
 
 /// The service.
 pub struct Kv {
@@ -45,7 +44,7 @@ impl Kv {
     async fn read_range<T: Send + 'static>(
         &self,
         request: pb::RangeRequest,
-        read: ReadRange<T>,
+        read: impl Fn(&ReadView, &pb::RangeRequest) -> Result<T, mvcc::Error> + Send + 'static,
     ) -> Result<Read<T>, Error> {
         validate::range(&request)?;
         let timed = self.metrics.server.request("Range");
@@ -57,7 +56,7 @@ impl Kv {
     async fn read_valid_range<T: Send + 'static>(
         &self,
         request: pb::RangeRequest,
-        read: ReadRange<T>,
+        read: impl Fn(&ReadView, &pb::RangeRequest) -> Result<T, mvcc::Error> + Send + 'static,
     ) -> Result<Read<T>, Error> {
         let permit = self.permit_range(&request).await?;
         let began = Instant::now();
@@ -111,7 +110,7 @@ impl Kv {
     async fn read_key<T: Send + 'static>(
         &self,
         request: &pb::RangeRequest,
-        read: ReadRange<T>,
+        read: impl Fn(&ReadView, &pb::RangeRequest) -> Result<T, mvcc::Error> + Send + 'static,
     ) -> Result<Read<T>, Error> {
         {
             let view = self.store.served_view()?;
@@ -152,10 +151,12 @@ impl Kv {
         let (budget, mut keys, mut room, mut _unmeasured) = (self.store.budget(), 0_usize, None, None);
         apply::each_returned_key(&request, &mut |_| keys += 1);
         if apply::reads_ranges(&request) {
-            (request, room) = Box::pin(self.with_room(request)).await?;
+            let (measured, charge) = Box::pin(self.with_room(request)).await?;
+            (request, room) = (measured, Some(charge));
         } else if keys > 0 {
             _unmeasured = budget.skip_measuring(keys.saturating_mul(self.store.limits().request_bytes_max));
             if _unmeasured.is_none() {
+                self.store.authorize(&request).await?;
                 let bytes = self.store.look(|rows, _| apply::returned_bytes(rows, &request))?;
                 room = Some(budget.promise(bytes).await);
             }
@@ -164,7 +165,7 @@ impl Kv {
     }
 
     /// Keeps room for what a write is going to read for its answer; refused where it does not fit, as it cannot be later.
-    async fn with_room(&self, request: Command) -> Result<(Command, Option<Charge>), Error> {
+    async fn with_room(&self, request: Command) -> Result<(Command, Charge), Error> {
         self.store.authorize(&request).await?;
         let request = Arc::new(request);
         let asked = Arc::clone(&request);
@@ -173,7 +174,7 @@ impl Kv {
             Ok(view.room().promise())
         };
         let room = self.read_pool.walk(&self.store, Store::served_view, admit).await?;
-        Ok((Arc::unwrap_or_clone(request), Some(room)))
+        Ok((Arc::unwrap_or_clone(request), room))
     }
 
     async fn write_txn(&self, request: pb::TxnRequest) -> Result<Read<pb::TxnResponse>, Error> {
@@ -193,10 +194,34 @@ impl Kv {
         Ok(response)
     }
 
-    /// Answers a request that [`mvcc::is_list`], except for the header.
-    pub async fn answer_list(&self, request: pb::RangeRequest) -> Result<Read<mvcc::List>, Status> {
-        let read = self.read_range(request, |view, request| mvcc::list(view, &view.state, request));
-        read.await.map_err(Into::into)
+    /// Responds to a request that [`mvcc::is_list`], except for the header. The keys beyond `head_bytes` are read while they are sent.
+    pub(super) async fn answer_list(
+        &self,
+        request: pb::RangeRequest,
+        head_bytes: RangeInclusive<usize>,
+    ) -> Result<Read<(mvcc::List, Option<Tail>)>, Status> {
+        let read = self.read_range(request, move |view, request| {
+            let (list, tail) = mvcc::list_head(view, &view.state, request, head_bytes.clone())?;
+            Ok((list, tail.map(|tail| Box::new((view.fork(), tail)))))
+        });
+        let spawn = |(view, tail)| Tail::spawn(self.store.clone(), self.read_pool.clone(), view, tail);
+        Ok(read.await?.map(|(list, tail)| (list, tail.map(|tail| spawn(*tail)))))
+    }
+
+    pub(super) async fn answer_stream(
+        &self,
+        request: pb::RangeRequest,
+    ) -> Result<impl Stream<Item = Result<Read<pb::RangeStreamResponse>, Status>> + use<>, Status> {
+        range_stream::check(&request)?;
+        if !request.serializable {
+            let confirmed = self.store.linearizable().await;
+            confirmed.map_err(|error| match error {
+                Error::NoConnection => elsewhere::refuse(elsewhere::RANGE_STREAM, elsewhere::BEHIND),
+                error => error.into(),
+            })?;
+        }
+        self.metrics.mvcc.ranges.inc();
+        Ok(range_stream::stream(self.store.clone(), self.read_pool.clone(), request))
     }
 
     /// Answers a request that [`mvcc::is_point`], except for the header.
@@ -255,18 +280,7 @@ impl kv_server::Kv for Kv {
         &self,
         request: Request<pb::RangeRequest>,
     ) -> Result<Response<Self::RangeStreamStream>, Status> {
-        let request = request.into_inner();
-        range_stream::check(&request)?;
-        if !request.serializable {
-            let confirmed = self.store.linearizable().await;
-            confirmed.map_err(|error| match error {
-                Error::NoConnection => elsewhere::refuse(elsewhere::RANGE_STREAM, elsewhere::BEHIND),
-                error => error.into(),
-            })?;
-        }
-        self.metrics.mvcc.ranges.inc();
-        let stream = range_stream::stream(self.store.clone(), self.read_pool.clone(), request);
-        Ok(Response::new(Box::pin(stream)))
+        Ok(Response::new(Box::pin(self.answer_stream(request.into_inner()).await?.map_ok(|read| read.answer))))
     }
 
     async fn put(&self, request: Request<pb::PutRequest>) -> Result<Response<pb::PutResponse>, Status> {

@@ -1,7 +1,7 @@
 //! Sends a list in the pieces in which it was read (`quorate_core::mvcc::list`): they are neither joined nor copied.
 
 use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::vec;
 
 use bytes::{BufMut, Bytes, BytesMut};
@@ -9,13 +9,15 @@ use http::header::CONTENT_TYPE;
 use http::{HeaderValue, Response};
 use hyper::body::{Body as HttpBody, Frame};
 use prost::Message;
+use quorate_api::Error;
 use quorate_api::etcdserverpb::{RangeResponse, ResponseHeader};
 use quorate_core::mvcc::List;
 use tonic::Status;
 use tonic::body::Body;
 
-use super::direct::{PREFIX_BYTES, prefix, success};
+use super::direct::{PREFIX_BYTES, failure, prefix, success};
 use super::held::Read;
+use super::list_tail::Tail;
 use crate::memory::Charge;
 
 /// Shorter answers are joined, because a frame of HTTP/2 for each piece would cost more. This includes all reads that are too small to have
@@ -26,24 +28,24 @@ const JOINED_BYTES_MAX: usize = 80 << 10;
 ///
 /// # Errors
 /// It is longer than a message of gRPC can be.
-pub(super) fn respond(header: ResponseHeader, list: Read<List>) -> Result<Response<Body>, Status> {
-    let (List { kvs, more, count, revision: _ }, charge) = list.into_parts();
+pub(super) fn respond(header: ResponseHeader, list: Read<(List, Option<Tail>)>) -> Result<Response<Body>, Status> {
+    let ((List { kvs, more, count, revision: _ }, tail), charge) = list.into_parts();
     // A message may be written in parts, one after the other.
     let head = RangeResponse { header: Some(header), ..Default::default() };
-    let tail = RangeResponse { more, count, ..Default::default() };
-    let bytes = head.encoded_len() + kvs.iter().map(Bytes::len).sum::<usize>() + tail.encoded_len();
-    let is_joined = bytes <= JOINED_BYTES_MAX;
+    let end = RangeResponse { more, count, ..Default::default() };
+    let bytes = head.encoded_len() + kvs.iter().map(Bytes::len).sum::<usize>() + end.encoded_len();
+    let is_joined = bytes <= JOINED_BYTES_MAX && tail.is_none();
     let mut first = BytesMut::with_capacity(PREFIX_BYTES + if is_joined { bytes } else { head.encoded_len() });
-    first.put_slice(&prefix(bytes)?);
+    first.put_slice(&prefix(bytes + tail.as_ref().map_or(0, |tail| tail.bytes))?);
     head.encode_raw(&mut first);
     let pieces = if is_joined {
         kvs.iter().for_each(|piece| first.put_slice(piece));
-        tail.encode_raw(&mut first);
+        end.encode_raw(&mut first);
         vec![first.freeze()]
     } else {
-        [first.freeze()].into_iter().chain(kvs).chain([tail.encode_to_vec().into()]).collect()
+        [first.freeze()].into_iter().chain(kvs).chain([end.encode_to_vec().into()]).collect()
     };
-    let pieces = Pieces { pieces: pieces.into_iter(), left: PREFIX_BYTES + bytes, charge, is_over: false };
+    let pieces = Pieces { pieces: pieces.into_iter(), left: PREFIX_BYTES + bytes, charge, tail, is_over: false };
     let mut response = Response::new(Body::new(pieces));
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
     Ok(response)
@@ -56,6 +58,8 @@ struct Pieces {
     left: usize,
     /// The charge of what was read, if it was much.
     charge: Option<Charge>,
+    /// The keys that precede the last of `pieces`.
+    tail: Option<Tail>,
     is_over: bool,
 }
 
@@ -63,11 +67,24 @@ impl HttpBody for Pieces {
     type Data = Bytes;
     type Error = Status;
 
-    fn poll_frame(self: Pin<&mut Self>, _context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+    fn poll_frame(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         let this = self.get_mut();
         // The connection counts a piece as soon as it has it, so there is no moment in which nobody does.
         if let Some(charge) = &this.charge {
             charge.set(this.left);
+        }
+        if let Some(tail) = this.tail.as_mut().filter(|tail| tail.bytes > 0 && this.pieces.len() == 1) {
+            let frame = match ready!(tail.pieces.poll_recv(context)).unwrap_or(Err(Error::Timeout)) {
+                Ok(piece) => {
+                    tail.bytes -= piece.answer.len();
+                    Frame::data(piece.answer)
+                }
+                Err(error) => {
+                    (this.pieces, this.is_over) = (vec::IntoIter::default(), true);
+                    Frame::trailers(failure(&error.into()))
+                }
+            };
+            return Poll::Ready(Some(Ok(frame)));
         }
         if let Some(piece) = this.pieces.next() {
             this.left -= piece.len();
@@ -95,10 +112,10 @@ mod tests {
     }
 
     /// As `quorate_core::mvcc::list` has it, with so many keys in a piece.
-    fn read(kvs: &[KeyValue], keys: usize, charge: Option<Charge>) -> Read<List> {
+    fn read(kvs: &[KeyValue], keys: usize, charge: Option<Charge>) -> Read<(List, Option<Tail>)> {
         let piece = |kvs: &[KeyValue]| RangeResponse { kvs: kvs.to_vec(), ..Default::default() }.encode_to_vec().into();
         let list = List { kvs: kvs.chunks(keys).map(piece).collect(), more: true, count: 9_000, revision: 5 };
-        Read::new(list, charge)
+        Read::new((list, None), charge)
     }
 
     #[tokio::test]

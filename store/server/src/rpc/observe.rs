@@ -266,9 +266,7 @@ impl Body for Outbound {
 
 /// The end of a stream whose time limit has passed.
 fn late() -> tonic::body::Body {
-    let mut trailers = HeaderMap::new();
-    let status = super::router::late();
-    status.add_header(&mut trailers).expect("its text fits into a header");
+    let trailers = super::direct::failure(&super::router::late());
     let last: Result<Frame<Bytes>, Status> = Ok(Frame::trailers(trailers));
     tonic::body::Body::new(StreamBody::new(tokio_stream::once(last)))
 }

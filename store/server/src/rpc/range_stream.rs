@@ -13,6 +13,7 @@ use quorate_core::auth::{Auth, Caller};
 use quorate_core::{mvcc, validate};
 use tonic::Status;
 
+use super::held::Read;
 use super::read_pool::ReadPool;
 use crate::access::Credentials;
 use crate::store::Store;
@@ -23,6 +24,8 @@ const FIRST_KEYS: i64 = 10;
 /// A message ends when it holds so many bytes: thousands of large values may follow as many small ones, by which the number of keys was chosen. The
 /// first message has all its keys, however large they are by default.
 const MESSAGE_BYTES_MAX: usize = 16 << 20;
+/// The same as a fraction of a small budget.
+const MESSAGE_PART: usize = 32;
 
 /// Refuses what this call does not do.
 ///
@@ -65,7 +68,7 @@ pub fn stream(
     store: Store,
     read_pool: ReadPool,
     request: pb::RangeRequest,
-) -> impl Stream<Item = Result<pb::RangeStreamResponse, Status>> {
+) -> impl Stream<Item = Result<Read<pb::RangeStreamResponse>, Status>> {
     let left = Some(request.limit).filter(|limit| *limit > 0);
     // A negative limit is none, and to etcd one message then.
     let chunk_keys = if request.limit < 0 { i64::MAX } else { FIRST_KEYS };
@@ -77,12 +80,12 @@ pub fn stream(
             return Ok(None);
         }
         let response = progress.next().await?;
-        Ok(Some((pb::RangeStreamResponse { range_response: Some(response) }, progress)))
+        Ok(Some((response.map(|range| pb::RangeStreamResponse { range_response: Some(range) }), progress)))
     })
 }
 
 impl Progress {
-    async fn next(&mut self) -> Result<pb::RangeResponse, Error> {
+    async fn next(&mut self) -> Result<Read<pb::RangeResponse>, Error> {
         let mut request = self.request.clone();
         request.limit = self.left.map_or(self.chunk_keys, |left| left.min(self.chunk_keys));
         // Only the last message has the total. When it ends the list, nothing is left to be counted.
@@ -90,14 +93,14 @@ impl Progress {
         // Each chunk is a read of its own: a permission that is taken ends the stream.
         let check = |auth: &Auth, caller: &Caller| auth.permit_read(caller, &request.key, &request.range_end);
         let permit = self.store.permit_as(&self.credentials, check).await?;
-        // It is counted until it is handed over, which is when it is encoded.
-        let mut read = self
+        let bytes_max = (self.store.budget().bytes_max() / MESSAGE_PART).clamp(1, MESSAGE_BYTES_MAX);
+        let read = self
             .read_pool
             .answer(&self.store, Store::served_view, move |view| {
-                mvcc::range_part(view, &view.state, &request, MESSAGE_BYTES_MAX, may_leave_keys)
+                mvcc::range_part(view, &view.state, &request, bytes_max, may_leave_keys)
             })
             .await?;
-        let mut response = std::mem::take(&mut read.answer);
+        let (mut response, charge) = read.into_parts();
         permit.confirm(&self.store)?;
         if self.revision == 0 {
             self.revision = response.header.as_ref().map_or(0, |header| header.revision);
@@ -119,7 +122,7 @@ impl Progress {
             self.resize(response.encoded_len());
             response = pb::RangeResponse { kvs: response.kvs, ..Default::default() };
         }
-        Ok(response)
+        Ok(Read::new(response, charge))
     }
 
     fn go_on_after(&mut self, key: &Bytes) {

@@ -36,6 +36,12 @@ impl ReadPool {
         ReadPool { walks: Arc::new(Semaphore::new(cores * WALKS_PER_CORE)), again: Arc::default() }
     }
 
+    /// Runs a read that has its snapshot and its memory.
+    pub(super) async fn run<T: Send + 'static>(&self, read: impl FnOnce() -> T + Send + 'static) -> Result<T, Error> {
+        let _permit = self.walks.acquire().await.expect("it is never closed");
+        tokio::task::spawn_blocking(read).await.map_err(|_| Error::Stopped)
+    }
+
     /// Runs a read on a snapshot that is taken when its turn comes. If others hold the memory that it needs, it is repeated for a bounded time.
     ///
     /// # Errors

@@ -161,8 +161,9 @@ impl Router {
             return refuse(observation, &status, body);
         }
         let (share, is_always_admitted) = (Share::current(), is_always_admitted(path));
-        // The limit on streams bounds the calls that the budget never rejects.
-        let stream = match share.as_ref().filter(|_| is_always_admitted).cloned().map(Share::open_stream).transpose() {
+        // The calls that the budget never rejects are limited in number.
+        let open = if has_one_request { Share::open_reserved_call } else { Share::open_stream };
+        let stream = match share.as_ref().filter(|_| is_always_admitted).cloned().map(open).transpose() {
             Ok(stream) => stream,
             Err(limit) => return refuse(observation, &Status::resource_exhausted(limit.to_string()), body),
         };
@@ -181,7 +182,10 @@ impl Router {
         let observation = observation.map(|observation| observation.of(remote, held.as_ref()));
         let mut inbound = Inbound::new(body, observation.as_ref(), held.as_ref());
         if is_compressed {
-            inbound = inbound.compressed(self.users.as_ref().map_or(0, message_bytes_max));
+            inbound = match self.users.as_ref().filter(|_| parts.headers["grpc-encoding"] == "gzip") {
+                Some(store) => inbound.compressed(message_bytes_max(store)),
+                None => inbound.encoded(),
+            };
         }
         let patience = if named.timeout { patience(&parts.headers) } else { None };
         // The name in a client's certificate is among the extensions.

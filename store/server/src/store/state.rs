@@ -157,6 +157,11 @@ impl ReadView {
         ReadView { snapshot: self.snapshot.past_the_cache(), ..self }
     }
 
+    /// Another view of the same snapshot, which has read nothing yet.
+    pub(crate) fn fork(&self) -> ReadView {
+        ReadView { snapshot: self.snapshot.clone(), state: self.state, room: self.room.fork() }
+    }
+
     /// As it is, with the room that watchers have.
     pub fn for_watchers(self) -> ReadView {
         ReadView { room: self.room.for_watchers(), ..self }

@@ -24,7 +24,7 @@ use super::outbox::{Outbox, Responses, outbox};
 use super::seldom::Seldom;
 use super::source::{Failed, Member};
 use super::{Hub, Source, WatchHub, lock};
-use crate::memory::{Counter, Part, Share, Tally};
+use crate::memory::{Part, Share, Watchers};
 
 /// How long a read of the log waits that found no room, because others hold it.
 const ROOM_AGAIN: Duration = Duration::from_millis(500);
@@ -58,7 +58,7 @@ impl WatchHub {
             seldom: Seldom::new(),
             counted: Counted::default(),
             read_due: None,
-            watchers: Share::current().map(|share| share.tally(Counter::Watchers, 0)),
+            watchers: Share::current().map(Watchers::new),
             lull: Lull::default(),
             turn: None,
         };
@@ -138,7 +138,7 @@ struct Task<S: Source> {
     /// As it stands in the hub's counters.
     counted: Counted,
     /// Its part of the watchers of the connection.
-    watchers: Option<Tally>,
+    watchers: Option<Watchers>,
     /// The log is not read before it.
     read_due: Option<Instant>,
     lull: Lull,
@@ -222,8 +222,7 @@ impl<S: Source> Task<S> {
             }
         };
         if let Some(tally) = self.watchers.as_mut().filter(|_| before.watchers != watchers) {
-            // Each KiB of keys counts as another watcher.
-            tally.set(watchers + (stream.key_bytes() >> 10));
+            tally.set(watchers, stream.key_bytes());
         }
         let hub = &self.member.hub;
         change(&hub.counters.watchers, before.watchers, now.watchers);
@@ -445,8 +444,12 @@ impl<S: Source> Task<S> {
             }
         };
         let timer = self.member.hub.send_loop.control.start_timer();
-        let creates = matches!(request.request_union, Some(pb::watch_request::RequestUnion::CreateRequest(_)));
-        let limit = self.watchers.as_ref().filter(|_| creates).and_then(|tally| tally.share().check_watchers().err());
+        let limit = match (&request.request_union, &self.watchers) {
+            (Some(pb::watch_request::RequestUnion::CreateRequest(create)), Some(watchers)) => {
+                watchers.share().check_watchers(create.key.len() + create.range_end.len()).err()
+            }
+            _ => None,
+        };
         let handled = match limit.map_or(authorized, |limit| Err(Error::Unmapped(limit.to_string()))) {
             Ok(user) => {
                 let handled = self.session.handle(&self.member, request);

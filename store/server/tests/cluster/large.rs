@@ -148,7 +148,7 @@ async fn an_answer_that_does_not_fit_is_refused_before_anything_is_changed_and_t
     let writes = pb::TxnRequest { success: ranges.chain([put]).collect(), ..Default::default() };
     let previous = pb::DeleteRangeRequest { prev_kv: true, ..all() };
     for refused in [
-        member.kv().range(range.clone()).await.map(drop),
+        member.kv().range(pb::RangeRequest { sort_order: SortOrder::Descend.into(), ..range.clone() }).await.map(drop),
         member.kv().txn(reads).await.map(drop),
         member.kv().txn(writes).await.map(drop),
         member.kv().delete_range(previous).await.map(drop),

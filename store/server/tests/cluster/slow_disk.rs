@@ -80,8 +80,8 @@ async fn cluster_with_slow_disks(folder: &Path) -> (Vec<Member>, PathBuf) {
 }
 
 #[tokio::test]
-async fn more_writes_than_slow_disks_can_queue_are_refused_and_nobody_is_elected() {
-    /// Of 200 KiB each: twice what the queue of proposals holds. Larger ones would wait in the client instead.
+async fn more_writes_than_slow_disks_can_queue_wait_and_cause_no_election() {
+    /// Of 200 KiB each: twice what the queue of proposals holds.
     const PUTS: usize = 1_280;
     let folder = tempfile::tempdir().unwrap();
     let (members, slow) = cluster_with_slow_disks(folder.path()).await;
@@ -92,24 +92,20 @@ async fn more_writes_than_slow_disks_can_queue_are_refused_and_nobody_is_elected
     let put = |number: usize| {
         let put = pb::PutRequest { key: number.to_string().into(), value: value.clone(), ..Default::default() };
         let mut kv = kv.clone();
-        async move { (number, kv.put(put).await) }
+        async move { kv.put(put).await }
     };
     let mut puts: FuturesUnordered<_> = (0..PUTS).map(put).collect();
-    let refused = loop {
-        let (number, answer) = puts.next().await.expect("the queue has taken all");
-        match answer {
-            Err(status) if status.message() == "etcdserver: too many requests" => break number,
-            // A slow machine needs longer for the first ones than their clients wait.
-            Err(status) => assert!(status.message().contains("timed out"), "{status}"),
-            Ok(_) => {}
+    while let Some(response) = puts.next().await {
+        // A slow machine may need longer for a put than the member waits.
+        assert!(response.as_ref().err().is_none_or(|status| status.message().contains("timed out")), "{response:?}");
+        if puts.len() == PUTS / 2 {
+            break;
         }
-    };
+    }
     drop(puts);
     std::fs::remove_file(&slow).unwrap();
 
     members[0].put("after", "v").await;
-    let get = pb::RangeRequest { key: refused.to_string().into(), count_only: true, ..Default::default() };
-    assert_eq!(members[0].kv().range(get).await.unwrap().into_inner().count, 0, "what is refused has no effect");
     let after = members[0].until(|_| true).await;
     assert_eq!((after.leader_id, after.term), (before.leader_id, before.term), "{}", members[0].log());
 }

@@ -372,22 +372,24 @@ async fn a_list_gets_the_memory_that_a_stalled_client_holds() {
     const ANSWERS: &str = "quorate_memory_charged_bytes{part=\"answers\"}";
     const MIB: i64 = 1 << 20;
     let server = Server::quorate(&["--memory-budget-bytes=16777216"]);
-    // A client that takes no more than this of an answer before it reads on.
     let endpoint = Endpoint::try_from(format!("http://{}", server.address())).unwrap();
-    let slow = endpoint.initial_stream_window_size(65_535).connect().await.unwrap();
+    let slow = endpoint.initial_stream_window_size(0).connect().await.unwrap();
     let mut client = Client::connect(&server.address()).await;
     let value = "x".repeat(1 << 20);
     for i in 0..7 {
         client.put(&format!("k{i}"), &value).await;
     }
-    let all = pb::RangeRequest { key: bytes("k"), range_end: bytes("l"), ..Default::default() };
-    let held = Client::over(slow).kv.range_stream(all.clone()).await.unwrap();
+    // A list in this order is held as a whole.
+    let sort_order = pb::range_request::SortOrder::Descend.into();
+    let all = pb::RangeRequest { key: bytes("k"), range_end: bytes("l"), sort_order, ..Default::default() };
+    let request = all.clone();
+    let held = tokio::spawn(async move { Client::over(slow).kv.range(request).await });
     // While the answer is read it counts twice, which is an even number of MiB.
     while !(7 * MIB..8 * MIB).contains(&metric(&server, ANSWERS).await) {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     assert_eq!(client.kv.range(all).await.unwrap().into_inner().kvs.len(), 7);
-    assert!(held.into_inner().message().await.is_err(), "its connection is closed");
+    assert!(held.await.unwrap().is_err(), "its connection is closed");
 }
 
 /// As an API server of Kubernetes lists its secrets: those of Helm's releases are a thousand times as large as others.

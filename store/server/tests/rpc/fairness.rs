@@ -131,7 +131,7 @@ async fn unfinished_requests_give_way_to_others_in_every_protocol() {
         streams.push(stream);
     }
     until_at_least(&server, REQUESTS, 2 * MIB).await;
-    for path in ["/etcdserverpb.KV/Put", "/etcdserverpb.Watch/Watch"].repeat(3) {
+    for path in ["/etcdserverpb.KV/Put", "/etcdserverpb.Watch/Watch"].repeat(12) {
         let mut call = Call::open(&server.address(), path).await;
         call.send(&[0, 0, 0x1f, 0, 0]).await;
         calls.push(call);
@@ -240,4 +240,51 @@ async fn unread_responses_of_small_reads_are_charged_and_hold_back_further_ones(
     until_at_least(&server, RESPONSES, 15 * MIB).await;
     assert!(metric(&server, RESPONSES).await < 20 << 20);
     assert_eq!(client.get("large").await.kvs[0].value.len(), MIB);
+}
+
+/// Writes this many keys of 1 MiB, and returns the request for all of them.
+async fn large_keys(client: &mut Client, count: usize) -> pb::RangeRequest {
+    for key in 0..count {
+        client.kv.put(pb::PutRequest { key: format!("k{key:03}").into(), ..large_put() }).await.unwrap();
+    }
+    pb::RangeRequest { key: "k".into(), range_end: "l".into(), ..Default::default() }
+}
+
+#[tokio::test]
+async fn a_list_above_the_budget_is_served_from_one_snapshot_and_blocks_no_other() {
+    let (server, mut client) = start().await;
+    let all = large_keys(&mut client, 70).await;
+    let endpoint = Endpoint::try_from(format!("http://{}", server.address())).unwrap();
+    // As a stream, the response is read only when the test asks for it.
+    let mut paused = tonic::client::Grpc::new(endpoint.connect().await.unwrap()).max_decoding_message_size(usize::MAX);
+    paused.ready().await.unwrap();
+    let (path, codec) = ("/etcdserverpb.KV/Range".parse().unwrap(), tonic_prost::ProstCodec::default());
+    let mut paused = paused.server_streaming(tonic::Request::new(all.clone()), path, codec).await.unwrap().into_inner();
+
+    let mut kv = client.kv.clone().max_decoding_message_size(usize::MAX);
+    let page = kv.range(pb::RangeRequest { limit: 69, ..all.clone() }).await.unwrap().into_inner();
+    assert_eq!((page.kvs.len(), page.more, page.count), (69, true, 70));
+    assert!(metric(&server, RESPONSES).await < 8 << 20);
+    let delete = pb::DeleteRangeRequest { key: all.key, range_end: all.range_end, prev_kv: false };
+    let revision = kv.delete_range(delete).await.unwrap().into_inner().header.unwrap().revision;
+    kv.compact(pb::CompactionRequest { revision, physical: true }).await.unwrap();
+    client.maintenance.defragment(pb::DefragmentRequest {}).await.unwrap();
+
+    let list: pb::RangeResponse = paused.message().await.unwrap().unwrap();
+    assert!(list.kvs.len() == 70 && list.kvs[..69] == page.kvs && list.kvs[69].value == large_put().value);
+    assert_bounded(&server);
+}
+
+#[tokio::test]
+async fn a_burst_of_range_streams_is_served_in_bounded_memory() {
+    let (server, mut client) = start().await;
+    let all = large_keys(&mut client, 12).await;
+    let keys = async |number: usize| {
+        let kv = Client::connect(&server.address()).await.kv;
+        let mut kv = if number < 20 { kv.send_compressed(tonic::codec::CompressionEncoding::Gzip) } else { kv };
+        let messages = kv.range_stream(all.clone()).await.unwrap().into_inner();
+        messages.fold(0, async |keys, message| keys + message.unwrap().range_response.unwrap().kvs.len()).await
+    };
+    assert_eq!(join_all((0..40).map(keys)).await, [12; 40]);
+    assert_bounded(&server);
 }

@@ -220,12 +220,21 @@ fn listed(store: &Store, range: &pb::RangeRequest, list: List) -> Result<pb::Ran
     Ok(pb::RangeResponse { header, kvs, more: list.more, count: list.count })
 }
 
+fn list_in_parts(view: &dyn View, state: &State, range: &pb::RangeRequest) -> Result<mvcc::List, mvcc::Error> {
+    let (mut list, mut tail) = mvcc::list_head(view, state, range, 1..=1)?;
+    while let Some(tail) = tail.as_mut().filter(|tail| tail.bytes() > 0) {
+        list.kvs.push(tail.read(view, state, 20)?);
+    }
+    Ok(list)
+}
+
 fn check_reads(store: &Store, model: &Model, ranges: &[pb::RangeRequest]) {
     for range in ranges {
         let ours = store.range(range.clone()).map_err(|error| error.for_client().unwrap());
         assert_eq!(ours, model.range(range), "{range:?}");
         if mvcc::is_list(range) {
             assert_eq!(listed(store, range, mvcc::list), ours, "{range:?}");
+            assert_eq!(listed(store, range, list_in_parts), ours, "{range:?}");
         }
         if mvcc::is_point(range) {
             assert_eq!(listed(store, range, mvcc::point), ours, "{range:?}");
