@@ -399,6 +399,20 @@ pub async fn highest_revision(place: &Place) -> Result<i64, Error> {
     Ok(highest)
 }
 
+/// The sorted names of the backups of all clusters in this destination, including encrypted ones.
+///
+/// # Errors
+/// The destination cannot be listed.
+pub async fn backup_names(place: &Place) -> Result<Vec<String>, Error> {
+    let mut names = Vec::new();
+    for folder in place.folders().await?.iter().filter(|name| Folder::parse(name).is_some()) {
+        names.extend(place.list(&format!("{folder}/full")).await?.into_iter().map(|found| found.name));
+    }
+    names.retain(|name| Manifest::read_name(name).is_some());
+    names.sort();
+    Ok(names)
+}
+
 /// The revision in the name of a backup; 0 if it is not such a name.
 fn revision_of(name: &str) -> i64 {
     Manifest::read_name(name).map_or(0, |(_, revision)| revision)

@@ -4,6 +4,7 @@
 mod changes;
 mod create;
 mod follow;
+mod inventory;
 mod prune;
 mod report;
 mod restore;

@@ -166,7 +166,7 @@ impl Made {
         with_deleted(self.object(), deleted).finish()
     }
 
-    fn object(&self) -> Object {
+    pub(crate) fn object(&self) -> Object {
         let Created { archive, name, manifest, parts_written, bytes_written } = &self.created;
         let object = Object::new().always("name", string(name)).always("cluster", string(archive.cluster()));
         numbers(object, manifest)

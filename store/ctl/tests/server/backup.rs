@@ -340,6 +340,8 @@ fn a_program_reads_what_came_of_it_and_etcds_own_snapshot_is_restored_once() {
     server.output(&["put", "a", "3"]);
     place.done(&server, &["create", "--keep=1", &report]);
     assert_eq!(reported()["deleted"], serde_json::json!([made["name"]]), "the last verified one stays");
+    let inventory = &reported()["inventory"];
+    assert_eq!(inventory["newest"], serde_json::json!([inventory["oldest"], reported()["name"]]));
     assert!(snapshot.refused(&server, &restore).contains("is missing in file://"), "it went with its backup");
 }
 

@@ -54,6 +54,7 @@ fn following_tells_how_far_it_is_and_ends_when_its_credentials_are_refused() {
     server.output(&["put", "a", "shipped"]);
     let newest: i64 = revision(&server).parse().unwrap();
     await_answer(&address, "/status", |_, said| said["revision"] == newest && said["behindRevisions"] == 0);
+    await_answer(&address, "/status", |_, said| said["inventory"]["oldest"].is_string());
 
     s3.restart("another");
     server.output(&["put", "a", "refused"]);

@@ -14,14 +14,15 @@ use quorate_backup::owner::{refuse_other, refuse_taken};
 use quorate_backup::{Key, Place, Retention};
 use tonic::{Code, Streaming};
 
+use super::inventory::Inventory;
 use super::prune::{KEEP, KEEP_FOR, prune_archive, retention};
 use super::source::{Source, cut_off};
-use super::{Context, changes, opened, snapshot};
+use super::{Context, changes, opened, report, snapshot};
 use crate::Error;
 use crate::client::{Client, Options};
 use crate::flags::{Flag, Kind, flag};
 use crate::go::number::size;
-use crate::render::backup::Made;
+use crate::render::backup::{Made, with_deleted};
 
 const ETCD_SNAPSHOT: Flag = flag(
     "etcd-snapshot",
@@ -78,7 +79,8 @@ pub async fn run(context: &Context) -> Result<String, Error> {
     context.print(&made)?;
     let is_thinned_out = retention != Retention::default();
     let deleted = if is_thinned_out { prune_archive(&archive, retention).await? } else { Vec::new() };
-    Ok(made.report(&deleted))
+    let inventory = if report::is_wanted(context) { Inventory::list(&place).await } else { None };
+    Ok(with_deleted(made.object(), &deleted).optional("inventory", inventory.as_ref().map(Inventory::json)).finish())
 }
 
 /// Deletes what is not kept any more from a place that is full. The next attempt may find room then; otherwise a lower `--keep` would never free any.

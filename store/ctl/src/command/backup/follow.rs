@@ -116,6 +116,7 @@ pub async fn run(context: &Context) -> Result<(), Error> {
     let is_watched = !address.is_empty();
     if is_watched {
         tokio::spawn(status::serve(status::listen(address).await?, told.clone()));
+        tokio::spawn(status::list_backups(place.clone(), told.clone()));
     }
     let options = context.settings.client.clone();
     let mut signals = Signals::listen()?;

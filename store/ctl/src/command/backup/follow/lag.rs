@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 
 use jiff::Timestamp;
 
+use crate::command::backup::inventory::Inventory;
 use crate::go::json::Object;
 
 /// Moments that are remembered until everything is in the place that the cluster had then. While there are so many, later ones are left out.
@@ -31,6 +32,8 @@ pub struct Lag {
     is_backed_up: bool,
     /// Why it does not go on: a word that never changes, and a text.
     trouble: Option<(&'static str, String)>,
+    /// The last listing of the destination.
+    pub(super) inventory: Option<Inventory>,
 }
 
 impl Lag {
@@ -135,6 +138,7 @@ impl Lag {
             .optional("behindSeconds", self.seconds(now))
             .text("reason", reason)
             .text("message", text)
+            .optional("inventory", self.inventory.as_ref().map(Inventory::json))
             .finish()
     }
 }

@@ -15,11 +15,13 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use jiff::Timestamp;
+use quorate_backup::Place;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use super::lag::Lag;
+use crate::command::backup::inventory::Inventory;
 
 /// Clients that are answered at the same time; others wait.
 const CLIENTS_MAX: usize = 16;
@@ -27,6 +29,8 @@ const CLIENTS_MAX: usize = 16;
 const CLIENT_PATIENCE: Duration = Duration::from_secs(5);
 /// Pause after a connection could not be accepted.
 const PAUSE: Duration = Duration::from_secs(1);
+/// Time between two listings of the backups. Buckets charge for each.
+const INVENTORY_INTERVAL: Duration = Duration::from_secs(60);
 
 /// What `follow` writes and its watchers read.
 #[derive(Debug, Clone, Default)]
@@ -46,6 +50,15 @@ pub async fn listen(address: &str) -> io::Result<TcpListener> {
         return Ok(listener);
     }
     TcpListener::bind(address).await
+}
+
+/// Keeps the inventory in the status current until the process exits.
+pub(super) async fn list_backups(place: Arc<Place>, told: Told) {
+    loop {
+        let inventory = Inventory::list(&place).await;
+        told.lag().inventory = inventory;
+        sleep(INVENTORY_INTERVAL).await;
+    }
 }
 
 /// Answers for ever.
