@@ -93,7 +93,7 @@ spec:
                         type: string
                         x-kubernetes-validations:
                         - message: prefix must be parts of letters, digits, '.', '_', '=' and '-' with '/' between them, such as team/main
-                          rule: self.matches('^[A-Za-z0-9._=-]+(/[A-Za-z0-9._=-]+)*$')
+                          rule: self.matches('^/?[A-Za-z0-9._=-]+(/[A-Za-z0-9._=-]+)*/?$')
                     required:
                     - account
                     - container
@@ -143,7 +143,7 @@ spec:
                         type: string
                         x-kubernetes-validations:
                         - message: prefix must be parts of letters, digits, '.', '_', '=' and '-' with '/' between them, such as team/main
-                          rule: self.matches('^[A-Za-z0-9._=-]+(/[A-Za-z0-9._=-]+)*$')
+                          rule: self.matches('^/?[A-Za-z0-9._=-]+(/[A-Za-z0-9._=-]+)*/?$')
                     required:
                     - bucket
                     type: object
@@ -158,6 +158,78 @@ spec:
                           memory: 256Mi
                     description: The pods that make, verify and restore backups.
                     properties:
+                      annotations:
+                        additionalProperties:
+                          maxLength: 16384
+                          type: string
+                        description: Additional annotations. They override the operator's defaults for service meshes and the cluster autoscaler.
+                        maxProperties: 32
+                        type: object
+                        x-kubernetes-validations:
+                        - message: destination.pods.annotations must not begin with quorate.io/, which the operator sets
+                          rule: self.all(key, !key.startsWith('quorate.io/'))
+                      env:
+                        description: Environment variables, such as HTTPS_PROXY or QUORATECTL_USER. They override credentialsSecret, but not fields such as s3.region.
+                        items:
+                          description: An environment variable, as in a container.
+                          properties:
+                            name:
+                              description: Name of the variable.
+                              maxLength: 128
+                              minLength: 1
+                              type: string
+                            value:
+                              description: Literal value.
+                              maxLength: 4096
+                              type: string
+                            valueFrom:
+                              description: Source of the value, instead of a literal.
+                              properties:
+                                configMapKeyRef:
+                                  description: Selects a key from a ConfigMap.
+                                  properties:
+                                    key:
+                                      description: The key to select.
+                                      maxLength: 512
+                                      type: string
+                                    name:
+                                      description: 'Name of the referent. This field is effectively required, but due to backwards compatibility is allowed to be empty. Instances of this type with an empty value here are almost certainly wrong. More info: https://kubernetes.io/docs/concepts/overview/working-with-objects/names/#names'
+                                      maxLength: 512
+                                      type: string
+                                    optional:
+                                      description: Specify whether the ConfigMap or its key must be defined
+                                      type: boolean
+                                  required:
+                                  - key
+                                  - name
+                                  type: object
+                                secretKeyRef:
+                                  description: SecretKeySelector selects a key of a Secret.
+                                  properties:
+                                    key:
+                                      description: The key of the secret to select from.  Must be a valid secret key.
+                                      maxLength: 512
+                                      type: string
+                                    name:
+                                      description: 'Name of the referent. This field is effectively required, but due to backwards compatibility is allowed to be empty. Instances of this type with an empty value here are almost certainly wrong. More info: https://kubernetes.io/docs/concepts/overview/working-with-objects/names/#names'
+                                      maxLength: 512
+                                      type: string
+                                    optional:
+                                      description: Specify whether the Secret or its key must be defined
+                                      type: boolean
+                                  required:
+                                  - key
+                                  - name
+                                  type: object
+                              type: object
+                          required:
+                          - name
+                          type: object
+                        maxItems: 64
+                        type: array
+                        x-kubernetes-list-map-keys:
+                        - name
+                        x-kubernetes-list-type: map
                       labels:
                         additionalProperties:
                           maxLength: 512
@@ -167,8 +239,8 @@ spec:
                         maxProperties: 32
                         type: object
                         x-kubernetes-validations:
-                        - message: destination.pods.labels must not begin with quorate.io/ or app.kubernetes.io/, which the operator sets
-                          rule: self.all(key, !key.startsWith('quorate.io/') && !key.startsWith('app.kubernetes.io/'))
+                        - message: destination.pods.labels must not begin with quorate.io/ or be app.kubernetes.io/managed-by or app.kubernetes.io/component, which the operator sets
+                          rule: self.all(key, !key.startsWith('quorate.io/') && !(key in ['app.kubernetes.io/managed-by', 'app.kubernetes.io/component']))
                       resources:
                         default:
                           limits:
@@ -179,34 +251,70 @@ spec:
                         description: Requests and limits of the container.
                         properties:
                           limits:
-                            additionalProperties:
-                              maxLength: 32
-                              x-kubernetes-int-or-string: true
                             default: {}
                             description: What the container may use at most.
                             maxProperties: 8
+                            properties:
+                              cpu:
+                                description: Cores, such as 2, 0.5 or 500m.
+                                maxLength: 32
+                                minimum: 0.0
+                                pattern: ^[+]?([0-9]+([.][0-9]*)?|[.][0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9]+)?$
+                                x-kubernetes-preserve-unknown-fields: true
+                              ephemeral-storage:
+                                description: Bytes, such as 1Gi.
+                                maxLength: 32
+                                x-kubernetes-int-or-string: true
+                                x-kubernetes-validations:
+                                - message: 'pods.resources.limits must hold quantities such as ephemeral-storage: 1Gi'
+                                  rule: isQuantity(string(self))
+                                - message: 'pods.resources.limits.ephemeral-storage must be 0 at least: m means thousandths, and Mi means mebibytes'
+                                  rule: '!isQuantity(string(self)) || quantity(string(self)).compareTo(quantity(''0'')) >= 0'
+                              memory:
+                                description: Bytes, such as 1Gi.
+                                maxLength: 32
+                                x-kubernetes-int-or-string: true
+                                x-kubernetes-validations:
+                                - message: 'pods.resources.limits must hold quantities such as memory: 1Gi'
+                                  rule: isQuantity(string(self))
+                                - message: 'pods.resources.limits.memory must be 1Mi at least: m means thousandths, and Mi means mebibytes'
+                                  rule: '!isQuantity(string(self)) || quantity(string(self)).compareTo(quantity(''1Mi'')) >= 0'
                             type: object
-                            x-kubernetes-validations:
-                            - message: 'pods.resources.limits must hold quantities such as cpu: 2 and memory: 1Gi'
-                              rule: self.all(k, isQuantity(string(self[k])))
-                            - message: 'pods.resources.limits.memory must be 1Mi at least: m means thousandths, and Mi means mebibytes'
-                              rule: '!(''memory'' in self) || !isQuantity(string(self[''memory''])) || quantity(string(self[''memory''])).compareTo(quantity(''1Mi'')) >= 0'
+                            x-kubernetes-preserve-unknown-fields: true
                           requests:
-                            additionalProperties:
-                              maxLength: 32
-                              x-kubernetes-int-or-string: true
                             default: {}
                             description: What the scheduler sets aside.
                             maxProperties: 8
+                            properties:
+                              cpu:
+                                description: Cores, such as 2, 0.5 or 500m.
+                                maxLength: 32
+                                minimum: 0.0
+                                pattern: ^[+]?([0-9]+([.][0-9]*)?|[.][0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9]+)?$
+                                x-kubernetes-preserve-unknown-fields: true
+                              ephemeral-storage:
+                                description: Bytes, such as 1Gi.
+                                maxLength: 32
+                                x-kubernetes-int-or-string: true
+                                x-kubernetes-validations:
+                                - message: 'pods.resources.requests must hold quantities such as ephemeral-storage: 1Gi'
+                                  rule: isQuantity(string(self))
+                                - message: 'pods.resources.requests.ephemeral-storage must be 0 at least: m means thousandths, and Mi means mebibytes'
+                                  rule: '!isQuantity(string(self)) || quantity(string(self)).compareTo(quantity(''0'')) >= 0'
+                              memory:
+                                description: Bytes, such as 1Gi.
+                                maxLength: 32
+                                x-kubernetes-int-or-string: true
+                                x-kubernetes-validations:
+                                - message: 'pods.resources.requests must hold quantities such as memory: 1Gi'
+                                  rule: isQuantity(string(self))
+                                - message: 'pods.resources.requests.memory must be 1Mi at least: m means thousandths, and Mi means mebibytes'
+                                  rule: '!isQuantity(string(self)) || quantity(string(self)).compareTo(quantity(''1Mi'')) >= 0'
                             type: object
-                            x-kubernetes-validations:
-                            - message: 'pods.resources.requests must hold quantities such as cpu: 500m and memory: 1Gi'
-                              rule: self.all(k, isQuantity(string(self[k])))
-                            - message: 'pods.resources.requests.memory must be 1Mi at least: m means thousandths, and Mi means mebibytes'
-                              rule: '!(''memory'' in self) || !isQuantity(string(self[''memory''])) || quantity(string(self[''memory''])).compareTo(quantity(''1Mi'')) >= 0'
+                            x-kubernetes-preserve-unknown-fields: true
                         type: object
                       serviceAccountName:
-                        description: Service account, for clouds that give it credentials; the namespace's default when absent.
+                        description: Service account for workload identity, which applies unless credentialsSecret has keys for the bucket. Defaults to the namespace's default.
                         maxLength: 253
                         minLength: 1
                         type: string
@@ -242,9 +350,9 @@ spec:
                         type: string
                         x-kubernetes-validations:
                         - message: prefix must be parts of letters, digits, '.', '_', '=' and '-' with '/' between them, such as team/main
-                          rule: self.matches('^[A-Za-z0-9._=-]+(/[A-Za-z0-9._=-]+)*$')
+                          rule: self.matches('^/?[A-Za-z0-9._=-]+(/[A-Za-z0-9._=-]+)*/?$')
                       region:
-                        description: Region of the bucket; us-east-1 when absent.
+                        description: Region of the bucket. Defaults to AWS_REGION in the credentials Secret or the environment, and then to us-east-1.
                         maxLength: 64
                         minLength: 1
                         type: string
@@ -290,13 +398,13 @@ spec:
                       rule: self >= 1 && self <= 10000
                 type: object
               schedule:
-                description: The times, in cron's five fields (minute, hour, day of the month, month, day of the week), such as 0 */6 * * *.
+                description: The times, in cron's five fields (minute, hour, day of the month, month, day of the week), such as 0 */6 * * *, or a macro such as @daily.
                 maxLength: 128
-                minLength: 9
+                minLength: 1
                 type: string
                 x-kubernetes-validations:
-                - message: schedule must have five fields as in cron, without seconds, such as 0 */6 * * *
-                  rule: self.matches('^[0-9A-Za-z*,/-]+( [0-9A-Za-z*,/-]+){4}$')
+                - message: schedule must have five fields as in cron, without seconds, such as 0 */6 * * *, or be @hourly, @daily, @weekly, @monthly or @yearly
+                  rule: self.matches('^ *(@(yearly|annually|monthly|weekly|daily|midnight|hourly)|[0-9A-Za-z*?,/-]+( +[0-9A-Za-z*?,/-]+){4}) *$')
               suspend:
                 default: false
                 description: Whether no further backup begins.
@@ -307,6 +415,48 @@ spec:
                 maxLength: 64
                 minLength: 1
                 type: string
+              verification:
+                description: Where each backup is restored for verification. Defaults to spec.backup.verification of the cluster.
+                properties:
+                  emptyDir:
+                    description: Restores on the ephemeral storage of the node. This is the default.
+                    properties:
+                      sizeLimit:
+                        description: Size at which the pod is evicted. Defaults to the size of a member's volume.
+                        maxLength: 32
+                        x-kubernetes-int-or-string: true
+                        x-kubernetes-validations:
+                        - message: verification.emptyDir.sizeLimit must be a positive quantity below 8Ei, such as 10Gi
+                          rule: isQuantity(string(self)) && quantity(string(self)).isGreaterThan(quantity('0')) && quantity(string(self)).isLessThan(quantity('8Ei'))
+                        - message: 'verification.emptyDir.sizeLimit must be at least 1Mi: a plain number is bytes and m is thousandths of a byte; write 500Mi or 10Gi'
+                          optionalOldSelf: true
+                          rule: '!isQuantity(string(self)) || quantity(string(self)).compareTo(quantity(''1Mi'')) >= 0 || oldSelf == optional.of(self)'
+                    type: object
+                  enabled:
+                    default: true
+                    description: Restores each backup and compares its hash with the cluster's. If false, a backup is complete when it is stored. Defaults to true.
+                    type: boolean
+                  size:
+                    description: Size of a temporary PVC. Defaults to the size of a member's volume.
+                    maxLength: 32
+                    x-kubernetes-int-or-string: true
+                    x-kubernetes-validations:
+                    - message: verification.size must be a positive quantity below 8Ei, such as 10Gi
+                      rule: isQuantity(string(self)) && quantity(string(self)).isGreaterThan(quantity('0')) && quantity(string(self)).isLessThan(quantity('8Ei'))
+                    - message: 'verification.size must be at least 1Mi: a plain number is bytes and m is thousandths of a byte; write 500Mi or 10Gi'
+                      optionalOldSelf: true
+                      rule: '!isQuantity(string(self)) || quantity(string(self)).compareTo(quantity(''1Mi'')) >= 0 || oldSelf == optional.of(self)'
+                  storageClassName:
+                    description: |-
+                      Storage class of a temporary PVC. A class with reclaimPolicy Retain leaks a volume with each backup. If only size is set, the
+                      default storage class is used.
+                    maxLength: 253
+                    minLength: 1
+                    type: string
+                type: object
+                x-kubernetes-validations:
+                - message: 'verification.emptyDir cannot be combined with storageClassName or size, which ask for a PVC: use emptyDir.sizeLimit'
+                  rule: '!has(self.emptyDir) || !(has(self.storageClassName) || has(self.size))'
             required:
             - cluster
             - schedule

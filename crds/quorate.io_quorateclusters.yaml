@@ -111,7 +111,7 @@ spec:
                             type: string
                             x-kubernetes-validations:
                             - message: prefix must be parts of letters, digits, '.', '_', '=' and '-' with '/' between them, such as team/main
-                              rule: self.matches('^[A-Za-z0-9._=-]+(/[A-Za-z0-9._=-]+)*$')
+                              rule: self.matches('^/?[A-Za-z0-9._=-]+(/[A-Za-z0-9._=-]+)*/?$')
                         required:
                         - account
                         - container
@@ -161,7 +161,7 @@ spec:
                             type: string
                             x-kubernetes-validations:
                             - message: prefix must be parts of letters, digits, '.', '_', '=' and '-' with '/' between them, such as team/main
-                              rule: self.matches('^[A-Za-z0-9._=-]+(/[A-Za-z0-9._=-]+)*$')
+                              rule: self.matches('^/?[A-Za-z0-9._=-]+(/[A-Za-z0-9._=-]+)*/?$')
                         required:
                         - bucket
                         type: object
@@ -176,6 +176,78 @@ spec:
                               memory: 256Mi
                         description: The pods that make, verify and restore backups.
                         properties:
+                          annotations:
+                            additionalProperties:
+                              maxLength: 16384
+                              type: string
+                            description: Additional annotations. They override the operator's defaults for service meshes and the cluster autoscaler.
+                            maxProperties: 32
+                            type: object
+                            x-kubernetes-validations:
+                            - message: destination.pods.annotations must not begin with quorate.io/, which the operator sets
+                              rule: self.all(key, !key.startsWith('quorate.io/'))
+                          env:
+                            description: Environment variables, such as HTTPS_PROXY or QUORATECTL_USER. They override credentialsSecret, but not fields such as s3.region.
+                            items:
+                              description: An environment variable, as in a container.
+                              properties:
+                                name:
+                                  description: Name of the variable.
+                                  maxLength: 128
+                                  minLength: 1
+                                  type: string
+                                value:
+                                  description: Literal value.
+                                  maxLength: 4096
+                                  type: string
+                                valueFrom:
+                                  description: Source of the value, instead of a literal.
+                                  properties:
+                                    configMapKeyRef:
+                                      description: Selects a key from a ConfigMap.
+                                      properties:
+                                        key:
+                                          description: The key to select.
+                                          maxLength: 512
+                                          type: string
+                                        name:
+                                          description: 'Name of the referent. This field is effectively required, but due to backwards compatibility is allowed to be empty. Instances of this type with an empty value here are almost certainly wrong. More info: https://kubernetes.io/docs/concepts/overview/working-with-objects/names/#names'
+                                          maxLength: 512
+                                          type: string
+                                        optional:
+                                          description: Specify whether the ConfigMap or its key must be defined
+                                          type: boolean
+                                      required:
+                                      - key
+                                      - name
+                                      type: object
+                                    secretKeyRef:
+                                      description: SecretKeySelector selects a key of a Secret.
+                                      properties:
+                                        key:
+                                          description: The key of the secret to select from.  Must be a valid secret key.
+                                          maxLength: 512
+                                          type: string
+                                        name:
+                                          description: 'Name of the referent. This field is effectively required, but due to backwards compatibility is allowed to be empty. Instances of this type with an empty value here are almost certainly wrong. More info: https://kubernetes.io/docs/concepts/overview/working-with-objects/names/#names'
+                                          maxLength: 512
+                                          type: string
+                                        optional:
+                                          description: Specify whether the Secret or its key must be defined
+                                          type: boolean
+                                      required:
+                                      - key
+                                      - name
+                                      type: object
+                                  type: object
+                              required:
+                              - name
+                              type: object
+                            maxItems: 64
+                            type: array
+                            x-kubernetes-list-map-keys:
+                            - name
+                            x-kubernetes-list-type: map
                           labels:
                             additionalProperties:
                               maxLength: 512
@@ -185,8 +257,8 @@ spec:
                             maxProperties: 32
                             type: object
                             x-kubernetes-validations:
-                            - message: destination.pods.labels must not begin with quorate.io/ or app.kubernetes.io/, which the operator sets
-                              rule: self.all(key, !key.startsWith('quorate.io/') && !key.startsWith('app.kubernetes.io/'))
+                            - message: destination.pods.labels must not begin with quorate.io/ or be app.kubernetes.io/managed-by or app.kubernetes.io/component, which the operator sets
+                              rule: self.all(key, !key.startsWith('quorate.io/') && !(key in ['app.kubernetes.io/managed-by', 'app.kubernetes.io/component']))
                           resources:
                             default:
                               limits:
@@ -197,34 +269,70 @@ spec:
                             description: Requests and limits of the container.
                             properties:
                               limits:
-                                additionalProperties:
-                                  maxLength: 32
-                                  x-kubernetes-int-or-string: true
                                 default: {}
                                 description: What the container may use at most.
                                 maxProperties: 8
+                                properties:
+                                  cpu:
+                                    description: Cores, such as 2, 0.5 or 500m.
+                                    maxLength: 32
+                                    minimum: 0.0
+                                    pattern: ^[+]?([0-9]+([.][0-9]*)?|[.][0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9]+)?$
+                                    x-kubernetes-preserve-unknown-fields: true
+                                  ephemeral-storage:
+                                    description: Bytes, such as 1Gi.
+                                    maxLength: 32
+                                    x-kubernetes-int-or-string: true
+                                    x-kubernetes-validations:
+                                    - message: 'pods.resources.limits must hold quantities such as ephemeral-storage: 1Gi'
+                                      rule: isQuantity(string(self))
+                                    - message: 'pods.resources.limits.ephemeral-storage must be 0 at least: m means thousandths, and Mi means mebibytes'
+                                      rule: '!isQuantity(string(self)) || quantity(string(self)).compareTo(quantity(''0'')) >= 0'
+                                  memory:
+                                    description: Bytes, such as 1Gi.
+                                    maxLength: 32
+                                    x-kubernetes-int-or-string: true
+                                    x-kubernetes-validations:
+                                    - message: 'pods.resources.limits must hold quantities such as memory: 1Gi'
+                                      rule: isQuantity(string(self))
+                                    - message: 'pods.resources.limits.memory must be 1Mi at least: m means thousandths, and Mi means mebibytes'
+                                      rule: '!isQuantity(string(self)) || quantity(string(self)).compareTo(quantity(''1Mi'')) >= 0'
                                 type: object
-                                x-kubernetes-validations:
-                                - message: 'pods.resources.limits must hold quantities such as cpu: 2 and memory: 1Gi'
-                                  rule: self.all(k, isQuantity(string(self[k])))
-                                - message: 'pods.resources.limits.memory must be 1Mi at least: m means thousandths, and Mi means mebibytes'
-                                  rule: '!(''memory'' in self) || !isQuantity(string(self[''memory''])) || quantity(string(self[''memory''])).compareTo(quantity(''1Mi'')) >= 0'
+                                x-kubernetes-preserve-unknown-fields: true
                               requests:
-                                additionalProperties:
-                                  maxLength: 32
-                                  x-kubernetes-int-or-string: true
                                 default: {}
                                 description: What the scheduler sets aside.
                                 maxProperties: 8
+                                properties:
+                                  cpu:
+                                    description: Cores, such as 2, 0.5 or 500m.
+                                    maxLength: 32
+                                    minimum: 0.0
+                                    pattern: ^[+]?([0-9]+([.][0-9]*)?|[.][0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9]+)?$
+                                    x-kubernetes-preserve-unknown-fields: true
+                                  ephemeral-storage:
+                                    description: Bytes, such as 1Gi.
+                                    maxLength: 32
+                                    x-kubernetes-int-or-string: true
+                                    x-kubernetes-validations:
+                                    - message: 'pods.resources.requests must hold quantities such as ephemeral-storage: 1Gi'
+                                      rule: isQuantity(string(self))
+                                    - message: 'pods.resources.requests.ephemeral-storage must be 0 at least: m means thousandths, and Mi means mebibytes'
+                                      rule: '!isQuantity(string(self)) || quantity(string(self)).compareTo(quantity(''0'')) >= 0'
+                                  memory:
+                                    description: Bytes, such as 1Gi.
+                                    maxLength: 32
+                                    x-kubernetes-int-or-string: true
+                                    x-kubernetes-validations:
+                                    - message: 'pods.resources.requests must hold quantities such as memory: 1Gi'
+                                      rule: isQuantity(string(self))
+                                    - message: 'pods.resources.requests.memory must be 1Mi at least: m means thousandths, and Mi means mebibytes'
+                                      rule: '!isQuantity(string(self)) || quantity(string(self)).compareTo(quantity(''1Mi'')) >= 0'
                                 type: object
-                                x-kubernetes-validations:
-                                - message: 'pods.resources.requests must hold quantities such as cpu: 500m and memory: 1Gi'
-                                  rule: self.all(k, isQuantity(string(self[k])))
-                                - message: 'pods.resources.requests.memory must be 1Mi at least: m means thousandths, and Mi means mebibytes'
-                                  rule: '!(''memory'' in self) || !isQuantity(string(self[''memory''])) || quantity(string(self[''memory''])).compareTo(quantity(''1Mi'')) >= 0'
+                                x-kubernetes-preserve-unknown-fields: true
                             type: object
                           serviceAccountName:
-                            description: Service account, for clouds that give it credentials; the namespace's default when absent.
+                            description: Service account for workload identity, which applies unless credentialsSecret has keys for the bucket. Defaults to the namespace's default.
                             maxLength: 253
                             minLength: 1
                             type: string
@@ -260,9 +368,9 @@ spec:
                             type: string
                             x-kubernetes-validations:
                             - message: prefix must be parts of letters, digits, '.', '_', '=' and '-' with '/' between them, such as team/main
-                              rule: self.matches('^[A-Za-z0-9._=-]+(/[A-Za-z0-9._=-]+)*$')
+                              rule: self.matches('^/?[A-Za-z0-9._=-]+(/[A-Za-z0-9._=-]+)*/?$')
                           region:
-                            description: Region of the bucket; us-east-1 when absent.
+                            description: Region of the bucket. Defaults to AWS_REGION in the credentials Secret or the environment, and then to us-east-1.
                             maxLength: 64
                             minLength: 1
                             type: string
@@ -309,20 +417,62 @@ spec:
                     type: object
                   schedule:
                     description: |-
-                      When they are made, in cron's five fields (minute, hour, day of the month, month, day of the week), such as 0 */6 * * *; only when
+                      When they are made, in cron's five fields (minute, hour, day of the month, month, day of the week), such as 0 */6 * * *, or as a macro such as @daily; only when
                       somebody creates a QuorateBackup if absent.
                     maxLength: 128
-                    minLength: 9
+                    minLength: 1
                     type: string
                     x-kubernetes-validations:
-                    - message: schedule must have five fields as in cron, without seconds, such as 0 */6 * * *
-                      rule: self.matches('^[0-9A-Za-z*,/-]+( [0-9A-Za-z*,/-]+){4}$')
+                    - message: schedule must have five fields as in cron, without seconds, such as 0 */6 * * *, or be @hourly, @daily, @weekly, @monthly or @yearly
+                      rule: self.matches('^ *(@(yearly|annually|monthly|weekly|daily|midnight|hourly)|[0-9A-Za-z*?,/-]+( +[0-9A-Za-z*?,/-]+){4}) *$')
                   timeZone:
                     default: Etc/UTC
                     description: Time zone of the schedule, by its name in the IANA database such as Europe/Berlin.
                     maxLength: 64
                     minLength: 1
                     type: string
+                  verification:
+                    description: Where each backup is restored for verification. Defaults to an emptyDir.
+                    properties:
+                      emptyDir:
+                        description: Restores on the ephemeral storage of the node. This is the default.
+                        properties:
+                          sizeLimit:
+                            description: Size at which the pod is evicted. Defaults to the size of a member's volume.
+                            maxLength: 32
+                            x-kubernetes-int-or-string: true
+                            x-kubernetes-validations:
+                            - message: verification.emptyDir.sizeLimit must be a positive quantity below 8Ei, such as 10Gi
+                              rule: isQuantity(string(self)) && quantity(string(self)).isGreaterThan(quantity('0')) && quantity(string(self)).isLessThan(quantity('8Ei'))
+                            - message: 'verification.emptyDir.sizeLimit must be at least 1Mi: a plain number is bytes and m is thousandths of a byte; write 500Mi or 10Gi'
+                              optionalOldSelf: true
+                              rule: '!isQuantity(string(self)) || quantity(string(self)).compareTo(quantity(''1Mi'')) >= 0 || oldSelf == optional.of(self)'
+                        type: object
+                      enabled:
+                        default: true
+                        description: Restores each backup and compares its hash with the cluster's. If false, a backup is complete when it is stored. Defaults to true.
+                        type: boolean
+                      size:
+                        description: Size of a temporary PVC. Defaults to the size of a member's volume.
+                        maxLength: 32
+                        x-kubernetes-int-or-string: true
+                        x-kubernetes-validations:
+                        - message: verification.size must be a positive quantity below 8Ei, such as 10Gi
+                          rule: isQuantity(string(self)) && quantity(string(self)).isGreaterThan(quantity('0')) && quantity(string(self)).isLessThan(quantity('8Ei'))
+                        - message: 'verification.size must be at least 1Mi: a plain number is bytes and m is thousandths of a byte; write 500Mi or 10Gi'
+                          optionalOldSelf: true
+                          rule: '!isQuantity(string(self)) || quantity(string(self)).compareTo(quantity(''1Mi'')) >= 0 || oldSelf == optional.of(self)'
+                      storageClassName:
+                        description: |-
+                          Storage class of a temporary PVC. A class with reclaimPolicy Retain leaks a volume with each backup. If only size is set, the
+                          default storage class is used.
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                    type: object
+                    x-kubernetes-validations:
+                    - message: 'verification.emptyDir cannot be combined with storageClassName or size, which ask for a PVC: use emptyDir.sizeLimit'
+                      rule: '!has(self.emptyDir) || !(has(self.storageClassName) || has(self.size))'
                 required:
                 - destination
                 type: object
@@ -377,7 +527,7 @@ spec:
                                 type: string
                                 x-kubernetes-validations:
                                 - message: prefix must be parts of letters, digits, '.', '_', '=' and '-' with '/' between them, such as team/main
-                                  rule: self.matches('^[A-Za-z0-9._=-]+(/[A-Za-z0-9._=-]+)*$')
+                                  rule: self.matches('^/?[A-Za-z0-9._=-]+(/[A-Za-z0-9._=-]+)*/?$')
                             required:
                             - account
                             - container
@@ -427,7 +577,7 @@ spec:
                                 type: string
                                 x-kubernetes-validations:
                                 - message: prefix must be parts of letters, digits, '.', '_', '=' and '-' with '/' between them, such as team/main
-                                  rule: self.matches('^[A-Za-z0-9._=-]+(/[A-Za-z0-9._=-]+)*$')
+                                  rule: self.matches('^/?[A-Za-z0-9._=-]+(/[A-Za-z0-9._=-]+)*/?$')
                             required:
                             - bucket
                             type: object
@@ -442,6 +592,78 @@ spec:
                                   memory: 256Mi
                             description: The pods that make, verify and restore backups.
                             properties:
+                              annotations:
+                                additionalProperties:
+                                  maxLength: 16384
+                                  type: string
+                                description: Additional annotations. They override the operator's defaults for service meshes and the cluster autoscaler.
+                                maxProperties: 32
+                                type: object
+                                x-kubernetes-validations:
+                                - message: destination.pods.annotations must not begin with quorate.io/, which the operator sets
+                                  rule: self.all(key, !key.startsWith('quorate.io/'))
+                              env:
+                                description: Environment variables, such as HTTPS_PROXY or QUORATECTL_USER. They override credentialsSecret, but not fields such as s3.region.
+                                items:
+                                  description: An environment variable, as in a container.
+                                  properties:
+                                    name:
+                                      description: Name of the variable.
+                                      maxLength: 128
+                                      minLength: 1
+                                      type: string
+                                    value:
+                                      description: Literal value.
+                                      maxLength: 4096
+                                      type: string
+                                    valueFrom:
+                                      description: Source of the value, instead of a literal.
+                                      properties:
+                                        configMapKeyRef:
+                                          description: Selects a key from a ConfigMap.
+                                          properties:
+                                            key:
+                                              description: The key to select.
+                                              maxLength: 512
+                                              type: string
+                                            name:
+                                              description: 'Name of the referent. This field is effectively required, but due to backwards compatibility is allowed to be empty. Instances of this type with an empty value here are almost certainly wrong. More info: https://kubernetes.io/docs/concepts/overview/working-with-objects/names/#names'
+                                              maxLength: 512
+                                              type: string
+                                            optional:
+                                              description: Specify whether the ConfigMap or its key must be defined
+                                              type: boolean
+                                          required:
+                                          - key
+                                          - name
+                                          type: object
+                                        secretKeyRef:
+                                          description: SecretKeySelector selects a key of a Secret.
+                                          properties:
+                                            key:
+                                              description: The key of the secret to select from.  Must be a valid secret key.
+                                              maxLength: 512
+                                              type: string
+                                            name:
+                                              description: 'Name of the referent. This field is effectively required, but due to backwards compatibility is allowed to be empty. Instances of this type with an empty value here are almost certainly wrong. More info: https://kubernetes.io/docs/concepts/overview/working-with-objects/names/#names'
+                                              maxLength: 512
+                                              type: string
+                                            optional:
+                                              description: Specify whether the Secret or its key must be defined
+                                              type: boolean
+                                          required:
+                                          - key
+                                          - name
+                                          type: object
+                                      type: object
+                                  required:
+                                  - name
+                                  type: object
+                                maxItems: 64
+                                type: array
+                                x-kubernetes-list-map-keys:
+                                - name
+                                x-kubernetes-list-type: map
                               labels:
                                 additionalProperties:
                                   maxLength: 512
@@ -451,8 +673,8 @@ spec:
                                 maxProperties: 32
                                 type: object
                                 x-kubernetes-validations:
-                                - message: destination.pods.labels must not begin with quorate.io/ or app.kubernetes.io/, which the operator sets
-                                  rule: self.all(key, !key.startsWith('quorate.io/') && !key.startsWith('app.kubernetes.io/'))
+                                - message: destination.pods.labels must not begin with quorate.io/ or be app.kubernetes.io/managed-by or app.kubernetes.io/component, which the operator sets
+                                  rule: self.all(key, !key.startsWith('quorate.io/') && !(key in ['app.kubernetes.io/managed-by', 'app.kubernetes.io/component']))
                               resources:
                                 default:
                                   limits:
@@ -463,34 +685,70 @@ spec:
                                 description: Requests and limits of the container.
                                 properties:
                                   limits:
-                                    additionalProperties:
-                                      maxLength: 32
-                                      x-kubernetes-int-or-string: true
                                     default: {}
                                     description: What the container may use at most.
                                     maxProperties: 8
+                                    properties:
+                                      cpu:
+                                        description: Cores, such as 2, 0.5 or 500m.
+                                        maxLength: 32
+                                        minimum: 0.0
+                                        pattern: ^[+]?([0-9]+([.][0-9]*)?|[.][0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9]+)?$
+                                        x-kubernetes-preserve-unknown-fields: true
+                                      ephemeral-storage:
+                                        description: Bytes, such as 1Gi.
+                                        maxLength: 32
+                                        x-kubernetes-int-or-string: true
+                                        x-kubernetes-validations:
+                                        - message: 'pods.resources.limits must hold quantities such as ephemeral-storage: 1Gi'
+                                          rule: isQuantity(string(self))
+                                        - message: 'pods.resources.limits.ephemeral-storage must be 0 at least: m means thousandths, and Mi means mebibytes'
+                                          rule: '!isQuantity(string(self)) || quantity(string(self)).compareTo(quantity(''0'')) >= 0'
+                                      memory:
+                                        description: Bytes, such as 1Gi.
+                                        maxLength: 32
+                                        x-kubernetes-int-or-string: true
+                                        x-kubernetes-validations:
+                                        - message: 'pods.resources.limits must hold quantities such as memory: 1Gi'
+                                          rule: isQuantity(string(self))
+                                        - message: 'pods.resources.limits.memory must be 1Mi at least: m means thousandths, and Mi means mebibytes'
+                                          rule: '!isQuantity(string(self)) || quantity(string(self)).compareTo(quantity(''1Mi'')) >= 0'
                                     type: object
-                                    x-kubernetes-validations:
-                                    - message: 'pods.resources.limits must hold quantities such as cpu: 2 and memory: 1Gi'
-                                      rule: self.all(k, isQuantity(string(self[k])))
-                                    - message: 'pods.resources.limits.memory must be 1Mi at least: m means thousandths, and Mi means mebibytes'
-                                      rule: '!(''memory'' in self) || !isQuantity(string(self[''memory''])) || quantity(string(self[''memory''])).compareTo(quantity(''1Mi'')) >= 0'
+                                    x-kubernetes-preserve-unknown-fields: true
                                   requests:
-                                    additionalProperties:
-                                      maxLength: 32
-                                      x-kubernetes-int-or-string: true
                                     default: {}
                                     description: What the scheduler sets aside.
                                     maxProperties: 8
+                                    properties:
+                                      cpu:
+                                        description: Cores, such as 2, 0.5 or 500m.
+                                        maxLength: 32
+                                        minimum: 0.0
+                                        pattern: ^[+]?([0-9]+([.][0-9]*)?|[.][0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9]+)?$
+                                        x-kubernetes-preserve-unknown-fields: true
+                                      ephemeral-storage:
+                                        description: Bytes, such as 1Gi.
+                                        maxLength: 32
+                                        x-kubernetes-int-or-string: true
+                                        x-kubernetes-validations:
+                                        - message: 'pods.resources.requests must hold quantities such as ephemeral-storage: 1Gi'
+                                          rule: isQuantity(string(self))
+                                        - message: 'pods.resources.requests.ephemeral-storage must be 0 at least: m means thousandths, and Mi means mebibytes'
+                                          rule: '!isQuantity(string(self)) || quantity(string(self)).compareTo(quantity(''0'')) >= 0'
+                                      memory:
+                                        description: Bytes, such as 1Gi.
+                                        maxLength: 32
+                                        x-kubernetes-int-or-string: true
+                                        x-kubernetes-validations:
+                                        - message: 'pods.resources.requests must hold quantities such as memory: 1Gi'
+                                          rule: isQuantity(string(self))
+                                        - message: 'pods.resources.requests.memory must be 1Mi at least: m means thousandths, and Mi means mebibytes'
+                                          rule: '!isQuantity(string(self)) || quantity(string(self)).compareTo(quantity(''1Mi'')) >= 0'
                                     type: object
-                                    x-kubernetes-validations:
-                                    - message: 'pods.resources.requests must hold quantities such as cpu: 500m and memory: 1Gi'
-                                      rule: self.all(k, isQuantity(string(self[k])))
-                                    - message: 'pods.resources.requests.memory must be 1Mi at least: m means thousandths, and Mi means mebibytes'
-                                      rule: '!(''memory'' in self) || !isQuantity(string(self[''memory''])) || quantity(string(self[''memory''])).compareTo(quantity(''1Mi'')) >= 0'
+                                    x-kubernetes-preserve-unknown-fields: true
                                 type: object
                               serviceAccountName:
-                                description: Service account, for clouds that give it credentials; the namespace's default when absent.
+                                description: Service account for workload identity, which applies unless credentialsSecret has keys for the bucket. Defaults to the namespace's default.
                                 maxLength: 253
                                 minLength: 1
                                 type: string
@@ -526,9 +784,9 @@ spec:
                                 type: string
                                 x-kubernetes-validations:
                                 - message: prefix must be parts of letters, digits, '.', '_', '=' and '-' with '/' between them, such as team/main
-                                  rule: self.matches('^[A-Za-z0-9._=-]+(/[A-Za-z0-9._=-]+)*$')
+                                  rule: self.matches('^/?[A-Za-z0-9._=-]+(/[A-Za-z0-9._=-]+)*/?$')
                               region:
-                                description: Region of the bucket; us-east-1 when absent.
+                                description: Region of the bucket. Defaults to AWS_REGION in the credentials Secret or the environment, and then to us-east-1.
                                 maxLength: 64
                                 minLength: 1
                                 type: string
@@ -621,7 +879,7 @@ spec:
                                 type: string
                                 x-kubernetes-validations:
                                 - message: prefix must be parts of letters, digits, '.', '_', '=' and '-' with '/' between them, such as team/main
-                                  rule: self.matches('^[A-Za-z0-9._=-]+(/[A-Za-z0-9._=-]+)*$')
+                                  rule: self.matches('^/?[A-Za-z0-9._=-]+(/[A-Za-z0-9._=-]+)*/?$')
                             required:
                             - account
                             - container
@@ -671,7 +929,7 @@ spec:
                                 type: string
                                 x-kubernetes-validations:
                                 - message: prefix must be parts of letters, digits, '.', '_', '=' and '-' with '/' between them, such as team/main
-                                  rule: self.matches('^[A-Za-z0-9._=-]+(/[A-Za-z0-9._=-]+)*$')
+                                  rule: self.matches('^/?[A-Za-z0-9._=-]+(/[A-Za-z0-9._=-]+)*/?$')
                             required:
                             - bucket
                             type: object
@@ -686,6 +944,78 @@ spec:
                                   memory: 256Mi
                             description: The pods that make, verify and restore backups.
                             properties:
+                              annotations:
+                                additionalProperties:
+                                  maxLength: 16384
+                                  type: string
+                                description: Additional annotations. They override the operator's defaults for service meshes and the cluster autoscaler.
+                                maxProperties: 32
+                                type: object
+                                x-kubernetes-validations:
+                                - message: destination.pods.annotations must not begin with quorate.io/, which the operator sets
+                                  rule: self.all(key, !key.startsWith('quorate.io/'))
+                              env:
+                                description: Environment variables, such as HTTPS_PROXY or QUORATECTL_USER. They override credentialsSecret, but not fields such as s3.region.
+                                items:
+                                  description: An environment variable, as in a container.
+                                  properties:
+                                    name:
+                                      description: Name of the variable.
+                                      maxLength: 128
+                                      minLength: 1
+                                      type: string
+                                    value:
+                                      description: Literal value.
+                                      maxLength: 4096
+                                      type: string
+                                    valueFrom:
+                                      description: Source of the value, instead of a literal.
+                                      properties:
+                                        configMapKeyRef:
+                                          description: Selects a key from a ConfigMap.
+                                          properties:
+                                            key:
+                                              description: The key to select.
+                                              maxLength: 512
+                                              type: string
+                                            name:
+                                              description: 'Name of the referent. This field is effectively required, but due to backwards compatibility is allowed to be empty. Instances of this type with an empty value here are almost certainly wrong. More info: https://kubernetes.io/docs/concepts/overview/working-with-objects/names/#names'
+                                              maxLength: 512
+                                              type: string
+                                            optional:
+                                              description: Specify whether the ConfigMap or its key must be defined
+                                              type: boolean
+                                          required:
+                                          - key
+                                          - name
+                                          type: object
+                                        secretKeyRef:
+                                          description: SecretKeySelector selects a key of a Secret.
+                                          properties:
+                                            key:
+                                              description: The key of the secret to select from.  Must be a valid secret key.
+                                              maxLength: 512
+                                              type: string
+                                            name:
+                                              description: 'Name of the referent. This field is effectively required, but due to backwards compatibility is allowed to be empty. Instances of this type with an empty value here are almost certainly wrong. More info: https://kubernetes.io/docs/concepts/overview/working-with-objects/names/#names'
+                                              maxLength: 512
+                                              type: string
+                                            optional:
+                                              description: Specify whether the Secret or its key must be defined
+                                              type: boolean
+                                          required:
+                                          - key
+                                          - name
+                                          type: object
+                                      type: object
+                                  required:
+                                  - name
+                                  type: object
+                                maxItems: 64
+                                type: array
+                                x-kubernetes-list-map-keys:
+                                - name
+                                x-kubernetes-list-type: map
                               labels:
                                 additionalProperties:
                                   maxLength: 512
@@ -695,8 +1025,8 @@ spec:
                                 maxProperties: 32
                                 type: object
                                 x-kubernetes-validations:
-                                - message: destination.pods.labels must not begin with quorate.io/ or app.kubernetes.io/, which the operator sets
-                                  rule: self.all(key, !key.startsWith('quorate.io/') && !key.startsWith('app.kubernetes.io/'))
+                                - message: destination.pods.labels must not begin with quorate.io/ or be app.kubernetes.io/managed-by or app.kubernetes.io/component, which the operator sets
+                                  rule: self.all(key, !key.startsWith('quorate.io/') && !(key in ['app.kubernetes.io/managed-by', 'app.kubernetes.io/component']))
                               resources:
                                 default:
                                   limits:
@@ -707,34 +1037,70 @@ spec:
                                 description: Requests and limits of the container.
                                 properties:
                                   limits:
-                                    additionalProperties:
-                                      maxLength: 32
-                                      x-kubernetes-int-or-string: true
                                     default: {}
                                     description: What the container may use at most.
                                     maxProperties: 8
+                                    properties:
+                                      cpu:
+                                        description: Cores, such as 2, 0.5 or 500m.
+                                        maxLength: 32
+                                        minimum: 0.0
+                                        pattern: ^[+]?([0-9]+([.][0-9]*)?|[.][0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9]+)?$
+                                        x-kubernetes-preserve-unknown-fields: true
+                                      ephemeral-storage:
+                                        description: Bytes, such as 1Gi.
+                                        maxLength: 32
+                                        x-kubernetes-int-or-string: true
+                                        x-kubernetes-validations:
+                                        - message: 'pods.resources.limits must hold quantities such as ephemeral-storage: 1Gi'
+                                          rule: isQuantity(string(self))
+                                        - message: 'pods.resources.limits.ephemeral-storage must be 0 at least: m means thousandths, and Mi means mebibytes'
+                                          rule: '!isQuantity(string(self)) || quantity(string(self)).compareTo(quantity(''0'')) >= 0'
+                                      memory:
+                                        description: Bytes, such as 1Gi.
+                                        maxLength: 32
+                                        x-kubernetes-int-or-string: true
+                                        x-kubernetes-validations:
+                                        - message: 'pods.resources.limits must hold quantities such as memory: 1Gi'
+                                          rule: isQuantity(string(self))
+                                        - message: 'pods.resources.limits.memory must be 1Mi at least: m means thousandths, and Mi means mebibytes'
+                                          rule: '!isQuantity(string(self)) || quantity(string(self)).compareTo(quantity(''1Mi'')) >= 0'
                                     type: object
-                                    x-kubernetes-validations:
-                                    - message: 'pods.resources.limits must hold quantities such as cpu: 2 and memory: 1Gi'
-                                      rule: self.all(k, isQuantity(string(self[k])))
-                                    - message: 'pods.resources.limits.memory must be 1Mi at least: m means thousandths, and Mi means mebibytes'
-                                      rule: '!(''memory'' in self) || !isQuantity(string(self[''memory''])) || quantity(string(self[''memory''])).compareTo(quantity(''1Mi'')) >= 0'
+                                    x-kubernetes-preserve-unknown-fields: true
                                   requests:
-                                    additionalProperties:
-                                      maxLength: 32
-                                      x-kubernetes-int-or-string: true
                                     default: {}
                                     description: What the scheduler sets aside.
                                     maxProperties: 8
+                                    properties:
+                                      cpu:
+                                        description: Cores, such as 2, 0.5 or 500m.
+                                        maxLength: 32
+                                        minimum: 0.0
+                                        pattern: ^[+]?([0-9]+([.][0-9]*)?|[.][0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9]+)?$
+                                        x-kubernetes-preserve-unknown-fields: true
+                                      ephemeral-storage:
+                                        description: Bytes, such as 1Gi.
+                                        maxLength: 32
+                                        x-kubernetes-int-or-string: true
+                                        x-kubernetes-validations:
+                                        - message: 'pods.resources.requests must hold quantities such as ephemeral-storage: 1Gi'
+                                          rule: isQuantity(string(self))
+                                        - message: 'pods.resources.requests.ephemeral-storage must be 0 at least: m means thousandths, and Mi means mebibytes'
+                                          rule: '!isQuantity(string(self)) || quantity(string(self)).compareTo(quantity(''0'')) >= 0'
+                                      memory:
+                                        description: Bytes, such as 1Gi.
+                                        maxLength: 32
+                                        x-kubernetes-int-or-string: true
+                                        x-kubernetes-validations:
+                                        - message: 'pods.resources.requests must hold quantities such as memory: 1Gi'
+                                          rule: isQuantity(string(self))
+                                        - message: 'pods.resources.requests.memory must be 1Mi at least: m means thousandths, and Mi means mebibytes'
+                                          rule: '!isQuantity(string(self)) || quantity(string(self)).compareTo(quantity(''1Mi'')) >= 0'
                                     type: object
-                                    x-kubernetes-validations:
-                                    - message: 'pods.resources.requests must hold quantities such as cpu: 500m and memory: 1Gi'
-                                      rule: self.all(k, isQuantity(string(self[k])))
-                                    - message: 'pods.resources.requests.memory must be 1Mi at least: m means thousandths, and Mi means mebibytes'
-                                      rule: '!(''memory'' in self) || !isQuantity(string(self[''memory''])) || quantity(string(self[''memory''])).compareTo(quantity(''1Mi'')) >= 0'
+                                    x-kubernetes-preserve-unknown-fields: true
                                 type: object
                               serviceAccountName:
-                                description: Service account, for clouds that give it credentials; the namespace's default when absent.
+                                description: Service account for workload identity, which applies unless credentialsSecret has keys for the bucket. Defaults to the namespace's default.
                                 maxLength: 253
                                 minLength: 1
                                 type: string
@@ -770,9 +1136,9 @@ spec:
                                 type: string
                                 x-kubernetes-validations:
                                 - message: prefix must be parts of letters, digits, '.', '_', '=' and '-' with '/' between them, such as team/main
-                                  rule: self.matches('^[A-Za-z0-9._=-]+(/[A-Za-z0-9._=-]+)*$')
+                                  rule: self.matches('^/?[A-Za-z0-9._=-]+(/[A-Za-z0-9._=-]+)*/?$')
                               region:
-                                description: Region of the bucket; us-east-1 when absent.
+                                description: Region of the bucket. Defaults to AWS_REGION in the credentials Secret or the environment, and then to us-east-1.
                                 maxLength: 64
                                 minLength: 1
                                 type: string
@@ -842,11 +1208,13 @@ spec:
                     type: string
                   pullSecrets:
                     default: []
-                    description: Names of Secrets with registry credentials.
+                    description: 'Secrets with registry credentials, each as `name: NAME` (as in a pod''s imagePullSecrets) or as a plain name.'
                     items:
                       maxLength: 253
                       minLength: 1
-                      type: string
+                      required:
+                      - name
+                      x-kubernetes-preserve-unknown-fields: true
                     maxItems: 16
                     type: array
                   repository:
@@ -868,12 +1236,12 @@ spec:
                 properties:
                   maxRequestBytes:
                     default: 1572864
-                    description: Largest request in bytes.
-                    format: int64
-                    type: integer
+                    description: Size of the largest request, in bytes or as a quantity such as 10Mi.
+                    maxLength: 32
+                    x-kubernetes-int-or-string: true
                     x-kubernetes-validations:
                     - message: limits.maxRequestBytes must be from 65536 (64 KiB) to 67108864 (64 MiB)
-                      rule: self >= 65536 && self <= 67108864
+                      rule: isQuantity(string(self)) && quantity(string(self)).compareTo(quantity('64Ki')) >= 0 && quantity(string(self)).compareTo(quantity('64Mi')) <= 0
                   maxTxnOps:
                     default: 128
                     description: Most operations in one transaction.
@@ -886,11 +1254,10 @@ spec:
                     default: 8Gi
                     description: Size of the store at which writes are refused with NOSPACE.
                     maxLength: 32
-                    minLength: 1
-                    type: string
+                    x-kubernetes-int-or-string: true
                     x-kubernetes-validations:
                     - message: limits.quotaBytes must be a quantity from 16Mi to 100Gi, such as 8Gi
-                      rule: isQuantity(self) && quantity(self).compareTo(quantity('16Mi')) >= 0 && quantity(self).compareTo(quantity('100Gi')) <= 0
+                      rule: isQuantity(string(self)) && quantity(string(self)).compareTo(quantity('16Mi')) >= 0 && quantity(string(self)).compareTo(quantity('100Gi')) <= 0
                 type: object
               maintenance:
                 default:
@@ -911,11 +1278,10 @@ spec:
                         default: 200Mi
                         description: 'What a member must be able to give back: its dbSize less its dbSizeInUse, as `etcdctl endpoint status` shows them.'
                         maxLength: 32
-                        minLength: 1
-                        type: string
+                        x-kubernetes-int-or-string: true
                         x-kubernetes-validations:
                         - message: maintenance.defragmentation.minReclaimable must be a quantity from 1Mi to 100Gi, such as 200Mi
-                          rule: isQuantity(self) && quantity(self).compareTo(quantity('1Mi')) >= 0 && quantity(self).compareTo(quantity('100Gi')) <= 0
+                          rule: isQuantity(string(self)) && quantity(string(self)).compareTo(quantity('1Mi')) >= 0 && quantity(string(self)).compareTo(quantity('100Gi')) <= 0
                     type: object
                   windows:
                     default: []
@@ -932,13 +1298,13 @@ spec:
                           - message: maintenance.windows.durationSeconds must be from 60 to 86400
                             rule: self >= 60 && self <= 86400
                         schedule:
-                          description: When it opens, in cron's five fields (minute, hour, day of the month, month, day of the week), such as 0 2 * * SUN.
+                          description: When it opens, in cron's five fields (minute, hour, day of the month, month, day of the week), such as 0 2 * * SUN, or a macro such as @weekly.
                           maxLength: 128
-                          minLength: 9
+                          minLength: 1
                           type: string
                           x-kubernetes-validations:
-                          - message: maintenance.windows.schedule must have five fields as in cron, such as 0 2 * * SUN
-                            rule: self.matches('^[0-9A-Za-z*,/-]+( [0-9A-Za-z*,/-]+){4}$')
+                          - message: schedule must have five fields as in cron, without seconds, such as 0 */6 * * *, or be @hourly, @daily, @weekly, @monthly or @yearly
+                            rule: self.matches('^ *(@(yearly|annually|monthly|weekly|daily|midnight|hourly)|[0-9A-Za-z*?,/-]+( +[0-9A-Za-z*?,/-]+){4}) *$')
                         timeZone:
                           default: Etc/UTC
                           description: Time zone of the schedule, by its name in the IANA database such as Europe/Berlin.
@@ -1629,12 +1995,12 @@ spec:
                           maxLength: 512
                           type: string
                         default: {}
-                        description: Labels; those that the operator sets are its own.
+                        description: Additional labels. app.kubernetes.io/name defaults to quorate.
                         maxProperties: 32
                         type: object
                         x-kubernetes-validations:
-                        - message: pods.metadata.labels must not begin with quorate.io/ or app.kubernetes.io/, which the operator sets
-                          rule: self.all(key, !key.startsWith('quorate.io/') && !key.startsWith('app.kubernetes.io/'))
+                        - message: pods.metadata.labels must not begin with quorate.io/ or be app.kubernetes.io/managed-by, which the operator sets
+                          rule: self.all(key, !key.startsWith('quorate.io/') && key != 'app.kubernetes.io/managed-by')
                     type: object
                   nodeSelector:
                     additionalProperties:
@@ -1656,31 +2022,67 @@ spec:
                     description: Requests and limits of the server's container.
                     properties:
                       limits:
-                        additionalProperties:
-                          maxLength: 32
-                          x-kubernetes-int-or-string: true
                         default: {}
                         description: What the container may use at most.
                         maxProperties: 8
+                        properties:
+                          cpu:
+                            description: Cores, such as 2, 0.5 or 500m.
+                            maxLength: 32
+                            minimum: 0.0
+                            pattern: ^[+]?([0-9]+([.][0-9]*)?|[.][0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9]+)?$
+                            x-kubernetes-preserve-unknown-fields: true
+                          ephemeral-storage:
+                            description: Bytes, such as 1Gi.
+                            maxLength: 32
+                            x-kubernetes-int-or-string: true
+                            x-kubernetes-validations:
+                            - message: 'pods.resources.limits must hold quantities such as ephemeral-storage: 1Gi'
+                              rule: isQuantity(string(self))
+                            - message: 'pods.resources.limits.ephemeral-storage must be 0 at least: m means thousandths, and Mi means mebibytes'
+                              rule: '!isQuantity(string(self)) || quantity(string(self)).compareTo(quantity(''0'')) >= 0'
+                          memory:
+                            description: Bytes, such as 1Gi.
+                            maxLength: 32
+                            x-kubernetes-int-or-string: true
+                            x-kubernetes-validations:
+                            - message: 'pods.resources.limits must hold quantities such as memory: 1Gi'
+                              rule: isQuantity(string(self))
+                            - message: 'pods.resources.limits.memory must be 1Mi at least: m means thousandths, and Mi means mebibytes'
+                              rule: '!isQuantity(string(self)) || quantity(string(self)).compareTo(quantity(''1Mi'')) >= 0'
                         type: object
-                        x-kubernetes-validations:
-                        - message: 'pods.resources.limits must hold quantities such as cpu: 2 and memory: 1Gi'
-                          rule: self.all(k, isQuantity(string(self[k])))
-                        - message: 'pods.resources.limits.memory must be 1Mi at least: m means thousandths, and Mi means mebibytes'
-                          rule: '!(''memory'' in self) || !isQuantity(string(self[''memory''])) || quantity(string(self[''memory''])).compareTo(quantity(''1Mi'')) >= 0'
+                        x-kubernetes-preserve-unknown-fields: true
                       requests:
-                        additionalProperties:
-                          maxLength: 32
-                          x-kubernetes-int-or-string: true
                         default: {}
                         description: What the scheduler sets aside.
                         maxProperties: 8
+                        properties:
+                          cpu:
+                            description: Cores, such as 2, 0.5 or 500m.
+                            maxLength: 32
+                            minimum: 0.0
+                            pattern: ^[+]?([0-9]+([.][0-9]*)?|[.][0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9]+)?$
+                            x-kubernetes-preserve-unknown-fields: true
+                          ephemeral-storage:
+                            description: Bytes, such as 1Gi.
+                            maxLength: 32
+                            x-kubernetes-int-or-string: true
+                            x-kubernetes-validations:
+                            - message: 'pods.resources.requests must hold quantities such as ephemeral-storage: 1Gi'
+                              rule: isQuantity(string(self))
+                            - message: 'pods.resources.requests.ephemeral-storage must be 0 at least: m means thousandths, and Mi means mebibytes'
+                              rule: '!isQuantity(string(self)) || quantity(string(self)).compareTo(quantity(''0'')) >= 0'
+                          memory:
+                            description: Bytes, such as 1Gi.
+                            maxLength: 32
+                            x-kubernetes-int-or-string: true
+                            x-kubernetes-validations:
+                            - message: 'pods.resources.requests must hold quantities such as memory: 1Gi'
+                              rule: isQuantity(string(self))
+                            - message: 'pods.resources.requests.memory must be 1Mi at least: m means thousandths, and Mi means mebibytes'
+                              rule: '!isQuantity(string(self)) || quantity(string(self)).compareTo(quantity(''1Mi'')) >= 0'
                         type: object
-                        x-kubernetes-validations:
-                        - message: 'pods.resources.requests must hold quantities such as cpu: 500m and memory: 1Gi'
-                          rule: self.all(k, isQuantity(string(self[k])))
-                        - message: 'pods.resources.requests.memory must be 1Mi at least: m means thousandths, and Mi means mebibytes'
-                          rule: '!(''memory'' in self) || !isQuantity(string(self[''memory''])) || quantity(string(self[''memory''])).compareTo(quantity(''1Mi'')) >= 0'
+                        x-kubernetes-preserve-unknown-fields: true
                     type: object
                   runtimeClassName:
                     description: Runtime class; the node's default when absent.
@@ -1887,23 +2289,25 @@ spec:
                 type: object
               replicas:
                 default: 3
-                description: 'Voting members: 1, 3, 5 or 7.'
+                description: 'Voting members: 1, 3, 5, 7 or 9.'
                 format: int32
                 type: integer
                 x-kubernetes-validations:
-                - message: 'replicas must be 1, 3, 5 or 7: an even number of voters survives no more failures than one voter fewer'
-                  rule: self in [1, 3, 5, 7]
+                - message: 'replicas must be 1, 3, 5, 7 or 9: an even number adds no fault tolerance, and more members only slow down writes. To stop all pods, set hibernated: true'
+                  rule: self in [1, 3, 5, 7, 9]
               storage:
                 description: The volume of each member.
                 properties:
                   maxSize:
                     description: Size up to which the operator enlarges the volume of a full disk, by half each time; it never does when absent.
                     maxLength: 32
-                    minLength: 1
-                    type: string
+                    x-kubernetes-int-or-string: true
                     x-kubernetes-validations:
-                    - message: storage.maxSize must be a positive quantity below 8Ei, such as 100Gi
-                      rule: isQuantity(self) && quantity(self).isGreaterThan(quantity('0')) && quantity(self).isLessThan(quantity('8Ei'))
+                    - message: storage.maxSize must be a positive quantity below 8Ei, such as 10Gi
+                      rule: isQuantity(string(self)) && quantity(string(self)).isGreaterThan(quantity('0')) && quantity(string(self)).isLessThan(quantity('8Ei'))
+                    - message: 'storage.maxSize must be at least 1Mi: a plain number is bytes and m is thousandths of a byte; write 500Mi or 10Gi'
+                      optionalOldSelf: true
+                      rule: '!isQuantity(string(self)) || quantity(string(self)).compareTo(quantity(''1Mi'')) >= 0 || oldSelf == optional.of(self)'
                   retention:
                     default:
                       whenDeleted: Retain
@@ -1932,11 +2336,13 @@ spec:
                       Size of each volume. It may grow at any time, where the storage class allows that, and shrink to status.storage.minCapacity: a
                       growth that failed can be taken back.
                     maxLength: 32
-                    minLength: 1
-                    type: string
+                    x-kubernetes-int-or-string: true
                     x-kubernetes-validations:
                     - message: storage.size must be a positive quantity below 8Ei, such as 10Gi
-                      rule: isQuantity(self) && quantity(self).isGreaterThan(quantity('0')) && quantity(self).isLessThan(quantity('8Ei'))
+                      rule: isQuantity(string(self)) && quantity(string(self)).isGreaterThan(quantity('0')) && quantity(string(self)).isLessThan(quantity('8Ei'))
+                    - message: 'storage.size must be at least 1Mi: a plain number is bytes and m is thousandths of a byte; write 500Mi or 10Gi'
+                      optionalOldSelf: true
+                      rule: '!isQuantity(string(self)) || quantity(string(self)).compareTo(quantity(''1Mi'')) >= 0 || oldSelf == optional.of(self)'
                   storageClassName:
                     description: Storage class; the cluster's default when absent.
                     maxLength: 253
@@ -1953,11 +2359,13 @@ spec:
                           two more of them in reserve, and up to a sixteenth of the volume (4 GiB at most) for members that catch up. It may grow at any time,
                           and shrink to status.storage.minWalCapacity, as storage.size does.
                         maxLength: 32
-                        minLength: 1
-                        type: string
+                        x-kubernetes-int-or-string: true
                         x-kubernetes-validations:
                         - message: storage.walStorage.size must be a positive quantity below 8Ei, such as 10Gi
-                          rule: isQuantity(self) && quantity(self).isGreaterThan(quantity('0')) && quantity(self).isLessThan(quantity('8Ei'))
+                          rule: isQuantity(string(self)) && quantity(string(self)).isGreaterThan(quantity('0')) && quantity(string(self)).isLessThan(quantity('8Ei'))
+                        - message: 'storage.walStorage.size must be at least 1Mi: a plain number is bytes and m is thousandths of a byte; write 500Mi or 10Gi'
+                          optionalOldSelf: true
+                          rule: '!isQuantity(string(self)) || quantity(string(self)).compareTo(quantity(''1Mi'')) >= 0 || oldSelf == optional.of(self)'
                       storageClassName:
                         description: Storage class; the cluster's default when absent.
                         maxLength: 253
@@ -1975,7 +2383,7 @@ spec:
                 - message: 'storage.walStorage cannot be added or removed later, and its storageClassName cannot be changed: keep it as it was when the cluster was created, or create a new cluster with the other'
                   rule: has(self.walStorage) == has(oldSelf.walStorage) && (!has(self.walStorage) || has(self.walStorage.storageClassName) == has(oldSelf.walStorage.storageClassName) && (!has(self.walStorage.storageClassName) || self.walStorage.storageClassName == oldSelf.walStorage.storageClassName))
                 - message: storage.maxSize must not be smaller than storage.size
-                  rule: '!has(self.maxSize) || !isQuantity(self.maxSize) || !isQuantity(self.size) || quantity(self.maxSize).compareTo(quantity(self.size)) >= 0'
+                  rule: '!has(self.maxSize) || !isQuantity(string(self.maxSize)) || !isQuantity(string(self.size)) || quantity(string(self.maxSize)).compareTo(quantity(string(self.size))) >= 0'
               tls:
                 default:
                   client:
@@ -2081,13 +2489,16 @@ spec:
                     type: string
                 type: object
               version:
-                description: Version of the server, a semantic version without a leading v; the tag of the image.
+                description: Version of Quorate (not of etcd), a semantic version without a leading v; the tag of the image.
                 maxLength: 64
                 minLength: 5
                 type: string
                 x-kubernetes-validations:
                 - message: version must be a semantic version without a leading v, such as 1.4.2 or 1.5.0-rc.1
                   rule: self.matches('^(0|[1-9][0-9]{0,17})[.](0|[1-9][0-9]{0,17})[.](0|[1-9][0-9]{0,17})(-(0|[1-9][0-9]*|[0-9]*[A-Za-z-][0-9A-Za-z-]*)([.](0|[1-9][0-9]*|[0-9]*[A-Za-z-][0-9A-Za-z-]*))*)?$')
+                - message: 'version must be a version of Quorate, such as 0.1.0: 3.x is a version of etcd'
+                  optionalOldSelf: true
+                  rule: '!self.startsWith(''3.'') || oldSelf == optional.of(self)'
             required:
             - storage
             - version
@@ -2130,7 +2541,7 @@ spec:
               conditions:
                 default: []
                 description: |-
-                  BackupHealthy if there is spec.backup, and always these:
+                  BackupHealthy if there is spec.backup, VariablesRecognized if there is spec.pods.env, and always these:
                   Ready, Reconciling and Stalled as kstatus reads them; Available, QuorumLost, Degraded, UpToDate,
                   CertificatesReady, StorageHealthy, ClusterIDConsistent, ProtectionReduced, Maintained, DeletionProtected and Paused of this kind.
                 items:
@@ -2420,7 +2831,7 @@ spec:
                 - resizing
                 type: object
               templateEpoch:
-                description: Revision of the pod template that the members were built with.
+                description: Version of the operator's pod renderer when the cluster was bootstrapped. It does not change with the spec.
                 format: int64
                 type: integer
               version:
@@ -2449,11 +2860,11 @@ spec:
         - message: metadata.name must start with a letter and hold only lower-case letters, digits and '-', because Services are named after it
           rule: self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$')
         - message: 'spec.storage.size cannot be made smaller than status.storage.minCapacity, which volumes were given: volumes do not shrink'
-          rule: self.spec.storage.size == oldSelf.spec.storage.size || !has(self.status) || !has(self.status.storage) || quantity(self.spec.storage.size).compareTo(quantity(self.status.storage.minCapacity)) >= 0
+          rule: self.spec.storage.size == oldSelf.spec.storage.size || !has(self.status) || !has(self.status.storage) || quantity(string(self.spec.storage.size)).compareTo(quantity(self.status.storage.minCapacity)) >= 0
         - message: 'spec.version must be of one of the minor versions in status.versions: members change by one minor version at a time, and none goes back behind features that are in use'
           rule: self.spec.version == oldSelf.spec.version || !has(self.status) || !has(self.status.versions) || self.status.versions.exists(one, self.spec.version.startsWith(one + '.'))
         - message: 'spec.storage.walStorage.size cannot be made smaller than status.storage.minWalCapacity, which volumes were given: volumes do not shrink'
-          rule: '!has(self.spec.storage.walStorage) || !has(oldSelf.spec.storage.walStorage) || self.spec.storage.walStorage.size == oldSelf.spec.storage.walStorage.size || !has(self.status) || !has(self.status.storage) || !has(self.status.storage.minWalCapacity) || quantity(self.spec.storage.walStorage.size).compareTo(quantity(self.status.storage.minWalCapacity)) >= 0'
+          rule: '!has(self.spec.storage.walStorage) || !has(oldSelf.spec.storage.walStorage) || self.spec.storage.walStorage.size == oldSelf.spec.storage.walStorage.size || !has(self.status) || !has(self.status.storage) || !has(self.status.storage.minWalCapacity) || quantity(string(self.spec.storage.walStorage.size)).compareTo(quantity(self.status.storage.minWalCapacity)) >= 0'
     served: true
     storage: true
     subresources:

@@ -117,7 +117,7 @@ spec:
                       - member
                       - memberID
                       type: object
-                    maxItems: 7
+                    maxItems: 9
                     minItems: 1
                     type: array
                 required:

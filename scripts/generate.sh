@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Writes the files that are generated from code (CRDs, docs/flags.md) or from config/ (the chart's rights, dashboard and alerts, and the
+# Writes the files that are generated from code (CRDs, docs/flags.md, the server's variables) or from config/ (the chart's rights, dashboard and alerts, and the
 # alerts as an object) or, with --check, fails when a committed one is stale.
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
@@ -7,7 +7,7 @@ here=$(cd "$(dirname "$0")" && pwd)
 cd "$here/.."
 
 # The folders that hold generated files, beside others.
-folders="crds charts config docs"
+folders="crds charts config docs operator"
 
 # The rules of an object in config/operator.yaml, of the kind $1 with the name $2, as the Helm chart includes them.
 rules() {
@@ -50,6 +50,7 @@ generate() {
   cargo build --quiet --workspace --bins
   "$CARGO_TARGET_DIR/debug/crdgen" "$1"
   "$CARGO_TARGET_DIR/debug/quorate" --print-flags-doc >"$1/docs/flags.md"
+  grep '^| .--' "$1/docs/flags.md" | cut -d'|' -f3 | grep -oE '(ETCD|QUORATE)_[A-Z0-9_]+' | LC_ALL=C sort -u >"$1/operator/src/status/variables.txt"
 }
 
 case "${1:-}" in

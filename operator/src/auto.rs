@@ -56,38 +56,57 @@ impl RoundTrips {
 
     /// What 95 of a hundred samples did not exceed, in microseconds; `None` before a whole window was seen.
     pub fn p95(&self, now: Timestamp) -> Option<u64> {
+        self.percentile(95, now)
+    }
+
+    /// The round trip of the network itself, in microseconds. Distance delays every sample, whereas CPU contention and queues only add to
+    /// some. It is not the minimum, so that a brief absence of the farthest member does not count.
+    pub(crate) fn baseline(&self, now: Timestamp) -> Option<u64> {
+        self.percentile(5, now)
+    }
+
+    fn percentile(&self, percent: usize, now: Timestamp) -> Option<u64> {
         let is_whole = self.since.is_some_and(|since| now.duration_since(since) >= WINDOW);
         let is_fresh = self.samples.back().is_some_and(|(last, _)| now.duration_since(*last) <= GAP_MAX);
         let mut sorted: Vec<u64> = self.samples.iter().map(|(_, microseconds)| *microseconds).collect();
         sorted.sort_unstable();
-        let rank = (sorted.len() * 95).div_ceil(100);
+        let rank = (sorted.len() * percent).div_ceil(100);
         (is_whole && is_fresh).then(|| sorted.get(rank.max(1) - 1).copied()).flatten()
     }
 }
 
 /// What is wanted now of a cluster with profile `Auto`; others stay as they are. `tuning`: what its members have, once it is founded.
-pub fn settle(desired: Desired, tuning: Option<&Tuning>, p95: Option<u64>, now: Timestamp) -> Desired {
+pub fn settle(desired: Desired, tuning: Option<&Tuning>, baseline: Option<u64>, now: Timestamp) -> Desired {
     if desired.profile != RaftProfile::Auto {
         return desired;
     }
-    let profile = profile(tuning, p95, now);
+    let profile = profile(tuning, baseline, now);
     let timers = profile.timers().unwrap_or(desired.timers);
     Desired { profile, timers, ..desired }
 }
 
-fn profile(tuning: Option<&Tuning>, p95: Option<u64>, now: Timestamp) -> RaftProfile {
+fn profile(tuning: Option<&Tuning>, baseline: Option<u64>, now: Timestamp) -> RaftProfile {
     let fits = |microseconds: u64| PROFILES.iter().position(|(_, longest)| microseconds <= *longest).unwrap_or(0);
     let has = tuning.and_then(|tuning| named(tuning.timers));
     // Timers of no profile were asked for before: the first choice waits for nothing.
-    let Some(has) = has else { return PROFILES[p95.map_or(0, fits)].0 };
+    let Some(has) = has else { return PROFILES[baseline.map_or(0, fits)].0 };
     let changed_at = tuning.and_then(|tuning| tuning.timers_changed_at);
     let may_change = changed_at.is_none_or(|at| now.duration_since(at) >= CHANGE_EVERY);
-    let at = match p95.filter(|_| may_change) {
-        Some(p95) if fits(p95) > has => fits(p95),
-        Some(p95) => has.min(fits(p95.saturating_mul(2))),
+    let at = match baseline.filter(|_| may_change) {
+        Some(baseline) if fits(baseline) > has => fits(baseline),
+        Some(baseline) => has.min(fits(baseline.saturating_mul(2))),
         None => has,
     };
     PROFILES[at].0
+}
+
+/// The profile that members with these timers run with. It differs from the wanted one while a change is pending.
+pub(crate) fn in_effect(desired: &Desired, timers: Timers) -> RaftProfile {
+    if timers == desired.timers {
+        desired.profile
+    } else {
+        named(timers).map_or(RaftProfile::Custom, |index| PROFILES[index].0)
+    }
 }
 
 /// Which of the profiles has these timers.
@@ -111,9 +130,9 @@ mod tests {
         Tuning { generation: 1, timers_generation: 1, timers, timers_changed_at, limits: desired.limits }
     }
 
-    fn chosen(has: RaftProfile, changed_at: Option<i64>, p95_milliseconds: Option<u64>) -> RaftProfile {
-        let p95 = p95_milliseconds.map(|milliseconds| milliseconds * 1_000);
-        profile(Some(&tuning(has, changed_at)), p95, at(10_000))
+    fn chosen(has: RaftProfile, changed_at: Option<i64>, baseline_milliseconds: Option<u64>) -> RaftProfile {
+        let baseline = baseline_milliseconds.map(|milliseconds| milliseconds * 1_000);
+        profile(Some(&tuning(has, changed_at)), baseline, at(10_000))
     }
 
     #[test]
@@ -150,7 +169,7 @@ mod tests {
         let desired = Desired { profile: RaftProfile::Auto, ..fixture::desired(3) };
         let custom = Timers { heartbeat_milliseconds: 70, election_milliseconds: 700 };
         let tuning = Tuning { timers: custom, ..tuning(RaftProfile::Wan, Some(9_999)) };
-        let settled = |p95| settle(desired.clone(), Some(&tuning), p95, at(10_000));
+        let settled = |baseline| settle(desired.clone(), Some(&tuning), baseline, at(10_000));
         assert_eq!(settled(None).profile, RaftProfile::LowLatency);
         assert_eq!(settled(Some(60_000)).profile, RaftProfile::Wan);
         assert_eq!(Some(settled(Some(60_000)).timers), RaftProfile::Wan.timers());
@@ -180,5 +199,17 @@ mod tests {
         assert_eq!((seen.p95(at(1_501)), seen.samples.len()), (None, 1), "looking begins anew");
         seen.note(at(1_000), 3);
         assert_eq!(seen.since, Some(at(1_000)), "a clock that was set back begins anew, too");
+    }
+
+    #[test]
+    fn cpu_contention_is_not_taken_for_distance() {
+        for (network, expected) in [(300, RaftProfile::LowLatency), (70_000, RaftProfile::Wan)] {
+            let mut seen = RoundTrips::default();
+            (0..=120)
+                .for_each(|sample| seen.note(at(5 * sample), network + if sample % 10 == 0 { 0 } else { 200_000 }));
+            for has in [RaftProfile::LowLatency, RaftProfile::Wan] {
+                assert_eq!(profile(Some(&tuning(has, None)), seen.baseline(at(600)), at(600)), expected);
+            }
+        }
     }
 }

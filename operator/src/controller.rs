@@ -155,7 +155,7 @@ impl Shared {
         if let Some(longest) = observed.longest_round_trip() {
             seen.note(now, longest);
         }
-        auto::settle(desired, observed.record.record().map(|record| &record.tuning), seen.p95(now), now)
+        auto::settle(desired, observed.record.record().map(|record| &record.tuning), seen.baseline(now), now)
     }
 
     /// Adds to an observation of this object what only the controller remembers of the backups.

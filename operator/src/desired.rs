@@ -27,11 +27,12 @@ use crate::id::{Id, InvalidId};
 use crate::platform::{Platform, parse_domain};
 
 pub use maintenance::Maintenance;
+pub(crate) use quantity::compare as compare_quantities;
 pub use quantity::{InvalidQuantity, bytes as quantity_bytes, is_same as is_same_quantity};
 pub use schedule::InvalidSchedule;
 pub use times::{InvalidTimes, Times};
 
-/// Revision of `render`'s pod template. It rises whenever the same spec would give another template.
+/// Revision of `render`'s pod template. An operator rejects a record with a higher one, so it rises only if earlier operators cannot manage the pods.
 pub const TEMPLATE_EPOCH: u32 = 2;
 
 /// An update is watched for no longer.
@@ -39,7 +40,7 @@ const SOAK_SECONDS_MAX: i64 = 3_600;
 /// From the time for which a node that registers again may be missing, up to a week.
 const LOST_NODE_SECONDS: RangeInclusive<i64> = 10..=604_800;
 
-/// What shall be. Invariant: `replicas` is 1, 3, 5 or 7, or as many as vote while the spec is invalid.
+/// What shall be. Invariant: `replicas` is 1, 3, 5, 7 or 9, or as many as vote while the spec is invalid.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Desired {
     pub namespace: String,
@@ -48,6 +49,8 @@ pub struct Desired {
     pub generation: i64,
     pub created_at: Option<Timestamp>,
     pub deleting: bool,
+    /// When the deletion was requested.
+    pub deleted_at: Option<Timestamp>,
     /// Why the spec cannot be acted on; then this asks for what there is.
     pub invalid: Option<String>,
     pub paused: bool,
@@ -184,7 +187,7 @@ pub struct Tls {
 pub enum Error {
     #[error("the object lacks metadata.{field}, which the API server sets")]
     Metadata { field: &'static str },
-    #[error("spec.replicas is {replicas}: 1, 3, 5 or 7 are allowed")]
+    #[error("spec.replicas is {replicas}: 1, 3, 5, 7 or 9 are allowed")]
     Replicas { replicas: i32 },
     #[error("spec.version is {version:?}: a semantic version such as 1.4.2 is allowed")]
     Version { version: String },
@@ -226,7 +229,7 @@ impl Desired {
         let annotation = |key: &str| metadata.annotations.as_ref().and_then(|all| all.get(key)).map(String::as_str);
         let spec = &object.spec;
         let replicas = match spec.replicas {
-            1 | 3 | 5 | 7 => spec.replicas.unsigned_abs(),
+            1 | 3 | 5 | 7 | 9 => spec.replicas.unsigned_abs(),
             replicas => return Err(Error::Replicas { replicas }),
         };
         semver::Version::parse(&spec.version).map_err(|_| Error::Version { version: spec.version.clone() })?;
@@ -262,6 +265,7 @@ impl Desired {
             generation: metadata.generation.unwrap_or(0),
             created_at: metadata.creation_timestamp.as_ref().map(|at| at.0),
             deleting: metadata.deletion_timestamp.is_some(),
+            deleted_at: metadata.deletion_timestamp.as_ref().map(|at| at.0),
             invalid: None,
             paused: annotation(ANNOTATION_PAUSED) == Some("true"),
             hibernated: spec.hibernated,

@@ -151,7 +151,7 @@ fn schedule_can_be_changed_and_backups_can_be_named_after_it() {
     assert!(validate_cel_update(&schedule("nightly", "0 4 * * *"), &nightly).is_ok());
     for (refused, expected) in [
         (schedule(&"a".repeat(41), "0 3 * * *"), "at most 40 characters"),
-        (schedule("nightly", "@daily"), "schedule must have five fields"),
+        (schedule("nightly", "@reboot"), "schedule must have five fields"),
     ] {
         assert!(validate_cel(&refused).unwrap_err().to_string().contains(expected));
     }

@@ -79,8 +79,11 @@ pub async fn reached_quota(world: &World) -> Outcome {
     for remedy in [json!({"limits": {"quotaBytes": "32Mi"}}), json!({"maintenance": {"compactWhenFull": true}})] {
         fill(&mut world.session("tight", 0).await?).await?;
         await_condition(world, "tight", "StorageHealthy", ("False", "QuotaReached")).await?;
+        await_condition(world, "tight", "Ready", ("False", "QuotaReached")).await?;
+        await_condition(world, "tight", "Stalled", ("True", "QuotaReached")).await?;
         world.patch("tight", json!({"spec": remedy})).await?;
         await_condition(world, "tight", "StorageHealthy", ("True", "VolumesBound")).await?;
+        world.await_ready("tight", 1).await?;
         world.session("tight", 0).await?.put("small", "again").await?;
     }
     fill(&mut world.session("tight", 0).await?).await?;

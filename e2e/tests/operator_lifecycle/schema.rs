@@ -41,11 +41,16 @@ pub async fn of_another_release(world: &World) -> Outcome {
     let schema = &mut definition["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"];
     let profiles = schema.pointer_mut("/spec/properties/raft/properties/profile/enum").and_then(Value::as_array_mut);
     profiles.ok_or("the profiles are no list")?.push(json!("Lan"));
+    for field in ["version", "storage/properties/size"] {
+        let rules = schema.pointer_mut(&format!("/spec/properties/{field}/x-kubernetes-validations"));
+        *rules.ok_or("the field has no rules")? = json!([]);
+    }
     let status = schema.pointer_mut("/status/properties").and_then(Value::as_object_mut);
     status.and_then(|fields| fields.remove("readyReplicas")).ok_or("the status has no readyReplicas")?;
     definitions.replace(DEFINITION, &PostParams::default(), &serde_json::from_value(definition)?).await?;
     let mut strange = object(STRANGE);
     strange["spec"]["raft"] = json!({"profile": "Lan"});
+    (strange["spec"]["version"], strange["spec"]["storage"]["size"]) = (json!("3.7.0"), json!("500m"));
     let strange: DynamicObject = serde_json::from_value(strange)?;
     world
         .await_until("an object with the new profile", async || {
@@ -66,8 +71,16 @@ pub async fn of_another_release(world: &World) -> Outcome {
 
 /// Applies the definition of this release again, and deletes the unreadable object.
 pub async fn of_this_release(world: &World) -> Outcome {
-    world.dynamic().delete(STRANGE, &DeleteParams::default()).await?;
-    world.define().await
+    world.define().await?;
+    let (api, dry) = (world.dynamic(), PatchParams { dry_run: true, ..PatchParams::default() });
+    let edit = |version: &str| Patch::Merge(json!({"spec": {"version": version, "raft": {"profile": "Auto"}}}));
+    world
+        .await_until("the rules of this release", async || Ok(api.patch(STRANGE, &dry, &edit("3.7.1")).await.is_err()))
+        .await?;
+    // Stored values that are rejected today do not block other edits.
+    api.patch(STRANGE, &dry, &edit("3.7.0")).await?;
+    api.delete(STRANGE, &DeleteParams::default()).await?;
+    Ok(())
 }
 
 /// Checks the whole table by dry runs, which the API server checks but does not store.
@@ -87,6 +100,16 @@ pub async fn refusals(world: &World) -> Outcome {
     nulls["spec"]["raft"] = json!({"heartbeatIntervalMilliseconds": null, "electionTimeoutMilliseconds": null});
     nulls["spec"]["pods"] = json!({"priorityClassName": null, "runtimeClassName": null});
     api.create(&dry, &serde_json::from_value(nulls)?).await?;
+    // These fields have no type, so the schema checks them instead of CEL.
+    for (path, value) in [
+        ("/spec/pods/resources/requests/cpu", json!("much")),
+        ("/spec/pods/resources/requests/cpu", json!(-0.5)),
+        ("/spec/image/pullSecrets", json!([{"secretName": "a"}])),
+    ] {
+        let mut object = object("main");
+        set(&mut object, path, &value);
+        api.create(&dry, &serde_json::from_value(object)?).await.expect_err(path);
+    }
     // Objects that the operator does not change: new ones, and ones whose status names a cluster; each without and with a volume for the
     // log.
     let names = table.update.iter().map(Case::before).collect::<std::collections::BTreeSet<_>>();
@@ -115,7 +138,7 @@ pub async fn refusals(world: &World) -> Outcome {
     }
     let even = Patch::Merge(json!({"spec": {"replicas": 2}}));
     let error = api.patch_scale("fresh", &PatchParams::default(), &even).await.expect_err("an even scale").to_string();
-    assert!(error.contains("replicas must be 1, 3, 5 or 7"), "{error}");
+    assert!(error.contains("replicas must be 1, 3, 5, 7 or 9"), "{error}");
     for (name, ..) in &names {
         api.delete(name, &DeleteParams::default()).await?;
     }

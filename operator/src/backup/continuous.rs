@@ -3,7 +3,7 @@
 //!
 //! It begins after the first backup, which is refused where another cluster has its own.
 
-use jiff::SignedDuration;
+use jiff::{SignedDuration, Timestamp};
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -12,6 +12,7 @@ use crate::crd::status::ContinuousBackupStatus;
 use crate::observed::Observed;
 use crate::render::{self, job};
 
+use super::Inventory;
 use super::report::Failure;
 use super::{Act, Backups, Cluster};
 
@@ -27,6 +28,10 @@ pub struct ContinuousSeen {
     pub address: Option<String>,
     /// Whether Kubernetes has asked it, and that is near enough.
     pub is_ready: bool,
+    /// The destination that the pod writes to.
+    pub destination: Option<String>,
+    /// When the pod was last queried.
+    pub asked_at: Timestamp,
     /// What it answered; `None`: nothing.
     pub report: Option<Shipped>,
     /// Why no pod runs, as far as anything says so.
@@ -36,7 +41,7 @@ pub struct ContinuousSeen {
 }
 
 /// What `quoratectl backup follow` tells at its status address.
-#[derive(Deserialize, Clone, Debug, PartialEq, Eq)]
+#[derive(Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 #[serde(rename_all = "camelCase")]
 pub struct Shipped {
     pub behind_revisions: i64,
@@ -47,6 +52,8 @@ pub struct Shipped {
     pub reason: String,
     #[serde(default)]
     pub message: String,
+    /// `None` until it has listed the destination, and from earlier releases.
+    pub inventory: Option<Inventory>,
 }
 
 /// Creates, changes or deletes its Deployment.

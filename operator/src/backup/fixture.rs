@@ -53,7 +53,7 @@ pub fn asks(schedule: &str) -> ClusterBackupSpec {
 /// A cluster of which two members can be read from.
 pub fn cluster(desired: &Desired) -> Cluster<'_> {
     let (template, sources, room) = (desired.template.clone(), vec![1, 0], "1Gi".to_owned());
-    Cluster { desired, template, sources, sleeps: false, room }
+    Cluster { desired, template, sources, sleeps: false, room, missing: Vec::new() }
 }
 
 /// A Job of a backup.

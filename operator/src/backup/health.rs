@@ -8,7 +8,7 @@ use crate::crd::whole_seconds;
 use crate::desired::Desired;
 use crate::observed::Observed;
 
-use super::{BackupSeen, Failure, Unread, continuous, run, schedule};
+use super::{BackupSeen, Failure, Unread, continuous, inventory, run, schedule};
 
 /// What is said of the backups of a cluster.
 #[derive(Clone, Debug, PartialEq)]
@@ -23,7 +23,11 @@ pub struct Health {
 
 /// `None` if the spec asks for no backups.
 pub fn health(desired: &Desired, observed: &Observed, now: Timestamp) -> Option<Health> {
-    let health = of_backups(desired, &observed.backups, now)?;
+    let (mut made, missing) = (observed.backups.clone(), inventory::missing(observed));
+    for lost in made.iter_mut().filter(|one| missing.contains(&one.uid)) {
+        (lost.status.phase, lost.status.reason) = (BackupPhase::Deleted, inventory::MISSING.to_owned());
+    }
+    let health = of_backups(desired, &made, now)?;
     if let Some(Unread { why: Failure { reason, message }, .. }) = observed.unread_backups.clone() {
         return Some(Health { is_good: false, reason, message, ..health });
     }
@@ -62,6 +66,10 @@ fn of_backups(desired: &Desired, made: &[BackupSeen], now: Timestamp) -> Option<
     let failed = ended.filter(|one| one.status.phase == BackupPhase::Failed);
     let trouble = if let Some(trouble) = schedule::trouble(desired) {
         Some(("InvalidSchedule", trouble))
+    } else if let Some(blocked) = own.iter().find(|one| run::is_blocked(one, now)) {
+        Some((run::NOT_RUNNING, format!("{} makes no progress{}", blocked.name, run::stuck(blocked))))
+    } else if let Some(lost) = ended.filter(|one| one.is_missing()) {
+        Some((inventory::MISSING, inventory::message(lost)))
     } else if let Some(failed) = failed {
         Some((failed.status.reason.as_str(), format!("{} failed: {}", failed.name, failed.status.message)))
     } else if let Some(why) = schedule::late(desired, made, now) {
@@ -72,6 +80,10 @@ fn of_backups(desired: &Desired, made: &[BackupSeen], now: Timestamp) -> Option<
     Some(match trouble {
         Some((reason, message)) => {
             Health { is_good: false, reason: reason.to_owned(), message: format!("{message}; {newest}"), first, last }
+        }
+        None if ended.is_some_and(|one| one.status.reason == run::NOT_VERIFIED) => {
+            let message = format!("{newest} (verification is disabled)");
+            Health { is_good: true, reason: run::NOT_VERIFIED.to_owned(), message, first, last }
         }
         None => Health { is_good: true, reason: "Verified".to_owned(), message: newest, first, last },
     })

@@ -44,7 +44,9 @@ fn superfluous(seen: &Backups, now: Timestamp) -> Option<(Act, String)> {
     let archive = last.status.archive.as_ref().or_else(|| newest?.status.archive.as_ref());
     let counts = |one: &BackupSeen| one.uid == last.uid || one.status.reason != DAMAGED;
     stored.retain(|(_, one)| one.status.archive.as_ref() == archive && counts(one));
-    let is_verified = |one: &BackupSeen| one.is_complete() || one.status.reason == LOG_DAMAGED;
+    let is_verified = |one: &BackupSeen| {
+        one.is_complete() && one.status.reason != super::run::NOT_VERIFIED || one.status.reason == LOG_DAMAGED
+    };
     let verified = stored.iter().map(|(_, one)| *one).find(|one| is_verified(one) && one.uid != last.uid);
     let since = last.finished_at().unwrap_or(now);
     let is_kept = |index: usize, time: Timestamp, one: &BackupSeen| {
@@ -90,7 +92,12 @@ fn is_last_run(seen: &Backups, one: &BackupSeen, now: Timestamp) -> bool {
 /// Deletes those that only said when a schedule was followed last, and do so no more.
 fn followed(seen: &Backups, now: Timestamp) -> Option<(Act, String)> {
     let mut deleted = seen.made.iter().filter(|one| one.status.phase == BackupPhase::Deleted);
-    let one = deleted.find(|one| one.spec.schedule.is_some() && !is_last_run(seen, one, now))?;
+    // A loss stays visible until there is a newer backup.
+    let is_replaced =
+        |lost: &BackupSeen| seen.made.iter().any(|one| one.is_complete() && one.finished_at() > lost.finished_at());
+    let one = deleted.find(|one| {
+        one.spec.schedule.is_some() && (!one.is_missing() || is_replaced(one)) && !is_last_run(seen, one, now)
+    })?;
     Some((Act::DeleteBackup { backup: one.key() }, "its schedule was followed again since".to_owned()))
 }
 

@@ -6,7 +6,9 @@
 pub mod continuous;
 mod due;
 mod health;
+mod inventory;
 mod kept;
+mod origin;
 mod report;
 mod run;
 mod schedule;
@@ -26,6 +28,8 @@ use crate::status::events::NewEvent;
 
 pub use continuous::ContinuousSeen;
 pub use health::{Health, health};
+pub use inventory::Inventory;
+pub(crate) use inventory::missing;
 pub use report::{Failure, Restored, failure};
 pub use run::refused;
 
@@ -117,6 +121,8 @@ pub struct Cluster<'a> {
     pub sleeps: bool,
     /// Size of a volume that holds all data.
     pub room: String,
+    /// UIDs of the backups that have disappeared from the destination.
+    pub missing: Vec<String>,
 }
 
 impl<'a> Cluster<'a> {
@@ -129,7 +135,7 @@ impl<'a> Cluster<'a> {
         let template = observed.record.record().map_or(&desired.template, |record| &record.template).clone();
         let sizes = observed.volumes.values().map(|volume| &volume.request).chain([&desired.storage.size]);
         let room = sizes.max_by_key(|size| quantity_bytes(size).unwrap_or(0)).cloned().unwrap_or_default();
-        Self { desired, template, sources, sleeps: sleeps(desired, observed), room }
+        Self { desired, template, sources, sleeps: sleeps(desired, observed), room, missing: missing(observed) }
     }
 }
 
@@ -209,6 +215,10 @@ impl BackupSeen {
         self.status.phase == BackupPhase::Complete
     }
 
+    fn is_missing(&self) -> bool {
+        self.status.reason == inventory::MISSING
+    }
+
     /// Since when nothing more happens to it.
     fn finished_at(&self) -> Option<Timestamp> {
         self.status.finished_at.as_ref().map(|at| at.0)
@@ -220,6 +230,14 @@ pub fn next(cluster: Option<&Cluster<'_>>, seen: &Backups, now: Timestamp) -> Op
     let run = run::next(cluster, seen, now);
     let Some(cluster) = cluster else { return run.or_else(|| schedule::without_cluster(seen, now)) };
     let others = run.or_else(|| schedule::next(cluster, seen, now)).or_else(|| kept::next(seen, now));
+    let others = others.or_else(|| origin::retry(cluster.desired, seen)).or_else(|| {
+        // A Job that is running may have pruned them, which its report will say.
+        let may_prune =
+            seen.under_way().is_some_and(|one| one.status.phase == BackupPhase::Running && run::stuck(one).is_empty());
+        let lost =
+            seen.made.iter().find(|one| !may_prune && one.is_complete() && cluster.missing.contains(&one.uid))?;
+        inventory::mark(lost, now)
+    });
     // It is the last: if Kubernetes refuses it, that holds up no backup.
     others.or_else(|| continuous::next(cluster, seen))
 }
@@ -241,7 +259,7 @@ pub fn event(
         Act::WriteStatus { backup, status } => {
             let before = seen.made.iter().find(|one| one.uid == backup.uid)?;
             let is_new = before.status.phase != status.phase;
-            let failed = status.phase == BackupPhase::Failed;
+            let failed = status.phase == BackupPhase::Failed || status.reason == inventory::MISSING;
             is_new.then(|| ("QuorateBackup", backup.clone(), event(failed, status.phase.as_str(), &status.reason)))
         }
         Act::WriteScheduleStatus { schedule, status } => {
@@ -278,3 +296,5 @@ pub fn rests(cluster: Option<&Cluster<'_>>, seen: &Backups, now: Timestamp) -> S
 
 #[cfg(test)]
 pub(crate) mod fixture;
+#[cfg(test)]
+mod tests;

@@ -17,6 +17,8 @@ pub struct Made {
     /// Names of backups that were deleted afterwards, by its retention. Earlier versions do not tell them.
     #[serde(default)]
     pub deleted: Vec<String>,
+    /// The backups in the destination after that. Earlier versions do not report it.
+    pub inventory: Option<super::Inventory>,
 }
 
 /// That a backup was restored, and had the hash of the cluster.
@@ -79,11 +81,28 @@ pub fn read<T: DeserializeOwned>(said: Option<&str>) -> Option<T> {
     serde_json::from_str(said?).ok()
 }
 
+/// Advice of `quoratectl` for the command line, and its equivalent in the spec.
+const REMEDIES: [(&str, &str); 3] = [
+    (
+        "give it with --user=NAME:PASSWORD, or in QUORATECTL_USER",
+        "set QUORATECTL_USER to NAME:PASSWORD in the Secret of destination.credentialsSecret, or in destination.pods.env. The client certificate counts as root only with tls.client.requireClientCertificates",
+    ),
+    (
+        ", or give --instance-credentials where this machine's cloud has them",
+        " in the Secret of destination.credentialsSecret, or set destination.pods.serviceAccountName to use workload identity",
+    ),
+    ("Set AWS_REGION to", "Set destination.s3.region to"),
+];
+
 /// Why a Job failed. Without a report, the end of its log or Kubernetes has to do.
 pub fn failure(said: Option<&str>, why: &str) -> Failure {
     let failed = |message: &str| Failure { reason: "Failed".to_owned(), message: message.to_owned() };
     let said = said.map(str::trim).filter(|said| !said.is_empty());
-    read(said).unwrap_or_else(|| failed(said.unwrap_or(why)))
+    let mut failure = read(said).unwrap_or_else(|| failed(said.unwrap_or(why)));
+    if let Some((advice, remedy)) = REMEDIES.iter().find(|(advice, _)| failure.message.contains(advice)) {
+        failure.message = failure.message.replace(advice, remedy);
+    }
+    failure
 }
 
 #[cfg(test)]
@@ -96,6 +115,7 @@ mod tests {
         for (said, reason, message) in [
             (Some("{\"reason\":\"PlaceFull\",\"message\":\"no room\"}"), "PlaceFull", "no room"),
             (Some("Error: unknown flag: --report\n"), "Failed", "Error: unknown flag: --report"),
+            (Some("Set AWS_REGION to its region"), "Failed", "Set destination.s3.region to its region"),
             (Some(""), "Failed", why),
             (None, "Failed", why),
         ] {

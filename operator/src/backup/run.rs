@@ -7,11 +7,12 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 
 use crate::crd::backup::{BackupPhase, QuorateBackupStatus};
+use crate::crd::destination::DestinationSpec;
 use crate::crd::whole_seconds;
 use crate::render::job;
 
 use super::report::{self, Failure, Made, Verified};
-use super::{Act, BackupSeen, Backups, Cluster, JobSeen, JobState, kept};
+use super::{Act, BackupSeen, Backups, Cluster, JobSeen, JobState, inventory, kept, origin};
 
 /// A backup that is not complete after this time is given up, whatever was tried again meanwhile.
 const LIFE_MAX: SignedDuration = SignedDuration::from_hours(24);
@@ -20,6 +21,13 @@ const QUORUM: &str = "no member can be read from: the backup begins when a quoru
 const SLEEPS: &str = "the cluster is hibernated: the backup begins when it is woken";
 /// What a message begins with that passes by itself.
 const STUCK: &str = "its pod does not run: ";
+/// The condition of a backup while its pod cannot run.
+const POD_BLOCKED: &str = "PodBlocked";
+/// After this time a blocked backup is reported, and yields to a waiting one. An autoscaler adds a node sooner.
+const BLOCKED_MAX: SignedDuration = SignedDuration::from_mins(10);
+pub(super) const NOT_RUNNING: &str = "NotRunning";
+pub(super) const NOT_VERIFIED: &str = "NotVerified";
+pub(super) const DESTINATION_CHANGED: &str = "DestinationChanged";
 /// Longest message in a status.
 const MESSAGE_CHARS_MAX: usize = 1_024;
 
@@ -28,9 +36,11 @@ pub(super) fn next(cluster: Option<&Cluster<'_>>, seen: &Backups, now: Timestamp
     let open = || seen.made.iter().filter(|backup| !backup.status.phase.is_over());
     let Some(cluster) = cluster else { return open().find_map(|backup| without_cluster(backup, now)) };
     let first = open().find(|backup| backup.status.phase != BackupPhase::Waiting).or_else(|| open().next())?;
-    Run { cluster, seen, backup: first, now }.next().or_else(|| {
+    let backup = &origin::current(cluster.desired, seen, first);
+    Run { cluster, seen, backup, requested: first.spec.destination.as_ref(), now }.next().or_else(|| {
         let mut others = open().filter(|backup| backup.name != first.name);
-        others.find_map(|backup| waits(backup, "AwaitBackup", format!("{} comes first", first.name), now))
+        others
+            .find_map(|backup| waits(backup, "AwaitBackup", format!("{} comes first{}", first.name, stuck(first)), now))
     })
 }
 
@@ -44,6 +54,15 @@ pub fn refused(backup: &BackupSeen, why: &str, now: Timestamp) -> Option<(Act, S
 pub(super) fn stuck(backup: &BackupSeen) -> String {
     let message = &backup.status.message;
     if message.starts_with(STUCK) { format!(": {message}") } else { String::new() }
+}
+
+/// Whether its pod has been unable to run for too long.
+pub(super) fn is_blocked(backup: &BackupSeen, now: Timestamp) -> bool {
+    since(backup, POD_BLOCKED).is_some_and(|since| now.duration_since(since) >= BLOCKED_MAX)
+}
+
+fn since(backup: &BackupSeen, condition: &str) -> Option<Timestamp> {
+    backup.status.conditions.iter().find(|one| one.type_ == condition).map(|one| one.last_transition_time.0)
 }
 
 fn without_cluster(backup: &BackupSeen, now: Timestamp) -> Option<(Act, String)> {
@@ -79,22 +98,27 @@ pub(super) fn tell(
     change(&mut status);
     if phase.is_over() {
         status.finished_at.get_or_insert(now.clone());
-        status.conditions = vec![Condition {
-            type_: phase.as_str().to_owned(),
-            status: "True".to_owned(),
-            reason: status.reason.clone(),
-            message: status.message.clone(),
-            observed_generation: None,
-            last_transition_time: now,
-        }];
     }
+    let kind = if phase.is_over() { Some(phase.as_str()) } else { message.starts_with(STUCK).then_some(POD_BLOCKED) };
+    let condition = kind.map(|kind| Condition {
+        type_: kind.to_owned(),
+        status: "True".to_owned(),
+        reason: reason.to_owned(),
+        message: message.clone(),
+        observed_generation: None,
+        last_transition_time: since(backup, kind).map_or(now, whole_seconds),
+    });
+    status.conditions = condition.into_iter().collect();
     (status != backup.status).then(|| (Act::WriteStatus { backup: backup.key(), status: Box::new(status) }, message))
 }
 
 struct Run<'a> {
     cluster: &'a Cluster<'a>,
     seen: &'a Backups,
+    /// With the settings that apply now.
     backup: &'a BackupSeen,
+    /// The destination that it was created with.
+    requested: Option<&'a DestinationSpec>,
     now: Timestamp,
 }
 
@@ -113,10 +137,19 @@ impl Run<'_> {
             let message = "it was not complete after a day; the logs of its pods say what took so long";
             return self.fails("TimedOut", message);
         }
+        if self.requested.is_some_and(|requested| !destination.continues(requested)) {
+            return self.fails(
+                DESTINATION_CHANGED,
+                "the destination or its encryption key was changed; a new backup replaces this one",
+            );
+        }
+        if is_blocked(backup, now) && self.seen.made.iter().any(|one| one.status.phase == BackupPhase::Waiting) {
+            return self.fails(NOT_RUNNING, &format!("canceled so that the next backup can start{}", stuck(backup)));
+        }
         let place = destination.place();
         if let Some(before) = under_way.and_then(|status| status.place.as_ref()).filter(|before| **before != place) {
             let message = format!("it began in {before}, and spec.backup names {place} now: create another one");
-            return self.fails("DestinationChanged", &message);
+            return self.fails(DESTINATION_CHANGED, &message);
         }
         match backup.status.phase {
             BackupPhase::Waiting if cluster.sleeps => waits(backup, "Hibernated", SLEEPS.to_owned(), now),
@@ -140,6 +173,11 @@ impl Run<'_> {
                     archive: self.own_in(&place).find_map(|one| one.status.archive.clone()),
                 };
                 self.job(&job::create_name(&backup.name), create, |made: Made| self.made(made))
+            }
+            BackupPhase::Verifying if backup.spec.verification.as_ref().is_some_and(|one| !one.enabled) => {
+                let message = format!("the backup is stored, and verification is disabled{}", self.snapshot());
+                self.stop_job(&message)
+                    .or_else(|| tell(backup, BackupPhase::Complete, NOT_VERIFIED, message, now, |_| {}))
             }
             BackupPhase::Verifying => {
                 let verify = Act::Verify {
@@ -195,14 +233,20 @@ impl Run<'_> {
         done: impl FnOnce(T) -> Option<(Act, String)>,
     ) -> Option<(Act, String)> {
         let Self { backup, now, .. } = *self;
-        let Some(JobSeen { uid, owner_uid, deleting, state, .. }) = self.seen.jobs.get(name) else {
+        let Some(JobSeen { uid, owner_uid, deleting, state, made_of }) = self.seen.jobs.get(name) else {
             return Some((act, format!("{name} does not exist")));
         };
         // That of an earlier backup with this name goes with it.
         if *deleting || *owner_uid != backup.uid {
             return None;
         }
+        let current = job::backup_made_of(&self.cluster.template, backup, backup.destination(self.cluster.desired)?);
+        // Jobs of earlier releases have no hash.
+        let is_outdated = !made_of.is_empty() && *made_of != current;
         match state {
+            JobState::Running { trouble } if is_outdated && !trouble.is_empty() => {
+                self.stop_job(&format!("the pod of {name} cannot run, and its settings have changed"))
+            }
             JobState::Running { trouble } => {
                 let QuorateBackupStatus { phase, reason, message, .. } = &backup.status;
                 let said = match trouble.as_str() {
@@ -242,6 +286,11 @@ impl Run<'_> {
         if let Some(forgotten) = kept::deleted(self.seen, self.backup, &made, self.now) {
             return Some(forgotten);
         }
+        if let Some((listed, place)) = made.inventory.as_ref().zip(self.backup.status.place.as_ref())
+            && let Some(lost) = self.seen.made.iter().find(|one| listed.lacks(place, one))
+        {
+            return inventory::mark(lost, self.now);
+        }
         let message = format!("{} holds {} keys at revision {}, and is restored", made.name, made.keys, made.revision);
         tell(self.backup, BackupPhase::Verifying, "Restoring", message, self.now, |status| {
             status.name = Some(made.name);
@@ -254,14 +303,19 @@ impl Run<'_> {
         })
     }
 
-    fn verified(&self, verified: &Verified) -> Option<(Act, String)> {
-        let QuorateBackupStatus { revision, archive, name, .. } = &self.backup.status;
-        let snapshot = match (archive, name) {
+    /// The end of a message that names its etcd snapshot, if it has one.
+    fn snapshot(&self) -> String {
+        let QuorateBackupStatus { archive, name, .. } = &self.backup.status;
+        match (archive, name) {
             (Some(archive), Some(name)) if self.backup.spec.etcd_snapshot => {
                 format!("; etcd's tools restore {archive}/etcd/{name}.db")
             }
             _ => String::new(),
-        };
+        }
+    }
+
+    fn verified(&self, verified: &Verified) -> Option<(Act, String)> {
+        let (revision, snapshot) = (self.backup.status.revision, self.snapshot());
         let message = format!(
             "it was restored in {:.1} s, and had the hash that the cluster had at revision {}{snapshot}",
             verified.seconds,
@@ -273,7 +327,15 @@ impl Run<'_> {
     }
 
     fn fails(&self, reason: &str, message: &str) -> Option<(Act, String)> {
-        fails(self.backup, &Failure { reason: reason.to_owned(), message: message.to_owned() }, self.now)
+        let failure = Failure { reason: reason.to_owned(), message: message.to_owned() };
+        self.stop_job(message).or_else(|| fails(self.backup, &failure, self.now))
+    }
+
+    /// Deletes its running Job, which would otherwise outlive the backup.
+    fn stop_job(&self, why: &str) -> Option<(Act, String)> {
+        let is_running = |job: &JobSeen| !job.deleting && matches!(job.state, JobState::Running { .. });
+        let (name, job) = self.seen.jobs.iter().find(|(_, job)| job.owner_uid == self.backup.uid && is_running(job))?;
+        Some((Act::DeleteJob { job: name.clone(), uid: job.uid.clone() }, why.to_owned()))
     }
 }
 

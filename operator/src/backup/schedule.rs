@@ -88,6 +88,7 @@ fn of_cluster<'a>(desired: &'a Desired, made: &'a [BackupSeen], now: Timestamp) 
         schedule: backup.schedule.clone()?,
         time_zone: backup.time_zone.clone(),
         suspend: false,
+        verification: None,
         destination: Some(backup.destination.clone()),
         retention: backup.retention.clone(),
         etcd_snapshot: backup.etcd_snapshot,
@@ -143,9 +144,19 @@ impl<'a> Schedule<'a> {
         self.times.as_ref().ok().filter(|_| !self.spec.suspend && !self.is_hibernated)
     }
 
+    /// Whether its last backup has disappeared, or failed with a destination that was edited since.
+    fn is_last_run_void(&self) -> bool {
+        let last = self.ended.filter(|ended| ended.spec.scheduled_at.as_ref().map(|at| at.0) == self.last);
+        last.is_some_and(|last| {
+            let is_edited =
+                last.spec.destination != self.spec.destination || last.status.reason == run::DESTINATION_CHANGED;
+            last.is_missing() || last.status.phase == BackupPhase::Failed && is_edited
+        })
+    }
+
     fn ask(&self, now: Timestamp) -> Option<(Act, String)> {
         let times = self.times().filter(|_| self.open.is_none())?;
-        let is_retried = self.retry_at.is_some_and(|at| at <= now);
+        let is_retried = self.retry_at.is_some_and(|at| at <= now) || self.is_last_run_void();
         let at = due(times, self.last, now).or(is_retried.then_some(now))?;
         let QuorateBackupScheduleSpec { cluster, destination, retention, etcd_snapshot, .. } = self.spec.clone();
         let spec = QuorateBackupSpec {
@@ -153,6 +164,7 @@ impl<'a> Schedule<'a> {
             destination,
             retention,
             etcd_snapshot,
+            verification: None,
             schedule: Some(self.key.to_owned()),
             scheduled_at: Some(whole_seconds(at)),
         };

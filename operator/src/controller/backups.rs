@@ -68,6 +68,8 @@ pub(super) struct Seen {
     pub has_quorum: bool,
     /// Number of the template that is proven: what ships every change runs its image.
     pub edition: u32,
+    /// Number of backups that have disappeared from the destination and are still shown as complete.
+    pub missing: usize,
 }
 
 impl WorkQueue {
@@ -345,7 +347,7 @@ mod tests {
     fn clusters_are_looked_after_when_something_changed_or_is_due() {
         let (queue, start) = (WorkQueue::default(), Instant::now());
         let at = |seconds| start + Duration::from_secs(seconds);
-        let seen = |generation, has_quorum| Seen { generation, has_quorum, edition: 0 };
+        let seen = |generation, has_quorum| Seen { generation, has_quorum, edition: 0, missing: 0 };
         queue.note("team/main", seen(1, true), false);
         assert!(queue.take(8, at(1)).is_empty(), "nobody asks for backups");
         queue.note("team/main", seen(1, true), true);

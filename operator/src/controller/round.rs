@@ -200,6 +200,7 @@ fn pass_on(shared: &Shared, object: &QuorateCluster, desired: &Desired, observat
         generation: desired.generation,
         has_quorum: observed.configuration.is_some(),
         edition: observed.record.record().map_or(0, |record| record.editions.proven),
+        missing: crate::backup::missing(observed).len(),
     };
     shared.backups.note(&name_of(object), seen, desired.backup.is_some());
 }

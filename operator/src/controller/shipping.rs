@@ -96,7 +96,7 @@ mod tests {
             (observed.continuous.map(|seen| seen.behind.as_secs()), said.is_good)
         };
         let (reason, message) = ("PlaceFull".to_owned(), "no room is left".to_owned());
-        let report = Some(Shipped { behind_revisions: 32, behind_seconds: None, reason, message });
+        let report = Some(Shipped { behind_revisions: 32, behind_seconds: None, reason, message, inventory: None });
         let full = || Some(ContinuousSeen { report: report.clone(), ..ContinuousSeen::default() });
         assert_eq!(behind(&Shipping::default(), Some(4_096), full()), (Some(2_048), false));
         let ready = Some(ContinuousSeen { is_ready: true, ..ContinuousSeen::default() });
@@ -123,7 +123,7 @@ mod tests {
         let behind = |second, seen| behind_of(&desired, second, seen);
         let told = |seconds| {
             let (reason, message) = (String::new(), String::new());
-            let report = Shipped { behind_revisions: 0, behind_seconds: seconds, reason, message };
+            let report = Shipped { behind_revisions: 0, behind_seconds: seconds, reason, message, inventory: None };
             Some(ContinuousSeen { report: Some(report), ..ContinuousSeen::default() })
         };
         let silent = || Some(ContinuousSeen::default());

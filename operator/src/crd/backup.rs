@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::destination::DestinationSpec;
 use super::schema::rules;
+use super::verification::VerificationSpec;
 
 /// What is backed up, and where to.
 #[derive(CustomResource, KubeSchema, Serialize, Deserialize, Clone, Debug, PartialEq)]
@@ -50,6 +51,9 @@ pub struct QuorateBackupSpec {
     /// Whether a snapshot in etcd's own format is stored beside it. It is not encrypted.
     #[serde(default)]
     pub etcd_snapshot: bool,
+    /// Where the backup is restored for verification. Defaults to the setting of its schedule, or else of the cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub verification: Option<VerificationSpec>,
     /// Set by the operator: the QuorateBackupSchedule that it was made for, or spec.backup for the schedule of the cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 40))]
@@ -83,10 +87,10 @@ pub struct RetentionSpec {
 pub struct ClusterBackupSpec {
     /// Where they are stored.
     pub destination: DestinationSpec,
-    /// When they are made, in cron's five fields (minute, hour, day of the month, month, day of the week), such as 0 */6 * * *; only when
+    /// When they are made, in cron's five fields (minute, hour, day of the month, month, day of the week), such as 0 */6 * * *, or as a macro such as @daily; only when
     /// somebody creates a QuorateBackup if absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(length(min = 9, max = 128))]
+    #[schemars(length(min = 1, max = 128))]
     #[schemars(extend("x-kubernetes-validations" = schedule_rules()))]
     pub schedule: Option<String>,
     /// Time zone of the schedule, by its name in the IANA database such as Europe/Berlin.
@@ -97,6 +101,9 @@ pub struct ClusterBackupSpec {
     /// moment. It begins after the first backup, in a pod of its own.
     #[serde(default = "continuous")]
     pub continuous: bool,
+    /// Where each backup is restored for verification. Defaults to an emptyDir.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub verification: Option<VerificationSpec>,
     /// Which ones stay.
     #[serde(default)]
     pub retention: RetentionSpec,
@@ -121,8 +128,8 @@ pub(super) fn time_zone() -> String {
 
 pub(super) fn schedule_rules() -> serde_json::Value {
     rules(&[(
-        "self.matches('^[0-9A-Za-z*,/-]+( [0-9A-Za-z*,/-]+){4}$')",
-        "schedule must have five fields as in cron, without seconds, such as 0 */6 * * *",
+        "self.matches('^ *(@(yearly|annually|monthly|weekly|daily|midnight|hourly)|[0-9A-Za-z*?,/-]+( +[0-9A-Za-z*?,/-]+){4}) *$')",
+        "schedule must have five fields as in cron, without seconds, such as 0 */6 * * *, or be @hourly, @daily, @weekly, @monthly or @yearly",
     )])
 }
 
@@ -167,13 +174,13 @@ pub struct QuorateBackupStatus {
     /// When it was complete, or had failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub finished_at: Option<Time>,
-    /// Complete, Failed or Deleted, after its end.
+    /// Complete, Failed or Deleted, after its end. Before that, PodBlocked while its pod cannot run.
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["type"]))]
     pub conditions: Vec<Condition>,
 }
 
 /// How far a backup is. While it is Running, a member sends its state to the destination; while it is Verifying, this is restored. It is
-/// Deleted when a later backup was made whose retention did not keep it.
+/// Deleted when a later backup was made whose retention did not keep it, or when it is missing from the destination.
 #[derive(JsonSchema, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq, Hash, Default)]
 pub enum BackupPhase {
     #[default]

@@ -1,4 +1,4 @@
-//! `QuorateCluster`: one replicated cluster of 1, 3, 5 or 7 members.
+//! `QuorateCluster`: one replicated cluster of 1, 3, 5, 7 or 9 members.
 //!
 //! Every rule that the API server can check stands here as CEL with a message that says what is allowed; `desired`
 //! checks them again, because an object may have been stored under an older schema.
@@ -10,10 +10,11 @@ use serde::{Deserialize, Serialize};
 use super::backup::ClusterBackupSpec;
 use super::bootstrap::BootstrapSpec;
 use super::maintenance::MaintenanceSpec;
-use super::pods::PodsSpec;
+use super::pods::{PodsSpec, QuantityText};
 use super::raft::RaftSpec;
 use super::repair::RepairSpec;
-use super::schema::rules;
+use super::schema::{and_if_changed, rules};
+use super::spelling;
 use super::status::QuorateClusterStatus;
 use super::storage::StorageSpec;
 use super::tls::TlsSpec;
@@ -50,25 +51,24 @@ use super::update::UpdateSpec;
         .message("metadata.name must have at most 40 characters, so that pod names and their labels fit into 63"),
     validation = Rule::new("self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$')")
         .message("metadata.name must start with a letter and hold only lower-case letters, digits and '-', because Services are named after it"),
-    validation = Rule::new("self.spec.storage.size == oldSelf.spec.storage.size || !has(self.status) || !has(self.status.storage) || quantity(self.spec.storage.size).compareTo(quantity(self.status.storage.minCapacity)) >= 0")
+    validation = Rule::new("self.spec.storage.size == oldSelf.spec.storage.size || !has(self.status) || !has(self.status.storage) || quantity(string(self.spec.storage.size)).compareTo(quantity(self.status.storage.minCapacity)) >= 0")
         .message("spec.storage.size cannot be made smaller than status.storage.minCapacity, which volumes were given: volumes do not shrink"),
     validation = Rule::new("self.spec.version == oldSelf.spec.version || !has(self.status) || !has(self.status.versions) || self.status.versions.exists(one, self.spec.version.startsWith(one + '.'))")
         .message("spec.version must be of one of the minor versions in status.versions: members change by one minor version at a time, and none goes back behind features that are in use"),
-    validation = Rule::new("!has(self.spec.storage.walStorage) || !has(oldSelf.spec.storage.walStorage) || self.spec.storage.walStorage.size == oldSelf.spec.storage.walStorage.size || !has(self.status) || !has(self.status.storage) || !has(self.status.storage.minWalCapacity) || quantity(self.spec.storage.walStorage.size).compareTo(quantity(self.status.storage.minWalCapacity)) >= 0")
+    validation = Rule::new("!has(self.spec.storage.walStorage) || !has(oldSelf.spec.storage.walStorage) || self.spec.storage.walStorage.size == oldSelf.spec.storage.walStorage.size || !has(self.status) || !has(self.status.storage) || !has(self.status.storage.minWalCapacity) || quantity(string(self.spec.storage.walStorage.size)).compareTo(quantity(self.status.storage.minWalCapacity)) >= 0")
         .message("spec.storage.walStorage.size cannot be made smaller than status.storage.minWalCapacity, which volumes were given: volumes do not shrink")
 )]
 #[serde(rename_all = "camelCase")]
 pub struct QuorateClusterSpec {
-    /// Voting members: 1, 3, 5 or 7.
+    /// Voting members: 1, 3, 5, 7 or 9.
     #[serde(default = "default_replicas")]
-    #[x_kube(validation = Rule::new("self in [1, 3, 5, 7]")
-        .message("replicas must be 1, 3, 5 or 7: an even number of voters survives no more failures than one voter fewer"))]
+    #[x_kube(validation = Rule::new("self in [1, 3, 5, 7, 9]")
+        .message("replicas must be 1, 3, 5, 7 or 9: an even number adds no fault tolerance, and more members only slow down writes. To stop all pods, set hibernated: true"))]
     pub replicas: i32,
 
-    /// Version of the server, a semantic version without a leading v; the tag of the image.
+    /// Version of Quorate (not of etcd), a semantic version without a leading v; the tag of the image.
     #[schemars(length(min = 5, max = 64))]
-    #[x_kube(validation = Rule::new(r"self.matches('^(0|[1-9][0-9]{0,17})[.](0|[1-9][0-9]{0,17})[.](0|[1-9][0-9]{0,17})(-(0|[1-9][0-9]*|[0-9]*[A-Za-z-][0-9A-Za-z-]*)([.](0|[1-9][0-9]*|[0-9]*[A-Za-z-][0-9A-Za-z-]*))*)?$')")
-        .message("version must be a semantic version without a leading v, such as 1.4.2 or 1.5.0-rc.1"))]
+    #[schemars(extend("x-kubernetes-validations" = version_rules()))]
     pub version: String,
 
     /// Where the server's image comes from.
@@ -123,6 +123,19 @@ pub struct QuorateClusterSpec {
     pub hibernated: bool,
 }
 
+fn version_rules() -> serde_json::Value {
+    let semantic = "self.matches('^(0|[1-9][0-9]{0,17})[.](0|[1-9][0-9]{0,17})[.](0|[1-9][0-9]{0,17})(-(0|[1-9][0-9]*|[0-9]*[A-Za-z-][0-9A-Za-z-]*)([.](0|[1-9][0-9]*|[0-9]*[A-Za-z-][0-9A-Za-z-]*))*)?$')";
+    and_if_changed(
+        rules(&[(semantic, "version must be a semantic version without a leading v, such as 1.4.2 or 1.5.0-rc.1")]),
+        "!self.startsWith('3.')",
+        concat!(
+            "version must be a version of Quorate, such as ",
+            env!("CARGO_PKG_VERSION"),
+            ": 3.x is a version of etcd"
+        ),
+    )
+}
+
 fn default_replicas() -> i32 {
     3
 }
@@ -142,8 +155,9 @@ pub struct ImageSpec {
     pub digest: Option<String>,
     /// When the kubelet pulls it.
     pub pull_policy: PullPolicy,
-    /// Names of Secrets with registry credentials.
-    #[schemars(length(max = 16), inner(length(min = 1, max = 253)))]
+    /// Secrets with registry credentials, each as `name: NAME` (as in a pod's imagePullSecrets) or as a plain name.
+    #[serde(deserialize_with = "spelling::names")]
+    #[schemars(schema_with = "spelling::names_schema")]
     pub pull_secrets: Vec<String>,
 }
 
@@ -182,11 +196,14 @@ impl PullPolicy {
 #[serde(rename_all = "camelCase", default)]
 pub struct LimitsSpec {
     /// Size of the store at which writes are refused with NOSPACE.
-    #[schemars(length(min = 1, max = 32))]
-    #[schemars(extend("x-kubernetes-validations" = rules(&[("isQuantity(self) && quantity(self).compareTo(quantity('16Mi')) >= 0 && quantity(self).compareTo(quantity('100Gi')) <= 0", "limits.quotaBytes must be a quantity from 16Mi to 100Gi, such as 8Gi")])))]
+    #[serde(deserialize_with = "spelling::quantity")]
+    #[schemars(with = "QuantityText")]
+    #[schemars(extend("x-kubernetes-validations" = rules(&[("isQuantity(string(self)) && quantity(string(self)).compareTo(quantity('16Mi')) >= 0 && quantity(string(self)).compareTo(quantity('100Gi')) <= 0", "limits.quotaBytes must be a quantity from 16Mi to 100Gi, such as 8Gi")])))]
     pub quota_bytes: String,
-    /// Largest request in bytes.
-    #[schemars(extend("x-kubernetes-validations" = rules(&[("self >= 65536 && self <= 67108864", "limits.maxRequestBytes must be from 65536 (64 KiB) to 67108864 (64 MiB)")])))]
+    /// Size of the largest request, in bytes or as a quantity such as 10Mi.
+    #[serde(deserialize_with = "spelling::bytes")]
+    #[schemars(with = "QuantityText")]
+    #[schemars(extend("x-kubernetes-validations" = rules(&[("isQuantity(string(self)) && quantity(string(self)).compareTo(quantity('64Ki')) >= 0 && quantity(string(self)).compareTo(quantity('64Mi')) <= 0", "limits.maxRequestBytes must be from 65536 (64 KiB) to 67108864 (64 MiB)")])))]
     pub max_request_bytes: i64,
     /// Most operations in one transaction.
     #[schemars(extend("x-kubernetes-validations" = rules(&[("self >= 1 && self <= 10000", "limits.maxTxnOps must be from 1 to 10000")])))]

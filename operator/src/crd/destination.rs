@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use k8s_openapi::api::core::v1::{ConfigMapKeySelector, SecretKeySelector};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -50,7 +51,7 @@ impl DestinationSpec {
             Self { azure: Some(azure), .. } => ("az", &azure.container, &azure.prefix),
             _ => return None,
         };
-        let below = prefix.as_ref().map_or(String::new(), |prefix| format!("/{prefix}"));
+        let below = prefix.as_ref().map_or(String::new(), |prefix| format!("/{}", prefix.trim_matches('/')));
         Some(format!("{scheme}://{bucket}{below}"))
     }
 
@@ -95,7 +96,7 @@ pub struct S3Spec {
     #[schemars(length(min = 1, max = 512))]
     #[schemars(extend("x-kubernetes-validations" = prefix_rules()))]
     pub prefix: Option<String>,
-    /// Region of the bucket; us-east-1 when absent.
+    /// Region of the bucket. Defaults to AWS_REGION in the credentials Secret or the environment, and then to us-east-1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 64))]
     pub region: Option<String>,
@@ -176,14 +177,50 @@ pub struct ClaimSpec {
 pub struct JobPodsSpec {
     /// Requests and limits of the container.
     pub resources: ResourcesSpec,
-    /// Service account, for clouds that give it credentials; the namespace's default when absent.
+    /// Service account for workload identity, which applies unless credentialsSecret has keys for the bucket. Defaults to the namespace's default.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub service_account_name: Option<String>,
     /// Labels besides the operator's own, such as azure.workload.identity/use.
     #[schemars(extend("maxProperties" = 32))]
-    #[schemars(extend("x-kubernetes-validations" = rules(&[("self.all(key, !key.startsWith('quorate.io/') && !key.startsWith('app.kubernetes.io/'))", "destination.pods.labels must not begin with quorate.io/ or app.kubernetes.io/, which the operator sets")])))]
+    #[schemars(extend("x-kubernetes-validations" = rules(&[("self.all(key, !key.startsWith('quorate.io/') && !(key in ['app.kubernetes.io/managed-by', 'app.kubernetes.io/component']))", "destination.pods.labels must not begin with quorate.io/ or be app.kubernetes.io/managed-by or app.kubernetes.io/component, which the operator sets")])))]
     pub labels: BTreeMap<String, String>,
+    /// Additional annotations. They override the operator's defaults for service meshes and the cluster autoscaler.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    #[schemars(extend("maxProperties" = 32, "additionalProperties" = serde_json::json!({"type": "string", "maxLength": 16384})))]
+    #[schemars(extend("x-kubernetes-validations" = rules(&[("self.all(key, !key.startsWith('quorate.io/'))", "destination.pods.annotations must not begin with quorate.io/, which the operator sets")])))]
+    pub annotations: BTreeMap<String, String>,
+    /// Environment variables, such as HTTPS_PROXY or QUORATECTL_USER. They override credentialsSecret, but not fields such as s3.region.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 64))]
+    #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["name"]))]
+    pub env: Vec<JobVariable>,
+}
+
+/// An environment variable, as in a container.
+#[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, PartialEq)]
+#[serde(rename_all = "camelCase")]
+pub struct JobVariable {
+    /// Name of the variable.
+    #[schemars(length(min = 1, max = 128))]
+    pub name: String,
+    /// Literal value.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    #[schemars(length(max = 4096))]
+    pub value: String,
+    /// Source of the value, instead of a literal.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub value_from: Option<VariableSource>,
+}
+
+/// A key of a Secret or of a ConfigMap.
+#[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, PartialEq)]
+#[serde(rename_all = "camelCase")]
+pub struct VariableSource {
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub secret_key_ref: Option<SecretKeySelector>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub config_map_key_ref: Option<ConfigMapKeySelector>,
 }
 
 impl Default for JobPodsSpec {
@@ -193,7 +230,13 @@ impl Default for JobPodsSpec {
             requests: [quantity("cpu", "100m"), quantity("memory", "256Mi")].into(),
             limits: [quantity("memory", "1Gi")].into(),
         };
-        Self { resources, service_account_name: None, labels: BTreeMap::new() }
+        Self {
+            resources,
+            service_account_name: None,
+            labels: BTreeMap::new(),
+            annotations: BTreeMap::new(),
+            env: Vec::new(),
+        }
     }
 }
 
@@ -213,7 +256,7 @@ fn bucket_rules() -> serde_json::Value {
 /// The same of a path.
 fn prefix_rules() -> serde_json::Value {
     rules(&[(
-        "self.matches('^[A-Za-z0-9._=-]+(/[A-Za-z0-9._=-]+)*$')",
+        "self.matches('^/?[A-Za-z0-9._=-]+(/[A-Za-z0-9._=-]+)*/?$')",
         "prefix must be parts of letters, digits, '.', '_', '=' and '-' with '/' between them, such as team/main",
     )])
 }

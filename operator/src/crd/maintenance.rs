@@ -3,7 +3,9 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::pods::QuantityText;
 use super::schema::rules;
+use super::spelling;
 
 /// Maintenance of healthy members. Repairs do not wait for a window.
 #[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, PartialEq, Default)]
@@ -24,9 +26,9 @@ pub struct MaintenanceSpec {
 #[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, PartialEq)]
 #[serde(rename_all = "camelCase")]
 pub struct WindowSpec {
-    /// When it opens, in cron's five fields (minute, hour, day of the month, month, day of the week), such as 0 2 * * SUN.
-    #[schemars(length(min = 9, max = 128))]
-    #[schemars(extend("x-kubernetes-validations" = rules(&[("self.matches('^[0-9A-Za-z*,/-]+( [0-9A-Za-z*,/-]+){4}$')", "maintenance.windows.schedule must have five fields as in cron, such as 0 2 * * SUN")])))]
+    /// When it opens, in cron's five fields (minute, hour, day of the month, month, day of the week), such as 0 2 * * SUN, or a macro such as @weekly.
+    #[schemars(length(min = 1, max = 128))]
+    #[schemars(extend("x-kubernetes-validations" = super::backup::schedule_rules()))]
     pub schedule: String,
     /// How long it is open, in seconds.
     #[serde(default = "duration_seconds")]
@@ -51,8 +53,9 @@ fn time_zone() -> String {
 #[serde(rename_all = "camelCase", default)]
 pub struct DefragmentationSpec {
     /// What a member must be able to give back: its dbSize less its dbSizeInUse, as `etcdctl endpoint status` shows them.
-    #[schemars(length(min = 1, max = 32))]
-    #[schemars(extend("x-kubernetes-validations" = rules(&[("isQuantity(self) && quantity(self).compareTo(quantity('1Mi')) >= 0 && quantity(self).compareTo(quantity('100Gi')) <= 0", "maintenance.defragmentation.minReclaimable must be a quantity from 1Mi to 100Gi, such as 200Mi")])))]
+    #[serde(deserialize_with = "spelling::quantity")]
+    #[schemars(with = "QuantityText")]
+    #[schemars(extend("x-kubernetes-validations" = rules(&[("isQuantity(string(self)) && quantity(string(self)).compareTo(quantity('1Mi')) >= 0 && quantity(string(self)).compareTo(quantity('100Gi')) <= 0", "maintenance.defragmentation.minReclaimable must be a quantity from 1Mi to 100Gi, such as 200Mi")])))]
     pub min_reclaimable: String,
 }
 

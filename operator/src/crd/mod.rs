@@ -14,11 +14,13 @@ pub mod raft;
 pub mod repair;
 pub mod schedule;
 pub mod schema;
+mod spelling;
 pub mod status;
 pub mod storage;
 pub mod stored;
 pub mod tls;
 pub mod update;
+pub mod verification;
 
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;

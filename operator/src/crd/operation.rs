@@ -123,7 +123,7 @@ pub struct AnyMember {
 #[serde(rename_all = "camelCase")]
 pub struct RecoverQuorum {
     /// All members whose disks are gone. With each of them you confirm that its disk will not come back.
-    #[schemars(length(min = 1, max = 7))]
+    #[schemars(length(min = 1, max = 9))]
     pub lost: Vec<KnownMember>,
 }
 

@@ -12,7 +12,7 @@ use super::schema::rules;
 /// Variables that the operator sets itself.
 const OWN: [&str; 2] = ["POD_NAME", "TMPDIR"];
 /// Prefixes of the server's variables, which are its flags.
-const FLAGS: [&str; 2] = ["ETCD_", "QUORATE_"];
+pub(crate) const FLAGS: [&str; 2] = ["ETCD_", "QUORATE_"];
 /// Flags of the operator by how they begin. With these a member would found, find or become another cluster, or obey somebody else.
 const RESERVED_GROUPS: [&str; 3] = ["ADMIN_", "DISCOVERY_", "OWNER_"];
 /// Others: those that it sets, those that have a field of their own, and those that would make a member another one's or a cluster of its own.
@@ -152,9 +152,9 @@ pub struct Variable {
 #[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, PartialEq, Default)]
 #[serde(rename_all = "camelCase", default)]
 pub struct PodMetadata {
-    /// Labels; those that the operator sets are its own.
+    /// Additional labels. app.kubernetes.io/name defaults to quorate.
     #[schemars(extend("maxProperties" = 32))]
-    #[schemars(extend("x-kubernetes-validations" = rules(&[("self.all(key, !key.startsWith('quorate.io/') && !key.startsWith('app.kubernetes.io/'))", "pods.metadata.labels must not begin with quorate.io/ or app.kubernetes.io/, which the operator sets")])))]
+    #[schemars(extend("x-kubernetes-validations" = rules(&[("self.all(key, !key.startsWith('quorate.io/') && key != 'app.kubernetes.io/managed-by')", "pods.metadata.labels must not begin with quorate.io/ or be app.kubernetes.io/managed-by, which the operator sets")])))]
     pub labels: BTreeMap<String, String>,
     /// Annotations.
     #[schemars(extend("maxProperties" = 32, "additionalProperties" = json!({"type": "string", "maxLength": 16384})))]
@@ -162,24 +162,57 @@ pub struct PodMetadata {
     pub annotations: BTreeMap<String, String>,
 }
 
-/// Refuses what nobody means: 256m is a quarter of a byte.
-const MEMORY_RULE: &str = "!('memory' in self) || !isQuantity(string(self['memory'])) || quantity(string(self['memory'])).compareTo(quantity('1Mi')) >= 0";
+/// A quantity that is not negative.
+const QUANTITY_PATTERN: &str = "^[+]?([0-9]+([.][0-9]*)?|[.][0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9]+)?$";
+
+/// No CRD type admits both `500m` and `0.5`, and CEL cannot read a map of untyped values. So the common resources are properties, `cpu`
+/// without a type. The API server validates other resources when they reach a pod template.
+fn resources_schema(field: &str) -> Schema {
+    let bytes = |name: &str, minimum: &str| {
+        let is_enough =
+            format!("!isQuantity(string(self)) || quantity(string(self)).compareTo(quantity('{minimum}')) >= 0");
+        let rules = rules(&[
+            ("isQuantity(string(self))", &format!("pods.resources.{field} must hold quantities such as {name}: 1Gi")),
+            (
+                &is_enough,
+                &format!(
+                    "pods.resources.{field}.{name} must be {minimum} at least: m means thousandths, and Mi means mebibytes"
+                ),
+            ),
+        ]);
+        json!({"description": "Bytes, such as 1Gi.", "x-kubernetes-int-or-string": true, "maxLength": 32, "x-kubernetes-validations": rules})
+    };
+    let cpu = json!({
+        "description": "Cores, such as 2, 0.5 or 500m.",
+        "x-kubernetes-preserve-unknown-fields": true, "pattern": QUANTITY_PATTERN, "maxLength": 32, "minimum": 0,
+    });
+    json_schema!({
+        "type": "object", "maxProperties": 8, "x-kubernetes-preserve-unknown-fields": true,
+        "properties": {"cpu": cpu, "memory": bytes("memory", "1Mi"), "ephemeral-storage": bytes("ephemeral-storage", "0")},
+    })
+}
+
+fn requests_schema(_: &mut SchemaGenerator) -> Schema {
+    resources_schema("requests")
+}
+
+fn limits_schema(_: &mut SchemaGenerator) -> Schema {
+    resources_schema("limits")
+}
 
 /// Requests and limits by resource name.
 #[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, PartialEq, Default)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ResourcesSpec {
     /// What the scheduler sets aside.
-    #[schemars(extend("maxProperties" = 8))]
-    #[schemars(extend("x-kubernetes-validations" = rules(&[("self.all(k, isQuantity(string(self[k])))", "pods.resources.requests must hold quantities such as cpu: 500m and memory: 1Gi"), (MEMORY_RULE, "pods.resources.requests.memory must be 1Mi at least: m means thousandths, and Mi means mebibytes")])))]
+    #[schemars(schema_with = "requests_schema")]
     pub requests: BTreeMap<String, QuantityText>,
     /// What the container may use at most.
-    #[schemars(extend("maxProperties" = 8))]
-    #[schemars(extend("x-kubernetes-validations" = rules(&[("self.all(k, isQuantity(string(self[k])))", "pods.resources.limits must hold quantities such as cpu: 2 and memory: 1Gi"), (MEMORY_RULE, "pods.resources.limits.memory must be 1Mi at least: m means thousandths, and Mi means mebibytes")])))]
+    #[schemars(schema_with = "limits_schema")]
     pub limits: BTreeMap<String, QuantityText>,
 }
 
-/// A quantity as text; a whole number is taken too, as in every pod.
+/// A quantity as text; a number is accepted too, as in every pod.
 #[derive(Serialize, Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[serde(transparent)]
 pub struct QuantityText(pub String);
@@ -187,9 +220,9 @@ pub struct QuantityText(pub String);
 impl<'de> Deserialize<'de> for QuantityText {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         #[derive(Deserialize)]
-        #[serde(untagged)]
+        #[serde(untagged, expecting = "expected a quantity such as 500m or 10Gi")]
         enum Either {
-            Number(i64),
+            Number(serde_json::Number),
             Text(String),
         }
         Ok(Self(match Either::deserialize(deserializer)? {
@@ -200,6 +233,10 @@ impl<'de> Deserialize<'de> for QuantityText {
 }
 
 impl JsonSchema for QuantityText {
+    fn inline_schema() -> bool {
+        true
+    }
+
     fn schema_name() -> std::borrow::Cow<'static, str> {
         "QuantityText".into()
     }

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::backup::{RetentionSpec, schedule_rules, time_zone};
 use super::destination::DestinationSpec;
+use super::verification::VerificationSpec;
 
 /// When a cluster is backed up, and where to.
 #[derive(CustomResource, KubeSchema, Serialize, Deserialize, Clone, Debug, PartialEq)]
@@ -44,8 +45,8 @@ pub struct QuorateBackupScheduleSpec {
     /// Name of the QuorateCluster, which is in the same namespace.
     #[schemars(length(min = 1, max = 40))]
     pub cluster: String,
-    /// The times, in cron's five fields (minute, hour, day of the month, month, day of the week), such as 0 */6 * * *.
-    #[schemars(length(min = 9, max = 128))]
+    /// The times, in cron's five fields (minute, hour, day of the month, month, day of the week), such as 0 */6 * * *, or a macro such as @daily.
+    #[schemars(length(min = 1, max = 128))]
     #[schemars(extend("x-kubernetes-validations" = schedule_rules()))]
     pub schedule: String,
     /// Time zone of the schedule, by its name in the IANA database such as Europe/Berlin.
@@ -58,6 +59,9 @@ pub struct QuorateBackupScheduleSpec {
     /// Where they are stored; where spec.backup of the cluster says when absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub destination: Option<DestinationSpec>,
+    /// Where each backup is restored for verification. Defaults to spec.backup.verification of the cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub verification: Option<VerificationSpec>,
     /// Which ones stay there.
     #[serde(default)]
     pub retention: RetentionSpec,

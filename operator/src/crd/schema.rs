@@ -18,6 +18,15 @@ pub(super) fn rules(rules: &[(&str, &str)]) -> Value {
     rules.iter().map(|(rule, message)| json!({"rule": rule, "message": message})).collect()
 }
 
+/// Adds a rule that only new and changed values must meet, so that objects stored by an earlier release stay writable.
+pub(super) fn and_if_changed(mut rules: Value, rule: &str, message: &str) -> Value {
+    if let Value::Array(rules) = &mut rules {
+        let rule = format!("{rule} || oldSelf == optional.of(self)");
+        rules.push(json!({"rule": rule, "message": message, "optionalOldSelf": true}));
+    }
+    rules
+}
+
 /// Generated files by their path in the repository.
 pub fn generated() -> [(&'static str, String); 8] {
     let (cluster, operation) = (quorate_cluster(), quorate_operation());

@@ -25,7 +25,7 @@ pub struct QuorateClusterStatus {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 8), inner(length(max = 40)))]
     pub versions: Vec<String>,
-    /// Revision of the pod template that the members were built with.
+    /// Version of the operator's pod renderer when the cluster was bootstrapped. It does not change with the spec.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub template_epoch: Option<i64>,
     /// Pods that exist.
@@ -69,7 +69,7 @@ pub struct QuorateClusterStatus {
     /// Certificates and when they end.
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["name"]))]
     pub certificates: Vec<CertificateStatus>,
-    /// BackupHealthy if there is spec.backup, and always these:
+    /// BackupHealthy if there is spec.backup, VariablesRecognized if there is spec.pods.env, and always these:
     /// Ready, Reconciling and Stalled as kstatus reads them; Available, QuorumLost, Degraded, UpToDate,
     /// CertificatesReady, StorageHealthy, ClusterIDConsistent, ProtectionReduced, Maintained, DeletionProtected and Paused of this kind.
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["type"]))]

@@ -79,11 +79,11 @@ mod tests {
 
     #[test]
     fn what_cannot_be_read_is_named_and_the_rest_is_kept() {
-        let storage = json!({"size": 10, "retention": {"whenDeleted": "Delete"}});
+        let storage = json!({"size": true, "retention": {"whenDeleted": "Delete"}});
         let stored = read(json!({"version": "0.1.0", "replicas": "many", "storage": storage}));
         let trouble = stored.trouble.unwrap();
         assert!(trouble.contains("spec.replicas: invalid type: string \"many\""), "{trouble}");
-        assert!(trouble.contains("spec.storage.size: invalid type: integer `10`"), "{trouble}");
+        assert!(trouble.contains("spec.storage.size: expected a quantity"), "{trouble}");
         assert_eq!(stored.object.spec.storage.retention.when_deleted, VolumePolicy::Delete);
         assert_eq!((stored.object.spec.version.as_str(), stored.object.status), ("0.1.0", None));
         assert!(stored.is_certain);

@@ -1,5 +1,7 @@
 //! Kubernetes quantities of bytes, such as `10Gi`, as whole bytes.
 
+use std::cmp::Ordering;
+
 /// The text is not a positive whole number of bytes in a form that Kubernetes takes.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{text:?} is not a positive quantity such as 10Gi, 500M or 1073741824")]
@@ -35,8 +37,13 @@ pub fn bytes(text: &str) -> Result<i64, InvalidQuantity> {
 
 /// Whether both texts are quantities, and the same one: the API server keeps `1.5e9` as `1500e6`.
 pub fn is_same(one: &str, other: &str) -> bool {
-    let (Some(one), Some(other)) = (ratio(one), ratio(other)) else { return false };
-    one.0.checked_mul(other.1).is_some_and(|product| other.0.checked_mul(one.1) == Some(product))
+    compare(one, other).is_some_and(Ordering::is_eq)
+}
+
+/// Orders two quantities exactly; `None` if either is invalid.
+pub(crate) fn compare(one: &str, other: &str) -> Option<Ordering> {
+    let (one, other) = (ratio(one)?, ratio(other)?);
+    Some(one.0.checked_mul(other.1)?.cmp(&other.0.checked_mul(one.1)?))
 }
 
 /// A quantity as a whole number and what it is divided by.

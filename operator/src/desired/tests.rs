@@ -30,7 +30,7 @@ fn names_and_urls_follow_the_cluster() {
 #[test]
 fn refuses_what_an_older_schema_let_through() {
     for (path, value, expected) in [
-        ("/spec/replicas", json!(4), "1, 3, 5 or 7 are allowed"),
+        ("/spec/replicas", json!(4), "1, 3, 5, 7 or 9 are allowed"),
         ("/spec/version", json!("latest"), "a semantic version"),
         ("/spec/image", json!({"digest": "sha256:00"}), "64 lower-case hex digits"),
         ("/spec/storage/size", json!("big"), "spec.storage.size"),
@@ -72,4 +72,24 @@ fn deleted_object_is_parsed_whatever_its_spec_says() {
     });
     assert!(Desired::parse(&object).is_err());
     assert!(Desired::parse_certain(&object).unwrap().deleting);
+}
+
+#[test]
+fn equivalent_spellings_give_the_same_cluster() {
+    let parse = |spec: serde_json::Value| Desired::parse(&object(|object| object["spec"] = spec)).unwrap();
+    let one = parse(json!({
+        "version": "0.1.0", "replicas": 9, "image": {"pullSecrets": [{"name": "a"}, "b"]},
+        "storage": {"size": 2_000_000, "maxSize": 4_000_000, "walStorage": {"size": 3_000_000}},
+        "limits": {"quotaBytes": 8_589_934_592_i64, "maxRequestBytes": "10Mi"},
+        "maintenance": {"defragmentation": {"minReclaimable": 2_097_152}},
+        "pods": {"resources": {"requests": {"cpu": 0.5}}},
+    }));
+    let other = parse(json!({
+        "version": "0.1.0", "replicas": 9, "image": {"pullSecrets": ["a", "b"]},
+        "storage": {"size": "2000000", "maxSize": "4M", "walStorage": {"size": "3000000"}},
+        "limits": {"quotaBytes": "8Gi", "maxRequestBytes": 10_485_760},
+        "maintenance": {"defragmentation": {"minReclaimable": "2Mi"}},
+        "pods": {"resources": {"requests": {"cpu": "0.5"}}},
+    }));
+    assert_eq!(one, other);
 }

@@ -16,7 +16,7 @@ use crate::backup::continuous::Shipped;
 use crate::backup::{ContinuousSeen, Failure, failure};
 use crate::desired::Desired;
 use crate::render;
-use crate::render::job::continuous::{STATUS_PORT, name, selector};
+use crate::render::job::continuous::{ANNOTATION_DESTINATION, STATUS_PORT, name, selector};
 
 use super::pods::has_failed;
 use super::{question, trouble};
@@ -66,6 +66,7 @@ pub async fn ask_beside<T>(seen: Option<&mut ContinuousSeen>, members: impl Futu
     let Some(seen) = seen else { return members.await };
     let address = seen.address.as_ref().and_then(|address| address.parse::<IpAddr>().ok());
     let report = async { answer(SocketAddr::new(address?, STATUS_PORT)).await };
+    seen.asked_at = Timestamp::now();
     let (answers, report) = beside(members, report).await;
     seen.report = report;
     answers
@@ -111,7 +112,8 @@ fn judge(desired: &Desired, deployment: &Deployment, pods: &[Pod]) -> Continuous
         return ContinuousSeen { trouble, ..ContinuousSeen::default() };
     };
     let address = pod.status.as_ref().and_then(|status| status.pod_ip.clone());
-    ContinuousSeen { address, is_ready: is_ready(pod), trouble: trouble(pod), ..ContinuousSeen::default() }
+    let destination = pod.annotations().get(ANNOTATION_DESTINATION).cloned();
+    ContinuousSeen { address, destination, is_ready: is_ready(pod), trouble: trouble(pod), ..ContinuousSeen::default() }
 }
 
 fn is_ready(pod: &Pod) -> bool {
@@ -121,7 +123,7 @@ fn is_ready(pod: &Pod) -> bool {
 
 /// Why its program ended last, or was not started.
 fn trouble(pod: &Pod) -> Option<Failure> {
-    let container = pod.status.as_ref().and_then(|status| status.container_statuses.as_ref()?.first());
+    let container = super::jobs::own_container(pod);
     let states = container.into_iter().flat_map(|container| [&container.state, &container.last_state]).flatten();
     let ended = states.filter_map(|state| state.terminated.as_ref()).find(|ended| has_failed(ended));
     match ended {
@@ -162,7 +164,7 @@ mod tests {
     #[tokio::test]
     async fn pod_is_asked_while_the_members_are_and_a_silent_one_hardly_delays_them() {
         let (reason, message) = (String::new(), String::new());
-        let report = Shipped { behind_revisions: 2, behind_seconds: Some(3), reason, message };
+        let report = Shipped { behind_revisions: 2, behind_seconds: Some(3), reason, message, inventory: None };
         let (asked, is_asked) = oneshot::channel();
         let asks = async {
             asked.send(()).unwrap();

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::Job;
-use k8s_openapi::api::core::v1::{ContainerStateTerminated, Event, Pod};
+use k8s_openapi::api::core::v1::{ContainerStateTerminated, ContainerStatus, Event, Pod};
 use kube::api::ListParams;
 use kube::{Api, Client, ResourceExt};
 use serde_json::json;
@@ -12,7 +12,7 @@ use serde_json::json;
 use crate::backup::{JobSeen, JobState, failure};
 use crate::crd::LABEL_CLUSTER;
 use crate::desired::Desired;
-use crate::render::job::{LABEL_JOB_OF, made_of};
+use crate::render::job::{CONTAINER, LABEL_JOB_OF, made_of};
 
 use super::trouble;
 
@@ -37,10 +37,16 @@ pub async fn jobs(client: &Client, desired: &Desired) -> Result<BTreeMap<String,
         let own: Vec<Pod> =
             pods.iter().filter(|pod| pod.owner_references().iter().any(|owner| owner.uid == uid)).cloned().collect();
         let mut one = seen(&job, &own);
-        if let JobState::Running { trouble } = &mut one.state
-            && trouble.is_empty()
-        {
-            *trouble = unseen(client, desired, &job, &own).await?;
+        if let JobState::Running { trouble } = &mut one.state {
+            if trouble.is_empty() {
+                *trouble = unseen(client, desired, &job, &own).await?;
+            } else if let Some(pod) = own.iter().max_by_key(|pod| pod.creation_timestamp())
+                && trouble.contains("ephemeral volume controller")
+            {
+                // Only an event says why the PVC is rejected, for example by a quota.
+                let about = format!("involvedObject.uid={},reason=FailedBinding", pod.uid().unwrap_or_default());
+                *trouble = format!("{trouble} {}", refusal(trouble::events(client, desired, &about).await?));
+            }
         }
         all.insert(job.name_any(), one);
     }
@@ -50,7 +56,7 @@ pub async fn jobs(client: &Client, desired: &Desired) -> Result<BTreeMap<String,
 /// What keeps a Job from running and is said in events alone.
 async fn unseen(client: &Client, desired: &Desired, job: &Job, pods: &[Pod]) -> Result<String, kube::Error> {
     if pods.is_empty() {
-        let about = format!("involvedObject.kind=Job,involvedObject.name={},reason=FailedCreate", job.name_any());
+        let about = format!("involvedObject.uid={},reason=FailedCreate", job.uid().unwrap_or_default());
         return Ok(refusal(trouble::events(client, desired, &about).await?));
     }
     match trouble::stuck(pods, Timestamp::now()).first() {
@@ -90,6 +96,28 @@ fn seen(job: &Job, pods: &[Pod]) -> JobSeen {
     }
 }
 
+fn containers(pod: &Pod) -> impl Iterator<Item = &ContainerStatus> {
+    pod.status.iter().flat_map(|status| status.container_statuses.iter().flatten())
+}
+
+/// The status of `quoratectl`. Admission may have added other containers.
+pub(super) fn own_container(pod: &Pod) -> Option<&ContainerStatus> {
+    containers(pod).find(|container| container.name == CONTAINER)
+}
+
+fn exited(pod: &Pod) -> Option<&ContainerStateTerminated> {
+    own_container(pod)?.state.as_ref()?.terminated.as_ref()
+}
+
+/// Names an injected container that keeps the Job from finishing.
+fn lingering_sidecar(pod: &Pod) -> Option<String> {
+    exited(pod)?;
+    let name = &containers(pod).find(|one| one.state.as_ref().is_some_and(|state| state.running.is_some()))?.name;
+    Some(format!(
+        "{CONTAINER} has exited, but the sidecar {name} keeps the Job from finishing: disable its injection in destination.pods, with the label sidecar.istio.io/inject: \"false\" for Istio or the annotation linkerd.io/inject: disabled for Linkerd"
+    ))
+}
+
 /// What a program would have said.
 fn report(reason: &str, message: &str) -> String {
     json!({"reason": reason, "message": message}).to_string()
@@ -97,24 +125,26 @@ fn report(reason: &str, message: &str) -> String {
 
 /// What the program said that ended last, well or not. One that was killed could say nothing.
 fn said(pods: &[Pod], well: bool) -> Option<String> {
-    let ended = |pod: &Pod| -> Option<ContainerStateTerminated> {
-        let containers = pod.status.as_ref()?.container_statuses.as_ref()?;
-        containers.iter().find_map(|container| container.state.as_ref()?.terminated.clone())
-    };
-    let ended = pods.iter().filter_map(ended).filter(|ended| (ended.exit_code == 0) == well);
+    let newest = pods.iter().max_by_key(|pod| pod.creation_timestamp()).and_then(|pod| pod.status.as_ref());
+    if let Some(evicted) = newest.filter(|status| !well && status.reason.as_deref() == Some("Evicted")) {
+        let why = evicted.message.as_deref().unwrap_or_default().trim();
+        let remedy = "raise destination.pods.resources, or verify on a PVC with verification.storageClassName";
+        return Some(report("Evicted", &format!("the pod was evicted ({why}): {remedy}")));
+    }
+    let ended = pods.iter().filter_map(exited).filter(|ended| (ended.exit_code == 0) == well);
     let last = ended.max_by_key(|ended| ended.finished_at.as_ref().map(|at| at.0))?;
     if last.reason.as_deref() == Some("OOMKilled") {
         let message = "it needs more memory than its limit: raise resources.limits.memory, in destination.pods, or in spec.pods of a cluster that is restored";
         return Some(report("OutOfMemory", message));
     }
-    Some(last.message.unwrap_or_default())
+    Some(last.message.clone().unwrap_or_default())
 }
 
 /// Why none of its pods runs, in words; empty while one does, or is about to.
 fn trouble(pods: &[Pod]) -> String {
     let phase = |pod: &Pod| pod.status.as_ref().and_then(|status| status.phase.clone()).unwrap_or_default();
     match pods.iter().find(|pod| !["Failed", "Succeeded"].contains(&phase(pod).as_str())) {
-        Some(pod) => trouble::trouble(pod),
+        Some(pod) => lingering_sidecar(pod).unwrap_or_else(|| trouble::trouble(pod)),
         None => match said(pods, false) {
             Some(said) => format!("{}; it is tried again", failure(Some(&said), "it has failed").message),
             None => String::new(),
@@ -185,5 +215,25 @@ mod tests {
         let killed = json!({"terminated": {"exitCode": 137, "reason": "OOMKilled", "message": "Made"}});
         let said = said(&[pod("Failed", killed)], false);
         assert_eq!(failure(said.as_deref(), "").reason, "OutOfMemory");
+    }
+
+    #[test]
+    fn sidecar_is_named_while_it_lingers_and_never_taken_for_the_result() {
+        let with_sidecar = |state: Value| {
+            let sidecar = own_container(&pod("Running", state)).unwrap().clone();
+            let mut pod = pod("Running", json!({"terminated": {"exitCode": 0, "message": "report"}}));
+            let all = pod.status.as_mut().unwrap().container_statuses.as_mut().unwrap();
+            all.insert(0, ContainerStatus { name: "istio-proxy".to_owned(), ..sidecar });
+            [pod]
+        };
+        assert!(trouble(&with_sidecar(json!({"running": {}}))).contains("the sidecar istio-proxy keeps"));
+        assert_eq!(said(&with_sidecar(json!({"terminated": {"exitCode": 0}})), true).as_deref(), Some("report"));
+    }
+
+    #[test]
+    fn eviction_names_the_setting_for_a_larger_scratch_volume() {
+        let mut pod = ended(130, 1, "interrupted");
+        pod.status.as_mut().unwrap().reason = Some("Evicted".to_owned());
+        assert!(said(&[pod], false).unwrap().contains("verification.storageClassName"));
     }
 }

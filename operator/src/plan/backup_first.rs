@@ -90,6 +90,7 @@ impl First<'_> {
                 etcd_snapshot: spec.etcd_snapshot,
                 schedule: Some((*field).to_owned()),
                 scheduled_at: None,
+                verification: None,
             });
             return Some(Step::act(Action::AskBackup { name, spec }, format!("{field} is true")));
         };

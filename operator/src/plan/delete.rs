@@ -1,4 +1,9 @@
 //! The `QuorateCluster` is deleted. Needs no quorum and only ever deletes: owner references take the rest with them.
+//!
+//! With continuous backup, the members run until the writes before the deletion are stored, and the backup pod runs until the members have
+//! exited. Both waits are bounded.
+
+use jiff::SignedDuration;
 
 use crate::claim::Claim;
 use crate::crd::VolumePolicy;
@@ -7,13 +12,34 @@ use crate::record::{Disk, Operation, Record};
 
 use super::{Action, Context, Step};
 
+/// How long after the request the members keep running for continuous backup. A longer lag counts as a failure of the backups.
+const SHIPPING_MAX: SignedDuration = SignedDuration::from_secs(60);
+/// The bound of both waits together. Members exit within 20 s.
+const DELAY_MAX: SignedDuration = SignedDuration::from_secs(90);
+/// The deletion timestamp and the reported lag are both truncated to seconds.
+const TRUNCATED_SECONDS: i64 = 2;
+
 pub(super) fn next(context: Context<'_>) -> Step {
     let Context { desired, observed, .. } = context;
     if !observed.finalizer {
         return Step::Gone;
     }
     if let Some(set) = observed.statefulset.as_ref().filter(|set| set.ours && !set.deleting) {
-        return Step::act(Action::DeleteStatefulSet { uid: set.uid.clone() }, "the QuorateCluster is deleted");
+        let why = match is_shipped(context) {
+            Some(false) if is_within(context, SHIPPING_MAX) && !context.facts.healthy.is_empty() => {
+                return await_backup();
+            }
+            Some(false) => {
+                "the QuorateCluster is deleted; continuous backup has not confirmed the last writes, so a restore may lack them"
+            }
+            Some(true) | None => "the QuorateCluster is deleted",
+        };
+        return Step::act(Action::DeleteStatefulSet { uid: set.uid.clone() }, why);
+    }
+    let report = observed.continuous.as_ref().and_then(|pod| pod.report.as_ref());
+    let is_shipping = !observed.pods.is_empty() || report.is_some_and(|report| report.behind_revisions > 0);
+    if observed.continuous.is_some() && is_shipping && is_within(context, DELAY_MAX) {
+        return await_backup();
     }
     let record = observed.record.record();
     // A record that is not ours, or that we cannot read, means disks that are not ours to judge.
@@ -46,6 +72,26 @@ pub(super) fn next(context: Context<'_>) -> Step {
         return Step::act(action, "no disk needs this certificate authority any more");
     }
     Step::act(Action::RemoveFinalizer, "nothing is left behind")
+}
+
+/// Whether all writes from before the deletion are in the destination; `None` without continuous backup.
+fn is_shipped(context: Context<'_>) -> Option<bool> {
+    let pod = context.observed.continuous.as_ref()?;
+    let elapsed = pod.asked_at.duration_since(context.desired.deleted_at?).as_secs();
+    let lag = pod.report.as_ref().and_then(|report| report.behind_seconds);
+    Some(lag.is_some_and(|lag| lag <= elapsed - TRUNCATED_SECONDS))
+}
+
+fn is_within(context: Context<'_>, limit: SignedDuration) -> bool {
+    context.desired.deleted_at.is_some_and(|at| context.now.duration_since(at) < limit)
+}
+
+fn await_backup() -> Step {
+    let seconds = DELAY_MAX.as_secs();
+    Step::wait(
+        "AwaitBackup",
+        format!("the deletion waits up to {seconds} s for continuous backup to store the last writes"),
+    )
 }
 
 /// The next volume claim that is this cluster's by its mark or by the record, or that was never marked: no member was ever let in on it.
@@ -90,6 +136,7 @@ mod tests {
     use jiff::Timestamp;
 
     use super::*;
+    use crate::backup::continuous::{ContinuousSeen, Shipped};
     use crate::desired::Desired;
     use crate::plan::{fixture, plan};
 
@@ -118,5 +165,24 @@ mod tests {
             !matches!(step, Step::Act { action: Action::DeleteVolume { .. }, .. }),
             "it may hold something: {step:?}"
         );
+    }
+
+    #[test]
+    fn deletion_waits_a_bounded_time_for_the_last_writes() {
+        let desired = Desired { deleting: true, deleted_at: Some(Timestamp::UNIX_EPOCH), ..fixture::desired(3) };
+        let waits = |observed: &Observed, second, behind_seconds, behind_revisions| {
+            let asked_at = Timestamp::from_second(second).unwrap();
+            let report = Some(Shipped { behind_seconds, behind_revisions, ..Shipped::default() });
+            let continuous = Some(ContinuousSeen { asked_at, report, ..ContinuousSeen::default() });
+            matches!(plan(&desired, &Observed { continuous, ..observed.clone() }, asked_at, 7).step, Step::Wait { .. })
+        };
+        let mut observed = fixture::running(&desired, 3);
+        assert!(waits(&observed, 1, Some(0), 0) && waits(&observed, 9, Some(9), 5) && waits(&observed, 59, None, 5));
+        assert!(!waits(&observed, 9, Some(4), 5), "clients that keep writing do not delay it");
+        assert!(!waits(&observed, 60, None, 5));
+        observed.statefulset = None;
+        assert!(waits(&observed, 10, Some(0), 0), "terminating members still accept writes");
+        observed.pods.clear();
+        assert!(waits(&observed, 89, None, 5) && !waits(&observed, 90, None, 5) && !waits(&observed, 12, Some(2), 0));
     }
 }

@@ -52,6 +52,22 @@ impl Shortage {
         }
     }
 
+    /// The member whose disk is full; `None` if it is about the quota.
+    pub(crate) fn full_disk(&self) -> Option<u32> {
+        match self {
+            Self::Enlarge { ordinal, .. }
+            | Self::Enlarging { ordinal }
+            | Self::DiskFull { ordinal }
+            | Self::LogDiskFull { ordinal } => Some(*ordinal),
+            _ => None,
+        }
+    }
+
+    /// Whether it lasts until an administrator acts.
+    pub(crate) fn needs_administrator(&self) -> bool {
+        !self.is_acted_on() && !matches!(self, Self::Enlarging { .. })
+    }
+
     /// Whether the operator does something about it.
     fn is_acted_on(&self) -> bool {
         matches!(self, Self::Enlarge { .. } | Self::Compact { .. } | Self::Disarm { .. })
@@ -79,11 +95,9 @@ impl Shortage {
             Self::Disarm { member } => {
                 format!("member {member} raised NOSPACE, and there is room again: the alarm is taken back")
             }
-            Self::QuotaReached { member } => format!(
-                "member {member} raised NOSPACE: raise spec.limits.quotaBytes, delete keys, or compact the history; the alarm goes when there is room"
-            ),
-            Self::QuotaReachedEarlier { member } => {
-                format!("member {member} raised NOSPACE: raise spec.limits.quotaBytes, or compact and disarm")
+            Self::QuotaReached { .. } => "the database has reached its quota (alarm NOSPACE): raise spec.limits.quotaBytes, or delete keys and compact the history; the operator then disarms the alarm".to_owned(),
+            Self::QuotaReachedEarlier { .. } => {
+                "the database has reached its quota (alarm NOSPACE): raise spec.limits.quotaBytes, or compact and disarm".to_owned()
             }
         }
     }
@@ -142,7 +156,8 @@ fn of_disk(desired: &Desired, observed: &Observed, now: Timestamp, ordinal: u32,
 
 /// One and a half times the size, in whole MiB, up to the limit.
 fn larger(volume: &VolumeSeen, max_bytes: Option<i64>) -> Option<String> {
-    let has = volume.request_bytes()?;
+    // A provisioner may give more than was requested.
+    let has = volume.request_bytes().max(volume.capacity_bytes())?;
     let wanted = has.saturating_add(has / 2).min(max_bytes?) / MEBIBYTE;
     (wanted.saturating_mul(MEBIBYTE) > has).then(|| format!("{wanted}Mi"))
 }
@@ -312,5 +327,12 @@ mod tests {
         observed.wal_volumes.get_mut(&1).unwrap().request = "1Gi".to_owned();
         state_of(&mut observed, 1).log_disk_full = false;
         assert_eq!(answer(&desired, &observed, 0).1, ["Enlarging"]);
+    }
+
+    #[test]
+    fn volume_that_is_larger_than_requested_grows_from_its_capacity() {
+        let volume = VolumeSeen { capacity: Some("10Gi".to_owned()), ..fixture::volume(0) };
+        assert_eq!(larger(&volume, Some(100 << 30)).as_deref(), Some("15360Mi"));
+        assert_eq!(larger(&volume, Some(8 << 30)), None);
     }
 }

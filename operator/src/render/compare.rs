@@ -1,9 +1,12 @@
 //! Compares a live object with the rendered one. Only fields that the operator owns count, not defaults that the API server adds or
 //! fields of other owners. A hash of the last applied document would not notice that somebody edited the object.
+//!
+//! Admission may raise resources and add tolerations, as GKE Autopilot does. A spec that lowers or removes them is still applied, because the
+//! workload carries a hash of its pod template.
 
 use serde_json::Value;
 
-use crate::desired::is_same_quantity;
+use crate::desired::{compare_quantities, is_same_quantity};
 
 /// `Err` names the first path whose owned value differs.
 pub fn holds(live: &Value, wanted: &Value) -> Result<(), String> {
@@ -13,6 +16,13 @@ pub fn holds(live: &Value, wanted: &Value) -> Result<(), String> {
 fn compare(live: &Value, wanted: &Value, path: &str) -> Result<(), String> {
     let differs = || Err(if path.is_empty() { "the document".to_owned() } else { path.to_owned() });
     match (live, wanted) {
+        (Value::Object(_), Value::Object(_)) if path.contains(".containers[") && path.ends_with(".resources") => {
+            resources(live, wanted, path)
+        }
+        (Value::Array(live), Value::Array(wanted)) if path.ends_with(".tolerations") => {
+            let is_kept = |wanted| live.iter().any(|live| holds(live, wanted).is_ok());
+            if wanted.iter().all(is_kept) { Ok(()) } else { differs() }
+        }
         (Value::Object(live), Value::Object(wanted)) => wanted.iter().try_for_each(|(key, value)| {
             let path = format!("{path}.{key}");
             match live.get(key) {
@@ -34,6 +44,20 @@ fn compare(live: &Value, wanted: &Value, path: &str) -> Result<(), String> {
         (live, wanted) if live == wanted => Ok(()),
         _ => differs(),
     }
+}
+
+/// Requests and limits may be higher than wanted. A platform without bursting also lowers each limit to its request.
+fn resources(live: &Value, wanted: &Value, path: &str) -> Result<(), String> {
+    for kind in ["requests", "limits"] {
+        for (name, wanted) in wanted[kind].as_object().into_iter().flatten() {
+            let has = &live[kind][name];
+            let order = has.as_str().zip(wanted.as_str()).and_then(|(has, wanted)| compare_quantities(has, wanted));
+            if !order.is_some_and(|order| order.is_ge() || kind == "limits" && *has == live["requests"][name]) {
+                return Err(format!("{path}.{kind}.{name}"));
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Whether this is the wanted image with a digest.
@@ -79,6 +103,25 @@ mod tests {
             (json!({"gone": 1}), Err(".gone".to_owned())),
         ] {
             assert_eq!(holds(&live, &wanted), expected, "{wanted}");
+        }
+    }
+
+    #[test]
+    fn admission_may_raise_resources_and_add_tolerations() {
+        let pod = |cpu: &str, limit: &str, keys: &[&str]| {
+            let resources = json!({"requests": {"cpu": cpu}, "limits": {"cpu": limit}});
+            let tolerations: Vec<Value> = keys.iter().map(|key| json!({"key": key})).collect();
+            json!({"containers": [{"resources": resources}], "tolerations": tolerations})
+        };
+        for (live, expected) in [
+            (pod("616m", "2", &["own"]), Ok(())),
+            (pod("3", "3", &["spot", "own", "arch"]), Ok(())),
+            (pod("500m", "500m", &["own"]), Ok(())),
+            (pod("499m", "2", &["own"]), Err(".containers[0].resources.requests.cpu")),
+            (pod("500m", "1", &["own"]), Err(".containers[0].resources.limits.cpu")),
+            (pod("500m", "2", &["arch", "spot"]), Err(".tolerations")),
+        ] {
+            assert_eq!(holds(&live, &pod("0.5", "2", &["own"])), expected.map_err(str::to_owned), "{live}");
         }
     }
 }

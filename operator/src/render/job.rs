@@ -6,7 +6,6 @@ pub mod continuous;
 use k8s_openapi::api::batch::v1::Job;
 use kube::ResourceExt as _;
 use serde_json::{Value, json};
-use sha2::{Digest as _, Sha256};
 
 use crate::backup::BackupSeen;
 use crate::claim::Claim;
@@ -14,13 +13,14 @@ use crate::crd::GROUP;
 use crate::crd::backup::QuorateBackupSpec;
 use crate::crd::bootstrap::{BackupSourceSpec, BootstrapSpec};
 use crate::crd::destination::DestinationSpec;
-use crate::crd::pods::ResourcesSpec;
-use crate::desired::{Desired, Template};
+use crate::crd::pods::{QuantityText, ResourcesSpec};
+use crate::crd::verification::VerificationSpec;
+use crate::desired::{Desired, Template, quantity_bytes};
 use crate::tls::{LeafKind, SecretKind};
 
 use super::statefulset::{
-    ANNOTATION_MADE_OF, TLS_PATH, VOLUME_PATH, WAL_PATH, affinity, claim, container_security, image, pod_security,
-    pull_secrets,
+    ANNOTATION_EVICTABLE, ANNOTATION_MADE_OF, TLS_PATH, VOLUME_PATH, WAL_PATH, affinity, claim, container_security,
+    empty_dirs, hash, image, overridden, pod_security, pull_secrets,
 };
 use super::{labels, owner_reference};
 
@@ -28,7 +28,7 @@ use super::{labels, owner_reference};
 /// members, by which Services know these.
 pub const LABEL_JOB_OF: &str = "quorate.io/job-of";
 /// Name of the only container.
-const CONTAINER: &str = "quoratectl";
+pub(crate) const CONTAINER: &str = "quoratectl";
 const PROGRAM: &str = "/usr/bin/quoratectl";
 /// Kubernetes keeps what stands in this file at the end.
 const REPORT: &str = "/dev/termination-log";
@@ -36,6 +36,16 @@ const KEY_PATH: &str = "/etc/quorate/key";
 const AUTHORITY_PATH: &str = "/etc/quorate/authority";
 const CLAIM_PATH: &str = "/backups";
 const SCRATCH_PATH: &str = "/scratch";
+const EPHEMERAL_STORAGE: &str = "ephemeral-storage";
+/// Space for the write-ahead log of a restore. The data is counted twice on top of it, for RocksDB compactions.
+const SCRATCH_BYTES_MIN: i64 = 512 << 20;
+/// These make Istio and Linkerd inject their proxy as a native sidecar, which exits with the Job. Leaving the mesh instead would cut the pod
+/// off from members that require the mesh's mTLS.
+const NATIVE_SIDECARS: [&str; 3] = [
+    "sidecar.istio.io/nativeSidecar",
+    "config.alpha.linkerd.io/proxy-enable-native-sidecar",
+    "config.beta.linkerd.io/proxy-enable-native-sidecar",
+];
 /// Exit codes after which another attempt ends in the same way: for a damaged backup, and for wrong arguments.
 const LASTING: [i32; 2] = [65, 128];
 /// Further attempts after the first one.
@@ -44,7 +54,7 @@ const ATTEMPTS_MORE: u32 = 2;
 const SECONDS_MAX: i64 = 6 * 3_600;
 /// How long a Job is kept after its end, with its log.
 const KEPT_SECONDS: i64 = 3_600;
-/// The same for one that verified: its pod keeps a volume as large as that of a member. An operator that reads the result later makes it again.
+/// The same for one that verified: its pod may keep a PVC. An operator that reads the result later makes it again.
 const VERIFIED_KEPT_SECONDS: i64 = 300;
 /// One that could not restore is made again after this time.
 const RETRY_SECONDS: i64 = 600;
@@ -134,7 +144,7 @@ fn as_client(desired: &Desired, arguments: &mut Vec<String>) -> (Vec<Value>, Vec
     (vec![volume], vec![json!({"name": "tls-client", "mountPath": path, "readOnly": true})])
 }
 
-/// Restores a backup by its name in the destination, into a volume of this size that goes with the pod.
+/// Restores a backup by its name in the destination, into a scratch volume that is deleted with the pod. `size` is its default size.
 pub fn verify(
     desired: &Desired,
     template: &Template,
@@ -145,12 +155,32 @@ pub fn verify(
 ) -> Value {
     let arguments =
         vec!["verify".to_owned(), url(destination), stored.to_owned(), format!("--scratch-dir={SCRATCH_PATH}")];
-    let spec = claim(desired, Claim::Data, size, desired.storage.class.as_ref())["spec"].take();
-    let template_of_claim = json!({"metadata": {"labels": {LABEL_JOB_OF: desired.name}}, "spec": spec});
-    let volumes = vec![json!({"name": "scratch", "ephemeral": {"volumeClaimTemplate": template_of_claim}})];
-    let mounts = vec![json!({"name": "scratch", "mountPath": SCRATCH_PATH})];
+    let VerificationSpec { empty_dir, storage_class_name: class, size: own_size, .. } =
+        backup.spec.verification.clone().unwrap_or_default();
+    let mut resources = destination.pods.resources.clone();
+    let volume = if class.is_some() || own_size.is_some() {
+        let spec =
+            claim(desired, Claim::Data, own_size.as_ref().map_or(size, |size| &size.0), class.as_ref())["spec"].take();
+        let claim = json!({"metadata": {"labels": {LABEL_JOB_OF: desired.name}}, "spec": spec});
+        json!({"name": "scratch", "ephemeral": {"volumeClaimTemplate": claim}})
+    } else {
+        let limit = empty_dir.and_then(|volume| volume.size_limit).map_or_else(|| size.to_owned(), |limit| limit.0);
+        // Without a request the scheduler may choose a node that the restore fills.
+        let needed = backup.status.bytes.unwrap_or(0).saturating_mul(2).saturating_add(SCRATCH_BYTES_MIN);
+        let request = QuantityText(needed.min(quantity_bytes(&limit).unwrap_or(needed)).to_string());
+        if !resources.limits.contains_key(EPHEMERAL_STORAGE) {
+            resources.requests.entry(EPHEMERAL_STORAGE.to_owned()).or_insert(request);
+        }
+        json!({"name": "scratch", "emptyDir": {"sizeLimit": limit}})
+    };
+    let (volumes, mounts) = (vec![volume], vec![json!({"name": "scratch", "mountPath": SCRATCH_PATH})]);
     let run = of_backup(desired, verify_name(&backup.name), template, backup, destination);
-    job(desired, &Run { arguments, volumes, mounts, kept_seconds: VERIFIED_KEPT_SECONDS, ..run })
+    job(desired, &Run { arguments, volumes, mounts, resources: &resources, kept_seconds: VERIFIED_KEPT_SECONDS, ..run })
+}
+
+/// A hash of the settings that an administrator can correct while a backup has a Job.
+pub(crate) fn backup_made_of(template: &Template, backup: &BackupSeen, destination: &DestinationSpec) -> String {
+    hash(&json!([template.fingerprint(), destination, backup.spec.verification]))
 }
 
 /// Most volume claims can be used on one node at a time, so their pods prefer that of each other.
@@ -175,7 +205,7 @@ fn of_backup<'a>(
         owner: json!({
             "apiVersion": version, "kind": "QuorateBackup", "name": backup.name, "uid": backup.uid, "controller": true,
         }),
-        made_of: None,
+        made_of: Some(backup_made_of(template, backup, destination)),
         destination,
         template,
         resources: &destination.pods.resources,
@@ -197,8 +227,7 @@ pub fn source(desired: &Desired) -> Option<&DestinationSpec> {
 
 /// A hash of all that decides what is restored, and where its Job can run.
 pub fn restore_made_of(desired: &Desired) -> String {
-    let text = json!([desired.bootstrap, source(desired), desired.template.fingerprint()]).to_string();
-    hex::encode(&Sha256::digest(text)[..8])
+    hash(&json!([desired.bootstrap, source(desired), desired.template.fingerprint()]))
 }
 
 /// Restores the first member. The pod runs where that of the member can run, because the volume may be bound to the node.
@@ -268,7 +297,7 @@ fn url(destination: &DestinationSpec) -> String {
 fn environment(destination: &DestinationSpec) -> Vec<Value> {
     let mut all = vec![("TMPDIR", "/tmp".to_owned())];
     if let Some(s3) = &destination.s3 {
-        all.push(("AWS_REGION", s3.region.clone().unwrap_or_else(|| "us-east-1".to_owned())));
+        all.extend(s3.region.clone().map(|region| ("AWS_REGION", region)));
         all.extend(s3.endpoint.clone().map(|endpoint| ("AWS_ENDPOINT_URL", endpoint)));
     }
     if let Some(gcs) = &destination.gcs {
@@ -280,7 +309,8 @@ fn environment(destination: &DestinationSpec) -> Vec<Value> {
     }
     // In spite of its name it is for each of them.
     all.extend(destination.ca_secret().map(|_| ("AWS_CA_BUNDLE", format!("{AUTHORITY_PATH}/ca.crt"))));
-    all.into_iter().map(|(name, value)| json!({"name": name, "value": value})).collect()
+    let own = destination.pods.env.iter().filter(|one| all.iter().all(|(name, _)| *name != one.name));
+    all.iter().map(|(name, value)| json!({"name": name, "value": value})).chain(own.map(|one| json!(one))).collect()
 }
 
 /// The template of its pod.
@@ -304,7 +334,9 @@ fn pod(desired: &Desired, run: &Run<'_>) -> Value {
         mounts.push(json!({"name": "backups", "mountPath": CLAIM_PATH}));
     }
     let credentials = destination.credentials_secret.as_ref().map(|name| json!([{"secretRef": {"name": name}}]));
-    if credentials.is_none() && destination.volume_claim.is_none() {
+    // Keys in the Secret take precedence. With a Secret alone, a mistyped key must fail instead of falling back to the node's role.
+    let has_identity = credentials.is_none() || destination.pods.service_account_name.is_some();
+    if has_identity && destination.volume_claim.is_none() {
         arguments.push("--instance-credentials".to_owned());
     }
     let mut container = json!({
@@ -345,11 +377,13 @@ fn pod(desired: &Desired, run: &Run<'_>) -> Value {
             spec[key] = value;
         }
     }
-    let mut pod_labels = json!(destination.pods.labels);
-    pod_labels["app.kubernetes.io/name"] = json!("quorate-backup");
+    let mut pod_labels = overridden(json!({"app.kubernetes.io/name": "quorate-backup"}), &destination.pods.labels);
     pod_labels["app.kubernetes.io/managed-by"] = json!("quorate-operator");
     pod_labels[LABEL_JOB_OF] = json!(desired.name);
-    json!({"metadata": {"labels": pod_labels}, "spec": spec})
+    let mut annotations: Value = NATIVE_SIDECARS.into_iter().map(|key| (key, "true")).collect();
+    annotations[ANNOTATION_EVICTABLE] = json!(empty_dirs(&spec));
+    let annotations = overridden(annotations, &destination.pods.annotations);
+    json!({"metadata": {"labels": pod_labels, "annotations": annotations}, "spec": spec})
 }
 
 fn job(desired: &Desired, run: &Run<'_>) -> Value {

@@ -38,7 +38,9 @@ const APART: [(i64, &str); 2] = [(100, "kubernetes.io/hostname"), (50, "topology
 /// Fields that the API server lets nobody change.
 const FIXED: [&str; 4] = ["serviceName", "podManagementPolicy", "selector", "volumeClaimTemplates"];
 /// Hash of the pod template as it was rendered: by it a field is missed that was taken out of the spec.
-const ANNOTATION_TEMPLATE: &str = "quorate.io/template";
+pub(super) const ANNOTATION_TEMPLATE: &str = "quorate.io/template";
+/// The cluster autoscaler keeps the node of a pod with an `emptyDir` that is not listed here.
+pub(super) const ANNOTATION_EVICTABLE: &str = "cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes";
 /// Number of the edition of the template that pods are made of, and its fingerprint: what is left of it when the record is lost.
 pub(super) const ANNOTATION_MADE_OF: &str = "quorate.io/made-of";
 /// On a pod: the number of the edition of the template that it was made of.
@@ -71,7 +73,7 @@ pub fn statefulset(
         let suffix = if lenient { LENIENT_EDITION } else { "" };
         pod["metadata"]["annotations"][ANNOTATION_EDITION] = json!(format!("{edition}{suffix}"));
     }
-    let hash = hex::encode(&Sha256::digest(pod.to_string())[..8]);
+    let hash = hash(&pod);
     let mut metadata = metadata(desired, &desired.name);
     metadata["annotations"] = json!({
         ANNOTATION_TEMPLATE: if lenient { format!("{LENIENT}{hash}") } else { hash },
@@ -160,10 +162,8 @@ pub(super) fn claim(desired: &Desired, claim: Claim, size: &str, class: Option<&
 fn pod(desired: &Desired, template: &Template) -> Value {
     let pods = &template.pods;
     let metadata = &pods.metadata;
-    let mut all_labels = json!(metadata.labels);
-    for (key, value) in labels(desired).as_object().into_iter().flatten() {
-        all_labels[key] = value.clone();
-    }
+    let mut all_labels = overridden(labels(desired), &metadata.labels);
+    all_labels[LABEL_CLUSTER] = json!(desired.name);
     all_labels[LABEL_SERVING] = json!("true");
     let mut spec = json!({
         "automountServiceAccountToken": false,
@@ -187,11 +187,25 @@ fn pod(desired: &Desired, template: &Template) -> Value {
             spec[key] = value;
         }
     }
-    let mut document = json!({"metadata": {"labels": all_labels}, "spec": spec});
-    if !metadata.annotations.is_empty() {
-        document["metadata"]["annotations"] = json!(metadata.annotations);
-    }
-    document
+    let annotations = overridden(json!({ANNOTATION_EVICTABLE: empty_dirs(&spec)}), &metadata.annotations);
+    json!({"metadata": {"labels": all_labels, "annotations": annotations}, "spec": spec})
+}
+
+/// Default labels or annotations with those of the spec on top.
+pub(super) fn overridden(mut defaults: Value, own: &BTreeMap<String, String>) -> Value {
+    own.iter().for_each(|(key, value)| defaults[key] = json!(value));
+    defaults
+}
+
+/// The names of a pod's `emptyDir` volumes, separated by commas.
+pub(super) fn empty_dirs(spec: &Value) -> String {
+    let volumes = spec["volumes"].as_array().into_iter().flatten().filter(|volume| volume["emptyDir"].is_object());
+    volumes.filter_map(|volume| volume["name"].as_str()).collect::<Vec<_>>().join(",")
+}
+
+/// A short hash for annotations.
+pub(super) fn hash(document: &Value) -> String {
+    hex::encode(&Sha256::digest(document.to_string())[..8])
 }
 
 pub(super) fn pull_secrets(template: &Template) -> Option<Value> {

@@ -8,13 +8,14 @@ use crate::crd::{QuorateClusterStatus, whole_seconds};
 use crate::desired::Desired;
 use crate::observed::{Bundles, MemberPhase, PodSeen};
 use crate::plan::{
-    MaintenanceState, Stall, Step, awaited_feature_level, is_at_rest, maintenance_state, misnamed, shortages, sleeps,
+    MaintenanceState, Step, awaited_feature_level, is_at_rest, maintenance_state, misnamed, shortages, sleeps,
 };
 use crate::protection::CLUSTERS;
 use crate::render::{Child, Drift};
 use crate::tls::{LeafKind, SecretKind};
 
-use super::View;
+use super::problems::{self, decisions};
+use super::{View, variables};
 
 /// Types of conditions.
 pub mod type_ {
@@ -34,8 +35,10 @@ pub mod type_ {
     pub const PAUSED: &str = "Paused";
     /// Only of a cluster whose spec asks for backups.
     pub const BACKUP_HEALTHY: &str = "BackupHealthy";
+    /// Only of a cluster with `spec.pods.env`.
+    pub(crate) const VARIABLES_RECOGNIZED: &str = "VariablesRecognized";
     /// All of them.
-    pub const ALL: [&str; 15] = [
+    pub const ALL: [&str; 16] = [
         READY,
         RECONCILING,
         STALLED,
@@ -51,6 +54,7 @@ pub mod type_ {
         DELETION_PROTECTED,
         PAUSED,
         BACKUP_HEALTHY,
+        VARIABLES_RECOGNIZED,
     ];
 }
 
@@ -93,7 +97,7 @@ pub(super) fn all(view: &View<'_>) -> Vec<Condition> {
         deletion(view),
         paused(view),
     ];
-    let said = said.into_iter().chain(backups(view));
+    let said = said.into_iter().chain(backups(view)).chain(variables(view));
     said.map(|said| condition(said, view.previous, view.desired.generation, view.now)).collect()
 }
 
@@ -206,35 +210,25 @@ fn ready(view: &View<'_>) -> Said {
     let all_serve = facts.healthy.len() == voters && view.ready_pods() as usize >= voters;
     let whole = all_serve && voters == wanted as usize;
     let (doing, doings) = view.doings();
-    if let Some((reason, message)) = at_rest(view).filter(|_| view.stalls().is_empty()) {
+    let problems = problems::ranked(view, at_rest(view).is_some());
+    if !problems.is_empty() {
+        let (reason, message) = decisions(&problems.iter().collect::<Vec<_>>());
+        return said(type_::READY, false, reason, message);
+    }
+    if let Some((reason, message)) = at_rest(view) {
         return said(type_::READY, reason == HIBERNATED && is_carried_out(view), reason, message);
     }
     match view.step {
-        _ if !view.stalls().is_empty() => {
-            let (reason, message) = decisions(&view.stalls());
-            said(type_::READY, false, reason, message)
-        }
-        _ if view.observed.configuration.is_none() && view.observed.record.record().is_some() => {
-            said(type_::READY, false, "NoQuorum", members_message(view))
-        }
         _ if whole && view.overdue.is_none() && is_carried_out(view) => {
-            said(type_::READY, true, "AllMembersHealthy", members_message(view))
+            said(type_::READY, true, "AllMembersHealthy", view.member_count())
         }
         // However many there are: another number waits, too.
         Step::Paused if all_serve => {
             said(type_::READY, false, "Paused", "the spec is not carried out while the cluster is paused")
         }
         Step::Wait { .. } | Step::Act { .. } => said(type_::READY, false, doing, doings),
-        _ => said(type_::READY, false, "MembersUnhealthy", members_message(view)),
+        _ => said(type_::READY, false, "MembersUnhealthy", view.member_count()),
     }
-}
-
-/// All that a person has to decide: the reason of the first, and what each says. What stands of an earlier round may say the others already.
-fn decisions(stalls: &[&Stall]) -> (&'static str, String) {
-    let Some((first, others)) = stalls.split_first() else { return ("Progressing", String::new()) };
-    let others = others.iter().map(|stall| stall.said()).filter(|said| !first.message.contains(said.as_str()));
-    let messages: Vec<String> = std::iter::once(first.message.clone()).chain(others).collect();
-    (first.reason, messages.join("; "))
 }
 
 /// Whether nothing is left of an edit of the spec. What the operator does on its own, such as renewing a certificate, makes a cluster no
@@ -251,12 +245,6 @@ fn is_carried_out(view: &View<'_>) -> bool {
     }
 }
 
-fn members_message(view: &View<'_>) -> String {
-    let (voters, wanted) = (view.facts.voters.len(), view.desired.replicas);
-    let healthy = format!("{} of {voters} members are healthy", view.facts.healthy.len());
-    if voters == wanted as usize { healthy } else { format!("{healthy}, and the spec asks for {wanted}") }
-}
-
 /// What is said of a cluster without a record that can be read: it may exist all the same.
 fn without_record(view: &View<'_>, kind: &'static str, holds: bool, unfounded: &str) -> Said {
     match view.remembered_cluster_id() {
@@ -268,7 +256,8 @@ fn without_record(view: &View<'_>, kind: &'static str, holds: bool, unfounded: &
 /// Never together with Stalled: kstatus takes the first of the two that is true.
 fn reconciling(view: &View<'_>) -> Said {
     let (doing, doings) = view.doings();
-    match (view.step, view.stalls().first(), view.overdue) {
+    let out_of_space = problems::out_of_space(view);
+    match (view.step, view.stalls().first().copied().or(out_of_space.as_ref()), view.overdue) {
         (_, Some(stall), _) => said(type_::RECONCILING, false, stall.reason, "a person has to decide; see Stalled"),
         (_, None, Some(stall)) => said(type_::RECONCILING, false, stall.reason, "it takes too long; see Stalled"),
         (Step::Paused, ..) => said(type_::RECONCILING, false, "Paused", "mutations are switched off"),
@@ -279,7 +268,8 @@ fn reconciling(view: &View<'_>) -> Said {
 
 /// What a person has to look at: no step of a lane is safe, or the operation under way did not get on in time.
 fn stalled(view: &View<'_>) -> Said {
-    let mut stalls = view.stalls();
+    let (mut stalls, out_of_space) = (view.stalls(), problems::out_of_space(view));
+    stalls.extend(&out_of_space);
     stalls.extend(view.overdue);
     if stalls.is_empty() {
         return said(type_::STALLED, false, "Progressing", "no step is blocked");
@@ -319,17 +309,18 @@ fn degraded(view: &View<'_>) -> Said {
     if let Some((reason, message)) = at_rest(view) {
         return said(type_::DEGRADED, false, reason, message);
     }
-    let unhealthy: Vec<String> = view
-        .facts
-        .voters
-        .keys()
-        .filter(|ordinal| !view.facts.healthy.contains(ordinal))
-        .map(|ordinal| format!("{} ({})", view.desired.pod(*ordinal), view.trouble(*ordinal)))
-        .collect();
-    if unhealthy.is_empty() {
-        return said(type_::DEGRADED, false, "AllVotersHealthy", "every voter is healthy");
+    match view.unhealthy() {
+        Some(message) => said(type_::DEGRADED, true, "VotersUnhealthy", message),
+        None => said(type_::DEGRADED, false, "AllVotersHealthy", "every voter is healthy"),
     }
-    said(type_::DEGRADED, true, "VotersUnhealthy", format!("not healthy: {}", unhealthy.join(", ")))
+}
+
+fn variables(view: &View<'_>) -> Option<Said> {
+    let env = &view.desired.template.pods.env;
+    (!env.is_empty()).then(|| match variables::warning(env) {
+        Some(warning) => said(type_::VARIABLES_RECOGNIZED, false, "UnknownVariable", warning),
+        None => said(type_::VARIABLES_RECOGNIZED, true, "AllKnown", "spec.pods.env has no unknown flag"),
+    })
 }
 
 fn up_to_date(view: &View<'_>) -> Said {

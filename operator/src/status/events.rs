@@ -256,7 +256,14 @@ pub fn of_transitions(before: Option<&QuorateClusterStatus>, now: &QuorateCluste
         let subject = format!("{}of{}", now.quorum.as_ref().map_or(0, |quorum| quorum.healthy), now.voters);
         is_new.then_some(NewEvent { warning, reason, subject, note: message })
     });
-    transitions.collect()
+    // Also for a new cluster, and for each further variable.
+    let known = before.and_then(|before| find(before, type_::VARIABLES_RECOGNIZED));
+    let unknown =
+        find(now, type_::VARIABLES_RECOGNIZED).filter(|found| found.0 == "False" && Some(found) != known.as_ref());
+    let subject = now.observed_generation.unwrap_or(0).to_string();
+    transitions
+        .chain(unknown.map(|(_, note)| NewEvent { warning: true, reason: "UnknownVariable", subject, note }))
+        .collect()
 }
 
 #[cfg(test)]

@@ -6,7 +6,9 @@ pub mod events;
 #[cfg(test)]
 pub(crate) mod kstatus;
 mod news;
+mod problems;
 pub mod refusal;
+mod variables;
 mod view;
 
 use std::time::Instant;

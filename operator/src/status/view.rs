@@ -38,6 +38,21 @@ impl View<'_> {
         u32::try_from(ready).unwrap_or(u32::MAX)
     }
 
+    /// How many members are healthy, in words.
+    pub(super) fn member_count(&self) -> String {
+        let (voters, wanted) = (self.facts.voters.len(), self.desired.replicas);
+        let healthy = format!("{} of {voters} members are healthy", self.facts.healthy.len());
+        if voters == wanted as usize { healthy } else { format!("{healthy}, and the spec asks for {wanted}") }
+    }
+
+    /// The unhealthy voters, each with its problem.
+    pub(super) fn unhealthy(&self) -> Option<String> {
+        let ordinals = self.facts.voters.keys().filter(|ordinal| !self.facts.healthy.contains(ordinal));
+        let all: Vec<String> =
+            ordinals.map(|ordinal| format!("{} ({})", self.desired.pod(*ordinal), self.trouble(*ordinal))).collect();
+        (!all.is_empty()).then(|| format!("not healthy: {}", all.join(", ")))
+    }
+
     /// What keeps the operator from going on, that of this round first.
     pub(super) fn stalls(&self) -> Vec<&Stall> {
         let lanes = self.answers.iter().filter_map(|answer| answer.step.stalled());
@@ -176,7 +191,7 @@ pub fn view(view: &View<'_>) -> QuorateClusterStatus {
             margin: number(facts.healthy.len()) - number(facts.quorum()),
         }),
         raft: leader.map(|leader| RaftStatus {
-            profile: desired.profile.as_str().to_owned(),
+            profile: crate::auto::in_effect(desired, leader.timers).as_str().to_owned(),
             heartbeat_interval_milliseconds: signed(leader.timers.heartbeat_milliseconds),
             election_timeout_milliseconds: signed(leader.timers.election_milliseconds),
             max_peer_rtt_milliseconds: leader

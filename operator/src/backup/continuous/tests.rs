@@ -109,6 +109,7 @@ fn what_is_missing_is_told_with_its_reason_when_it_is_more_than_usual() {
     assert_eq!((trouble(&observed), shown(&observed, None)), (None, None));
     let report = |reason: &str| Shipped {
         behind_revisions: 900,
+        inventory: None,
         behind_seconds: Some(1),
         reason: reason.to_owned(),
         message: "no room is left".to_owned(),

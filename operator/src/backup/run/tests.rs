@@ -100,6 +100,8 @@ fn what_goes_wrong_is_said_with_its_reason() {
     assert_eq!(act(&seen, 0), None, "it is said already");
     seen.jobs.insert("b-create".to_owned(), job(&seen.made[0], pending("")));
     assert_eq!(tell(&mut seen).message, "a member sends its state");
+    assert!(matches!(act(&seen, 24), Some(Act::DeleteJob { .. })));
+    seen.jobs.clear();
     let Some(Act::WriteStatus { status, .. }) = act(&seen, 24) else { panic!("it is given up") };
     assert_eq!(status.reason, "TimedOut");
 }

@@ -2,15 +2,18 @@
 
 use serde_json::{Value, json};
 
-use crate::crd::destination::DestinationSpec;
+use crate::crd::destination::{DestinationSpec, JobPodsSpec};
 use crate::crd::pods::{QuantityText, ResourcesSpec};
 use crate::desired::{Desired, Template, quantity_bytes, scheme};
 
+use super::super::statefulset::{ANNOTATION_TEMPLATE, hash};
 use super::super::{metadata, owner_reference};
 use super::{LABEL_JOB_OF, Run, as_client, beside, pod, url};
 
 /// Where its pod tells how far it is.
 pub const STATUS_PORT: u16 = 2_381;
+/// On its pod: the destination that it writes to, which lags behind the spec after a change.
+pub(crate) const ANNOTATION_DESTINATION: &str = "quorate.io/destination";
 /// Label of its pods besides those of the Jobs' pods, and its value.
 const LABEL: &str = "app.kubernetes.io/component";
 const COMPONENT: &str = "continuous-backup";
@@ -63,6 +66,7 @@ pub fn deployment(desired: &Desired, template: &Template, destination: &Destinat
         },
     );
     pod["metadata"]["labels"][LABEL] = json!(COMPONENT);
+    pod["metadata"]["annotations"][ANNOTATION_DESTINATION] = json!(destination.place());
     pod["spec"]["restartPolicy"] = json!("Always");
     let leaves = ["not-ready", "unreachable"].map(|state| {
         let key = format!("node.kubernetes.io/{state}");
@@ -81,10 +85,12 @@ pub fn deployment(desired: &Desired, template: &Template, destination: &Destinat
         "timeoutSeconds": 2,
         "failureThreshold": 3,
     });
+    let mut metadata = metadata(desired, &name(desired));
+    metadata["annotations"] = json!({ANNOTATION_TEMPLATE: hash(&pod)});
     json!({
         "apiVersion": "apps/v1",
         "kind": "Deployment",
-        "metadata": metadata(desired, &name(desired)),
+        "metadata": metadata,
         "spec": {
             "replicas": 1,
             "revisionHistoryLimit": 1,
@@ -96,6 +102,11 @@ pub fn deployment(desired: &Desired, template: &Template, destination: &Destinat
 }
 
 fn resources(destination: &DestinationSpec) -> ResourcesSpec {
+    // Explicit requests may be what a LimitRange demands.
+    let own = &destination.pods.resources;
+    if !own.requests.is_empty() && own.requests != JobPodsSpec::default().resources.requests {
+        return own.clone();
+    }
     let limits = destination.pods.resources.limits.clone();
     // Without a request Kubernetes takes the limit for one.
     let fits = |name: &str, text: &str| {
@@ -132,5 +143,13 @@ mod tests {
         assert_eq!(wish["podAffinityTerm"]["labelSelector"]["matchLabels"], json!({LABEL_JOB_OF: "main"}));
         let resources = json!({"requests": {"cpu": "10m"}, "limits": {"memory": "32Mi"}});
         assert_eq!(spec["containers"][0]["resources"], resources);
+    }
+
+    #[test]
+    fn lowered_request_is_applied_although_a_raised_one_is_accepted() {
+        let with =
+            |cpu: &str| document(json!({"gcs": {"bucket": "b"}, "pods": {"resources": {"requests": {"cpu": cpu}}}}));
+        assert!(crate::render::holds(&with("2"), &with("1")).is_err());
+        assert!(crate::render::holds(&with("2")["spec"], &with("1")["spec"]).is_ok());
     }
 }

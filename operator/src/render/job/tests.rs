@@ -66,8 +66,6 @@ fn pods_of_jobs_are_no_members_and_go_with_their_backup() {
     assert_eq!((&labels[crate::crd::LABEL_CLUSTER], &labels["team"]), (&Value::Null, &json!("a")));
     assert_eq!(job["metadata"]["ownerReferences"][0]["uid"], "uid-b1");
     assert_eq!(arguments(&job)[..3], ["verify", "gs://b", "20260101T000000Z-r9"]);
-    let volume = &job["spec"]["template"]["spec"]["volumes"][0]["ephemeral"]["volumeClaimTemplate"];
-    assert_eq!(volume["spec"]["resources"]["requests"]["storage"], "7Gi");
     assert_eq!(job["spec"]["ttlSecondsAfterFinished"], 300, "the volume goes with the pod");
 }
 
@@ -99,4 +97,72 @@ fn restored_member_is_the_one_that_the_record_will_name() {
     desired.bootstrap = Some(BootstrapSpec { backup: None, etcd_snapshot: Some(snapshot) });
     assert_ne!(restore_made_of(&desired), before);
     assert_eq!(arguments(&restore(&desired, &place))[..3], ["restore", "s3://b/etcd/a.db", "--etcd-snapshot"]);
+}
+
+fn creating(place: Value) -> Value {
+    let desired = fixture::desired(3);
+    create(&desired, &desired.template, &backup("b1"), &destination(place), &[0], false)
+}
+
+#[test]
+fn slashes_around_a_prefix_name_the_same_destination() {
+    for prefix in ["shop/etcd", "shop/etcd/", "/shop/etcd/"] {
+        assert_eq!(destination(json!({"s3": {"bucket": "b", "prefix": prefix}})).place(), "s3://b/shop/etcd");
+    }
+}
+
+#[test]
+fn region_of_the_secret_applies_unless_the_spec_has_one() {
+    let regions = |place: Value| -> Vec<Value> {
+        let all = container(&creating(place))["env"].as_array().unwrap().clone();
+        all.into_iter().filter(|one| one["name"] == "AWS_REGION").map(|one| one["value"].clone()).collect()
+    };
+    let pods = json!({"env": [{"name": "AWS_REGION", "value": "of-env"}]});
+    assert!(regions(json!({"s3": {"bucket": "b"}, "credentialsSecret": "keys"})).is_empty());
+    assert_eq!(regions(json!({"s3": {"bucket": "b"}, "pods": pods})), ["of-env"]);
+    assert_eq!(regions(json!({"s3": {"bucket": "b", "region": "of-spec"}, "pods": pods})), ["of-spec"]);
+}
+
+#[test]
+fn workload_identity_can_be_combined_with_a_secret() {
+    let job = creating(
+        json!({"gcs": {"bucket": "b"}, "credentialsSecret": "user", "pods": {"serviceAccountName": "backup"}}),
+    );
+    assert!(arguments(&job).contains(&"--instance-credentials"));
+    assert_eq!(container(&job)["envFrom"][0]["secretRef"]["name"], "user");
+}
+
+#[test]
+fn pods_ask_for_native_sidecars_and_the_spec_overrides_the_defaults() {
+    let (istio, name) = ("sidecar.istio.io/nativeSidecar", "app.kubernetes.io/name");
+    let metadata =
+        |pods: Value| creating(json!({"gcs": {"bucket": "b"}, "pods": pods}))["spec"]["template"]["metadata"].take();
+    assert_eq!(metadata(json!({}))["annotations"][istio], "true");
+    let own = metadata(json!({"annotations": {istio: "false"}, "labels": {name: "etcd"}}));
+    assert_eq!((&own["annotations"][istio], &own["labels"][name]), (&json!("false"), &json!("etcd")));
+    assert_eq!(own["annotations"]["cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes"], "tmp");
+}
+
+#[test]
+fn verification_takes_a_pvc_only_on_request_and_never_of_the_members_class() {
+    let mut desired = fixture::desired(3);
+    desired.storage.class = Some("retained".to_owned());
+    for (settings, expected) in [
+        (json!(null), json!(["7Gi", "2684354560", null, null])),
+        (json!({"emptyDir": {"sizeLimit": "2G"}}), json!(["2G", "2000000000", null, null])),
+        (json!({"storageClassName": "scratch"}), json!([null, null, "scratch", "7Gi"])),
+        (json!({"size": "3Gi"}), json!([null, null, null, "3Gi"])),
+    ] {
+        let mut one = backup("b1");
+        (one.spec.verification, one.status.bytes) = (serde_json::from_value(settings).unwrap(), Some(1 << 30));
+        let job = verify(&desired, &desired.template, &one, &destination(json!({"gcs": {"bucket": "b"}})), "n", "7Gi");
+        let volume = &job["spec"]["template"]["spec"]["volumes"][0];
+        let (limit, request) =
+            (&volume["emptyDir"]["sizeLimit"], &container(&job)["resources"]["requests"][EPHEMERAL_STORAGE]);
+        let claim = &volume["ephemeral"]["volumeClaimTemplate"]["spec"];
+        assert_eq!(
+            json!([limit, request, claim["storageClassName"], claim["resources"]["requests"]["storage"]]),
+            expected
+        );
+    }
 }

@@ -1,5 +1,6 @@
 //! What the status shows in the situations that it is looked at for.
 
+mod headline;
 mod paused;
 
 use serde_json::json;
@@ -206,7 +207,10 @@ fn member_whose_disk_is_full_is_named_with_what_helps() {
     state.db_in_use_bytes = state.limits.quota_bytes;
     observed.members.insert(1, fixture::answered(state));
     let [(_, storage), _] = said(&observed);
-    assert!(storage.contains("raised NOSPACE: raise spec.limits.quotaBytes"), "{storage}");
+    assert!(
+        storage.contains("the database has reached its quota (alarm NOSPACE): raise spec.limits.quotaBytes"),
+        "{storage}"
+    );
 }
 
 #[test]

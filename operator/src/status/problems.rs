@@ -1,0 +1,74 @@
+//! Ranks what is wrong with a cluster. The gravest problem is the reason of `Ready`, which `kubectl get qc` shows.
+
+use crate::plan::{Shortage, Stall, Step, shortages};
+
+use super::View;
+
+/// Stalls that only block a change, so that an outage outranks them. Any other stall may be the cause of the outage and name its remedy.
+const BLOCKED_CHANGES: [&str; 6] =
+    ["InvalidSpec", "VersionRefused", "BackupFailed", "NotSupported", "Overruled", "Refused"];
+
+/// All reasons why the cluster is not ready, other than work in progress, the gravest first.
+pub(super) fn ranked(view: &View<'_>, is_at_rest: bool) -> Vec<Stall> {
+    let stalls = view.stalls();
+    let (reason, message) = decisions(&stalls);
+    let stalled = (!stalls.is_empty()).then_some(Stall { reason, message });
+    if is_at_rest {
+        return stalled.into_iter().collect();
+    }
+    let outage = rejected_writes(view, |_| true).or_else(|| no_quorum(view));
+    let all = match stalled {
+        Some(_) if !BLOCKED_CHANGES.contains(&reason) => [stalled, outage],
+        _ => [outage.or_else(|| failed_members(view)), stalled],
+    };
+    all.into_iter().flatten().collect()
+}
+
+/// All that a person has to decide: the reason of the first, and what each says. What stands of an earlier round may say the others already.
+pub(super) fn decisions(stalls: &[&Stall]) -> (&'static str, String) {
+    let Some((first, others)) = stalls.split_first() else { return ("Progressing", String::new()) };
+    let others = others.iter().map(|stall| stall.said()).filter(|said| !first.message.contains(said.as_str()));
+    let messages: Vec<String> = std::iter::once(first.message.clone()).chain(others).collect();
+    (first.reason, messages.join("; "))
+}
+
+/// Writes are rejected until an administrator acts. Not while the operator acts: it may be applying a higher quota, and GitOps tools would
+/// fail that change. Another stall keeps `Stalled` to itself.
+pub(super) fn out_of_space(view: &View<'_>) -> Option<Stall> {
+    rejected_writes(view, Shortage::needs_administrator)
+        .filter(|_| !matches!(view.step, Step::Act { .. } | Step::Stall(_)))
+}
+
+/// Whether the selected shortages stop all writes. The quota does; full disks do unless a majority has free space.
+fn rejected_writes(view: &View<'_>, selects: fn(&Shortage) -> bool) -> Option<Stall> {
+    let facts = view.facts;
+    let mut all = shortages(view.desired, view.observed, facts, view.now);
+    all.retain(selects);
+    let has_space = |ordinal: &&u32| all.iter().all(|shortage| shortage.full_disk() != Some(**ordinal));
+    let full = facts.voters.keys().filter(|ordinal| !has_space(ordinal)).count();
+    let writable = facts.healthy.iter().filter(has_space).count();
+    if writable + full < facts.quorum() {
+        // Free space would not restore the quorum.
+        return None;
+    }
+    all.retain(|shortage| writable < facts.quorum() || shortage.full_disk().is_none());
+    let messages: Vec<String> = all.iter().map(|shortage| shortage.message(view.desired)).collect();
+    Some(Stall {
+        reason: all.first()?.reason(),
+        message: format!("the cluster rejects writes: {}", messages.join("; ")),
+    })
+}
+
+fn no_quorum(view: &View<'_>) -> Option<Stall> {
+    let is_lost = view.observed.configuration.is_none() && view.observed.record.record().is_some();
+    is_lost.then(|| Stall { reason: "NoQuorum", message: view.member_count() })
+}
+
+/// Unhealthy voters, unless the only one is the target of the current operation.
+fn failed_members(view: &View<'_>) -> Option<Stall> {
+    let target = view.observed.record.record()?.operation.as_ref().map(|operation| operation.ordinal);
+    view.facts.voters.keys().find(|ordinal| !view.facts.healthy.contains(ordinal) && Some(**ordinal) != target)?;
+    let mut parts = vec![view.member_count(), view.unhealthy()?, view.doings().1];
+    parts.retain(|part| !part.is_empty());
+    Some(Stall { reason: "MembersUnhealthy", message: parts.join("; ") })
+}
