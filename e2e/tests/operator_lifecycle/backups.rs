@@ -25,7 +25,7 @@ use crate::crashing;
 use crate::load::Load;
 use crate::world::{Session, World};
 
-const NAMESPACE: &str = "shop";
+pub const NAMESPACE: &str = "shop";
 pub const NAME: &str = "main";
 /// Another cluster in the same namespace.
 const SECOND: &str = "second";
@@ -43,7 +43,12 @@ const REQUESTS: RangeInclusive<u64> = 35..=85;
 const LOST_MAX: Duration = Duration::from_secs(10);
 
 pub async fn lost(world: &World) -> Outcome {
-    let back = comes_back(world).await;
+    cleaned_up(world, comes_back(world)).await
+}
+
+/// Runs a scenario, and then deletes its namespace.
+pub async fn cleaned_up(world: &World, scenario: impl Future<Output = Outcome>) -> Outcome {
+    let back = scenario.await;
     // This is also done after a failure: the members have names like those of `main`, by which the next scenarios find the processes of these.
     let gone = lose_everything(world).await;
     back.and(gone)
@@ -130,7 +135,7 @@ async fn hibernated(shop: &World) -> Outcome {
 /// A server of S3 in the network of the cluster.
 pub struct Bucket {
     server: Child,
-    _folder: TempDir,
+    folder: TempDir,
 }
 
 impl Bucket {
@@ -149,7 +154,13 @@ impl Bucket {
             command.arg(&attributes).arg(&buckets).env_clear().stdout(Stdio::null()).stderr(Stdio::null());
             Ok(command.spawn())
         };
-        Ok(Self { server: world.cluster.in_lan(start)??, _folder: folder })
+        Ok(Self { server: world.cluster.in_lan(start)??, folder })
+    }
+
+    /// Removes all objects below a prefix in one step.
+    pub fn empty(&self, prefix: &str) -> Outcome {
+        let root = self.folder.path();
+        Ok(std::fs::rename(root.join("buckets").join(BUCKET).join(prefix), root.join("removed"))?)
     }
 
     pub fn signal(&self, signal: Signal) -> Outcome {
@@ -173,7 +184,7 @@ pub async fn create(world: &World, replicas: u32, secret: &str, spec: Value) -> 
 }
 
 /// A spec with backups in the bucket.
-fn with_backups(mut spec: Value) -> Value {
+pub fn with_backups(mut spec: Value) -> Value {
     let endpoint = format!("http://{LAN_ADDRESS}:{PORT}");
     let destination = json!({"s3": {"bucket": BUCKET, "endpoint": endpoint}, "credentialsSecret": "bucket"});
     spec["backup"] = json!({"destination": destination, "schedule": FIRST_ONLY, "retention": {"keepLast": 5}});
@@ -237,7 +248,7 @@ pub async fn await_phase(shop: &World, name: &str, phase: BackupPhase) -> Outcom
     .await
 }
 
-async fn await_healthy(shop: &World, status: &str, reason: &str) -> Outcome {
+pub async fn await_healthy(shop: &World, status: &str, reason: &str) -> Outcome {
     await_health(shop, NAME, status, reason).await
 }
 
@@ -249,10 +260,10 @@ async fn await_health(shop: &World, name: &str, status: &str, reason: &str) -> O
     .await
 }
 
-fn backups(shop: &World) -> Api<QuorateBackup> {
+pub fn backups(shop: &World) -> Api<QuorateBackup> {
     Api::default_namespaced(shop.client.clone())
 }
 
-async fn backup(shop: &World, name: &str) -> Result<QuorateBackupStatus, Error> {
+pub async fn backup(shop: &World, name: &str) -> Result<QuorateBackupStatus, Error> {
     Ok(backups(shop).get(name).await?.status.unwrap_or_default())
 }

@@ -7,6 +7,7 @@
 
 mod alerts;
 mod apart;
+mod backup_changes;
 mod backups;
 mod certificates;
 #[path = "../common/mod.rs"]
@@ -23,6 +24,7 @@ mod mortal;
 mod nodes;
 mod operations;
 mod orders;
+mod platform;
 mod pods;
 #[path = "../prometheus/mod.rs"]
 #[allow(dead_code, clippy::unwrap_used, reason = "shared with tests of other alerts, which may unwrap")]
@@ -30,6 +32,7 @@ mod prometheus;
 mod recovery;
 mod schema;
 mod serving;
+mod spellings;
 mod tuning;
 mod uninstalled;
 mod update;
@@ -123,6 +126,9 @@ async fn scenarios() -> ExitCode {
         runner
             .run("a_namespace_that_lost_everything_comes_back_from_a_bucket", backups::lost(&world).boxed_local())
             .await;
+        runner.side_by_side(vec![backup_changes::scenarios(&world)]).await;
+        runner.run("admission_may_adjust_pods_and_inject_sidecars", platform::managed(&world).boxed_local()).await;
+        runner.run("nine_members_run_from_a_spec_in_common_spellings", spellings::nine(&world).boxed_local()).await;
         runner.run("each_alert_of_the_operator_fires_and_ends", alerts::of_the_operator(&world).boxed_local()).await;
     }
     runner.run("a_lost_volume_is_replaced_under_a_new_id", lost_volume(&world).boxed_local()).await;
