@@ -315,7 +315,9 @@ fn a_program_reads_what_came_of_it_and_etcds_own_snapshot_is_restored_once() {
     let (report, data) = (format!("--report={}", file.display()), format!("--data-dir={}", data.display()));
     let reported = || -> Value { serde_json::from_slice(&std::fs::read(&file).unwrap()).unwrap() };
     let made = place.make(&server, &["--etcd-snapshot", &report]);
-    assert_eq!(reported(), made);
+    let mut result = reported();
+    assert_eq!(result.as_object_mut().unwrap().remove("inventory").unwrap()["oldest"], made["name"]);
+    assert_eq!(result, made);
     place.done(&server, &["verify", &report]);
     assert_eq!((&reported()["name"], &reported()["revision"]), (&made["name"], &made["revision"]));
     place.refused(&server, &["verify", "nonexistent", &report]);
