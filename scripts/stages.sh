@@ -149,6 +149,7 @@ run_long() {
   QUORATE_TEST_LONG=1 cargo test --workspace --test cluster -- --nocapture any_number_of_keys || status=1
   QUORATE_TEST_LONG=1 cargo test --workspace --test chaos -- --nocapture members_restarted five_members_keep_every_promise || status=1
   QUORATE_TEST_LONG=1 cargo test --workspace --test model -- --nocapture || status=1
+  QUORATE_TEST_LONG=1 cargo test --workspace --lib -- --nocapture plan::model::disruptions || status=1
   scripts/cross-packages.sh || status=1
   scripts/cargo-install.sh || status=1
   return $status

@@ -63,6 +63,9 @@ pub struct Record {
     /// Members whose volume is bound to a node that was deleted.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub homeless: Vec<Homeless>,
+    /// Set from a scale-in until the placement of the remaining members was checked. Earlier operators ignore it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) rebalance: Option<Rebalance>,
     /// What was last decided to be pushed to running members.
     pub tuning: Tuning,
 }
@@ -111,6 +114,14 @@ pub struct RecordedMember {
 pub struct Homeless {
     pub ordinal: u32,
     pub since: Timestamp,
+}
+
+/// The last step that changed the placement of the members, with the number of their nodes before it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum Rebalance {
+    ScaledIn { nodes: usize },
+    Moved { nodes: usize },
 }
 
 /// Live settings with their generation, which only rises.

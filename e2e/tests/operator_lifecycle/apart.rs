@@ -23,10 +23,15 @@ impl World {
         let labels = json!({"pod-security.kubernetes.io/enforce": "restricted"});
         let namespace = json!({"metadata": {"name": name, "labels": labels}});
         namespaces.create(&PostParams::default(), &serde_json::from_value(namespace)?).await?;
-        let kubeconfig = Kubeconfig::read_from(self.cluster.kubeconfig())?;
-        let mut config = kube::Config::from_custom_kubeconfig(kubeconfig, &KubeConfigOptions::default()).await?;
+        let mut config = self.config().await?;
         config.default_namespace = name.to_owned();
         Ok(World { client: Client::try_from(config)?, ..self.clone() })
+    }
+
+    /// The configuration for another client of this Kubernetes.
+    pub async fn config(&self) -> Result<kube::Config, Error> {
+        let kubeconfig = Kubeconfig::read_from(self.cluster.kubeconfig())?;
+        Ok(kube::Config::from_custom_kubeconfig(kubeconfig, &KubeConfigOptions::default()).await?)
     }
 
     /// Has the operator leave a cluster alone. Returns when it knows.

@@ -100,7 +100,7 @@ pub async fn moved(world: &World, name: &str, members: usize) -> Outcome {
     Ok(())
 }
 
-async fn cordon(world: &World, names: &[String], cordoned: bool) -> Result<(), Error> {
+pub async fn cordon(world: &World, names: &[String], cordoned: bool) -> Result<(), Error> {
     let nodes: Api<Node> = Api::all(world.client.clone());
     for name in names {
         let patch = Patch::Merge(json!({"spec": {"unschedulable": cordoned}}));

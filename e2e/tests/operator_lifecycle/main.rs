@@ -10,9 +10,11 @@ mod apart;
 mod backup_changes;
 mod backups;
 mod certificates;
+mod chaos;
 #[path = "../common/mod.rs"]
 mod common;
 mod crashing;
+mod disruptions;
 mod first_volume;
 mod five;
 mod hibernation;
@@ -33,6 +35,7 @@ mod recovery;
 mod schema;
 mod serving;
 mod spellings;
+mod trial;
 mod tuning;
 mod uninstalled;
 mod update;
@@ -149,6 +152,10 @@ async fn scenarios() -> ExitCode {
     runner.run("three_shrink_to_one_under_load", shrinking(&world).boxed_local()).await;
     runner.run("the_only_member_is_not_replaced_when_that_is_asked_for", orders::refused(&world).boxed_local()).await;
     runner.run("deletion_leaves_nothing_when_that_is_asked_for", deletion(&world).boxed_local()).await;
+    if std::env::var_os("QUORATE_TEST_LONG").is_some() {
+        runner.side_by_side(vec![disruptions::scenarios(&world)]).await;
+        runner.run("chaos_loses_no_write_and_no_quorum", chaos::run(&world).boxed_local()).await;
+    }
     runner.always("the_cluster_stops", world.stop().boxed_local()).await;
     runner.finish()
 }

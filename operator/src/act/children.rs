@@ -152,6 +152,13 @@ pub async fn delete_pod(context: &Context<'_>, ordinal: u32, uid: &str, version:
     Ok(())
 }
 
+/// Deletes the pod with this UID without waiting for its kubelet.
+pub(super) async fn force_delete_pod(context: &Context<'_>, ordinal: u32, uid: &str) -> Result<(), Error> {
+    let api: Api<Pod> = Api::namespaced(context.client.clone(), &context.desired.namespace);
+    api.delete(&context.desired.pod(ordinal), &only(uid, None).grace_period(0)).await?;
+    Ok(())
+}
+
 /// Notes on this very StatefulSet that its pods are tried again. Its controller looks at it after every change, whatever it waits for.
 pub async fn retry_pods(context: &Context<'_>, uid: &str, resource_version: &str) -> Result<(), Error> {
     let api: Api<StatefulSet> = Api::namespaced(context.client.clone(), &context.desired.namespace);

@@ -121,6 +121,7 @@ pub async fn act(context: &Context<'_>, action: &Action) -> Result<(), Error> {
         Action::DeletePod { ordinal, uid, resource_version } => {
             children::delete_pod(context, *ordinal, uid, Some(resource_version)).await
         }
+        Action::ForceDeletePod { ordinal, uid } => children::force_delete_pod(context, *ordinal, uid).await,
         Action::RetryPods { uid, resource_version } => children::retry_pods(context, uid, resource_version).await,
         Action::DeleteStatefulSet { uid } => children::delete_statefulset(context, uid).await,
         Action::DeleteAuthority { name, uid } => children::delete_secret(context, name, uid).await,

@@ -13,6 +13,7 @@ use super::pulse::Known;
 use super::round::perform;
 use super::{Error, Shared, name_of};
 use crate::act::Context;
+use crate::desired::Desired;
 use crate::observe::{self, Extras};
 use crate::plan::{self, Step};
 
@@ -30,8 +31,13 @@ pub(super) async fn take_back_all(shared: &Shared) {
     }
 }
 
+/// Without an operator, the children of a cluster must be those of a paused one. In particular, its budget must not stay closed.
+fn paused(desired: &Desired) -> Desired {
+    Desired { paused: true, ..desired.clone() }
+}
+
 fn has_begun(Known { desired, observation, .. }: &Known) -> bool {
-    !matches!(plan::shutdown(desired, &observation.observed, Timestamp::now()), Step::Paused)
+    !matches!(plan::shutdown(&paused(desired), &observation.observed, Timestamp::now()), Step::Paused)
 }
 
 async fn take_back(shared: &Shared, known: &Known) {
@@ -42,6 +48,7 @@ async fn take_back(shared: &Shared, known: &Known) {
 
 /// Acts until nothing is left to take back; whoever calls it limits the time.
 async fn act(shared: &Shared, Known { object, desired, .. }: &Known) -> Result<(), Error> {
+    let desired = &paused(desired);
     loop {
         let extras = Extras { orders: false, secrets: true };
         let objects =

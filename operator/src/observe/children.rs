@@ -12,7 +12,8 @@ use super::volumes::request;
 use crate::claim::Claim;
 use crate::crd::ANNOTATION_RETRIED_AT;
 use crate::desired::Desired;
-use crate::observed::{Observed, StatefulSetSeen};
+use crate::observed::{Observed, ObservedBudget, StatefulSetSeen};
+use crate::plan::CLOSED_BUDGET;
 use crate::render::{self, Child, Drift};
 
 /// Children with documents, as they live.
@@ -44,6 +45,16 @@ pub fn drift(desired: &Desired, observed: &Observed, documents: &Documents, set:
         render::drift(desired, observed, child, live)
     };
     Child::DOCUMENTS.into_iter().filter_map(differs).collect()
+}
+
+/// The PodDisruptionBudget.
+pub(super) fn budget(documents: &Documents) -> ObservedBudget {
+    let Some(live) = documents.get(&Child::Budget) else { return ObservedBudget::default() };
+    let is_evicting = live["status"]["disruptedPods"].as_object().is_some_and(|pods| !pods.is_empty());
+    ObservedBudget {
+        closed: live["spec"]["minAvailable"] == CLOSED_BUDGET,
+        unsettled: is_evicting || live["status"]["observedGeneration"] != live["metadata"]["generation"],
+    }
 }
 
 /// The StatefulSet.

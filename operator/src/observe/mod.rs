@@ -82,13 +82,13 @@ pub async fn read(
     let pods: Api<Pod> = Api::namespaced(client.clone(), namespace);
     let claims: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), namespace);
     let record_name = desired.record_name();
-    let (record, set, pods, claims, secrets, documents, orders, backups, continuous) = futures::try_join!(
+    let (record, set, (documents, pods), claims, secrets, orders, backups, continuous) = futures::try_join!(
         records.get_opt(&record_name),
         sets.get_opt(&desired.name),
-        pods.list(&selector),
+        // In this order a granted eviction shows in at least one of them: it leaves the budget's status only after its pod was deleted.
+        async { Ok((children::documents(client, desired).await?, pods.list(&selector).await?)) },
         claims.list(&selector),
         async { if extras.secrets { Secrets::read(client, desired).await } else { Ok(Secrets::default()) } },
-        children::documents(client, desired),
         async { if extras.orders { orders::orders(client, desired).await } else { Ok((Vec::new(), false)) } },
         async { Ok::<_, kube::Error>(backups::seen(client, desired).await) },
         async { Ok::<_, kube::Error>(continuous::seen(client, desired).await) },
@@ -127,6 +127,7 @@ pub async fn read(
         status_cluster_id: None,
         record,
         statefulset: set.as_ref().map(|set| children::statefulset(desired, set)),
+        budget: children::budget(&documents),
         pods,
         strangers,
         volumes: volumes::volumes(desired, Claim::Data, &claims.items),

@@ -52,10 +52,12 @@ fn pod_seen(pod: &Pod) -> PodSeen {
     let conditions = status.and_then(|status| status.conditions.as_ref());
     let turned = conditions.and_then(|all| all.iter().find(|one| one.type_ == "Ready")?.last_transition_time.clone());
     let readiness_since = turned.or_else(|| pod.creation_timestamp()).map(|at| at.0);
+    let is_forced = pod.metadata.deletion_grace_period_seconds == Some(0);
     PodSeen {
         uid: pod.uid().unwrap_or_default(),
         resource_version: pod.resource_version().unwrap_or_default(),
         deleting: pod.metadata.deletion_timestamp.is_some(),
+        grace_ends_at: pod.metadata.deletion_timestamp.as_ref().filter(|_| !is_forced).map(|at| at.0),
         ready: is_ready(pod),
         unschedulable: has_condition(pod, "PodScheduled", "False"),
         serving: is_serving(pod),

@@ -38,6 +38,7 @@ fn volume_seen(claim: &PersistentVolumeClaim) -> VolumeSeen {
         lost: claim.status.as_ref().and_then(|status| status.phase.as_deref()) == Some("Lost"),
         request: request(claim.spec.as_ref()).unwrap_or_default(),
         class: claim.spec.as_ref().and_then(|spec| spec.storage_class_name.clone()),
+        dynamic: annotation("volume.kubernetes.io/storage-provisioner").is_some(),
         capacity: capacity(claim),
         growth: growth(claim),
         resized_at: annotation(ANNOTATION_RESIZED_AT).and_then(|at| at.parse().ok()),

@@ -18,7 +18,7 @@ pub struct Decision {
     pub step: Step,
     /// What each lane says that is not through.
     pub answers: Vec<Answer>,
-    /// The operation under way did not come to its next stage in time; the step is taken nevertheless.
+    /// An operation missed its deadline, or a repair needs an administrator; the step is taken nevertheless.
     pub overdue: Option<Stall>,
 }
 
@@ -225,6 +225,11 @@ pub enum Action {
         uid: String,
         resource_version: String,
     },
+    /// Deletes a terminating pod without waiting for its kubelet. Its process may still run, so it must not be a member.
+    ForceDeletePod {
+        ordinal: u32,
+        uid: String,
+    },
     /// Asks for another size of this very volume claim at the version that was observed.
     ResizeVolume {
         claim: Claim,
@@ -346,6 +351,7 @@ impl Action {
             Self::RaiseFeatureLevel { .. } => "RaiseFeatureLevel",
             Self::SetServing { .. } => "SetServing",
             Self::DeletePod { .. } => "DeletePod",
+            Self::ForceDeletePod { .. } => "ForceDeletePod",
             Self::ResizeVolume { .. } => "ResizeVolume",
             Self::DeleteVolume { .. } => "DeleteVolume",
             Self::RetryPods { .. } => "RetryPods",

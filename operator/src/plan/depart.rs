@@ -1,4 +1,4 @@
-//! Before a member stops serving its clients go to the others, and then its leadership does.
+//! Before a member stops serving, evictions are blocked, its clients move to the other members, and it transfers leadership.
 
 use jiff::SignedDuration;
 
@@ -7,14 +7,16 @@ use crate::observed::MemberPhase;
 use crate::record::Operation;
 
 use super::facts::is_full;
-use super::{Action, Context, Step};
+use super::{Action, Context, Step, disruption};
 
 /// Clients that watch, or that know no other member, keep their connections for as long as they may: they see them end.
 const DRAIN_MAX: SignedDuration = SignedDuration::from_secs(10);
 
 /// What is left to do before the member that the operation is about may go.
 pub(super) fn next(context: Context<'_>, operation: &Operation, id: Id, why: &'static str) -> Option<Step> {
-    drain(context, operation, id, why).or_else(|| hand_over(context, operation.ordinal, id))
+    disruption::await_closed(context, operation.ordinal)
+        .or_else(|| drain(context, operation, id, why))
+        .or_else(|| hand_over(context, operation.ordinal, id))
 }
 
 /// A request that a member has taken when it goes cannot be answered: clients go before, those that have somewhere to go.

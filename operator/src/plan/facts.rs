@@ -82,6 +82,11 @@ pub(super) fn state(observed: &Observed, ordinal: u32) -> Option<&MemberState> {
     observed.members.get(&ordinal)?.state()
 }
 
+/// Healthy voters whose pods are not terminating. A terminating member responds until it exits.
+pub(super) fn staying(observed: &Observed, facts: &Facts) -> impl Iterator<Item = u32> {
+    facts.healthy.iter().copied().filter(|ordinal| observed.pods.get(ordinal).is_some_and(|pod| !pod.deleting))
+}
+
 /// Whether a member cannot store more, though it may still follow.
 pub(super) fn is_full(observed: &Observed, ordinal: u32) -> bool {
     state(observed, ordinal).is_some_and(|state| state.disk_full)

@@ -10,8 +10,8 @@ use crate::claim::Claim;
 use crate::desired::{Desired, WalStorage};
 use crate::id::Id;
 use crate::observed::{
-    Bundles, Configuration, ConfiguredMember, Defragmentation, MemberPhase, MemberSeen, MemberState, Observed, PodSeen,
-    Progress, RecordSeen, Role, StatefulSetSeen, TrustSeen, VolumeMark, VolumeSeen,
+    Bundles, Configuration, ConfiguredMember, Defragmentation, MemberPhase, MemberSeen, MemberState, Observed,
+    ObservedBudget, PodSeen, Progress, RecordSeen, Role, StatefulSetSeen, TrustSeen, VolumeMark, VolumeSeen,
 };
 use crate::record::{Disk, Editions, FORMAT, Operation, Phase, Record, RecordedMember, Tuning, Work};
 
@@ -84,6 +84,7 @@ pub fn running(desired: &Desired, count: u32) -> Observed {
         operation: None,
         postponed: Vec::new(),
         homeless: Vec::new(),
+        rebalance: None,
         editions: Editions::default(),
         tuning: Tuning::of_founding(desired.timers, desired.limits),
     };
@@ -113,6 +114,7 @@ pub fn running(desired: &Desired, count: u32) -> Observed {
             made_of: None,
             retried_at: None,
         }),
+        budget: ObservedBudget::default(),
         pods: (0..count).map(|ordinal| (ordinal, pod(ordinal))).collect(),
         volumes: (0..count).map(|ordinal| (ordinal, volume(ordinal))).collect(),
         wal_volumes: (0..count)
@@ -150,6 +152,7 @@ pub fn pod(ordinal: u32) -> PodSeen {
         uid: format!("pod-{ordinal}"),
         resource_version: "1".to_owned(),
         deleting: false,
+        grace_ends_at: None,
         ready: true,
         unschedulable: false,
         serving: true,
@@ -175,6 +178,7 @@ pub fn volume(ordinal: u32) -> VolumeSeen {
         lost: false,
         request: "1Gi".to_owned(),
         class: None,
+        dynamic: true,
         capacity: Some("1Gi".to_owned()),
         growth: String::new(),
         resized_at: None,
@@ -264,6 +268,7 @@ pub fn nothing() -> Observed {
         status_cluster_id: None,
         record: RecordSeen::Absent,
         statefulset: None,
+        budget: ObservedBudget::default(),
         pods: BTreeMap::new(),
         volumes: BTreeMap::new(),
         wal_volumes: BTreeMap::new(),

@@ -65,6 +65,7 @@ pub(super) fn record(context: Context<'_>, founder: Disk) -> Record {
         operation: None,
         postponed: Vec::new(),
         homeless: Vec::new(),
+        rebalance: None,
         editions: Editions::default(),
         tuning: Tuning::of_founding(desired.timers, desired.limits),
     }

@@ -22,6 +22,12 @@ pub enum Guard {
     OneAtATime,
     /// After an upgrade is finalized, no pod gets an earlier version.
     Readable,
+    /// The disruption budget is closed before a ready member is disrupted.
+    ClosedBudget,
+    /// Evictions that were granted before that are awaited.
+    SettledBudget,
+    /// A pod is kept while its member's PVC is terminating.
+    TerminatingVolume,
 }
 
 /// `holds`, unless a test took the guard away.

@@ -4,11 +4,13 @@
 use crate::desired::Desired;
 use crate::observed::{Observed, RecordSeen};
 
-use super::{Action, Context, Step, backup_first, children, identity, operation, order, resize};
+use super::{Action, Context, Step, backup_first, children, identity, operation, order, resize, terminating};
 
 /// Whether no pod shall run now. Until then a cluster that shall be hibernated is looked after like any other.
 pub fn sleeps(desired: &Desired, observed: &Observed) -> bool {
-    desired.hibernated && !backup_first::delays_hibernation(desired, observed)
+    let would_lose_data =
+        || terminating::any(observed) && observed.statefulset.as_ref().is_some_and(|set| set.replicas > 0);
+    desired.hibernated && !would_lose_data() && !backup_first::delays_hibernation(desired, observed)
 }
 
 pub(super) fn next(context: Context<'_>) -> Step {

@@ -6,11 +6,11 @@ use crate::id;
 use crate::observed::{Configuration, ConfiguredMember, MemberPhase, MemberState, RecordSeen};
 use crate::record::{Disk, Operation, Record, RemovalReason, Work};
 
-use super::facts::{has_caught_up, has_its_claims, state};
+use super::facts::{has_caught_up, has_its_claims, state, staying};
 use super::founding::{self, await_pod, mark};
 use super::guard::{self, Guard, Votes, guard, is_removed};
 use super::{Action, Context, MembershipChange, Step, advice};
-use super::{lost_nodes, operation, pending, update};
+use super::{disruption, operation, pending, remove, replace, terminating, update};
 
 /// Reason of the one wait in which a learner gets on by itself.
 const AWAIT_CATCH_UP: &str = "AwaitCatchUp";
@@ -43,7 +43,7 @@ impl<'a> Join<'a> {
     fn next(&self) -> Step {
         let learner = self.configuration.learner();
         let is_wanted = self.ordinal < self.context.desired.replicas;
-        let must_yield = self.must_yield();
+        let must_yield = replace::candidate(self.context).is_some();
         match (learner, self.disk) {
             (Some(learner), Some(disk)) if learner.id == disk.member_id => {
                 if !is_wanted {
@@ -81,12 +81,6 @@ impl<'a> Join<'a> {
         }
     }
 
-    /// Whether a voter has to be replaced.
-    fn must_yield(&self) -> bool {
-        let without_a_node = || lost_nodes::replaceable(self.context).is_some_and(|ordinal| ordinal != self.ordinal);
-        self.context.facts.replaceable().is_some() || without_a_node()
-    }
-
     /// Whether members would be updated now, and nobody knows when the pod of this learner runs.
     fn holds_up_an_update(&self) -> bool {
         pending::hangs(self.context, self.operation) && update::is_under_way(self.context)
@@ -94,6 +88,9 @@ impl<'a> Join<'a> {
 
     /// Before the learner exists: the pod first.
     fn add(&self, disk: Option<&Disk>) -> Step {
+        if self.context.observed.claims().any(|(_, of, volume)| of == self.ordinal && volume.deleting) {
+            return remove::release_volumes(self.context, self.ordinal);
+        }
         let Some(state) = state(self.context.observed, self.ordinal) else {
             return await_pod(self.context, self.ordinal);
         };
@@ -158,6 +155,9 @@ impl<'a> Join<'a> {
 
     /// From learner to voter.
     fn bring_up(&self, learner: &ConfiguredMember, disk: &Disk) -> Step {
+        if terminating::has_claim(self.context.observed, self.ordinal, disk) {
+            return self.turn_back(disk, "the learner's PVC is terminating");
+        }
         let Some(state) = state(self.context.observed, self.ordinal) else {
             return await_pod(self.context, self.ordinal);
         };
@@ -191,8 +191,14 @@ impl<'a> Join<'a> {
         if let Some(step) = super::tune::before_vote(self.context, self.record, self.ordinal, state) {
             return step;
         }
-        let facts = self.context.facts;
-        let before = Votes { voters: facts.voters.len(), healthy: facts.healthy.len() };
+        let Context { observed, facts, .. } = self.context;
+        if observed.pods.get(&self.ordinal).is_some_and(|pod| pod.deleting) {
+            return Step::wait("AwaitPod", format!("{} is terminating", learner.name));
+        }
+        if let Some(step) = disruption::await_settled(self.context) {
+            return step;
+        }
+        let before = Votes { voters: facts.voters.len(), healthy: staying(observed, facts).count() };
         let after = Votes { voters: before.voters + 1, healthy: before.healthy + 1 };
         match guard::votes(before, after) {
             Err(refusal) if !is_removed(Guard::Votes) => {

@@ -4,7 +4,7 @@
 use super::{Context, Step};
 use super::{
     backup_first, children, finalize, founding, identity, join, lost_nodes, maintain, marks, order, pending, quorum,
-    record, remove, replace, resize, restoration, scale, serving, space, template, tune, update,
+    rebalance, record, remove, replace, resize, restoration, scale, serving, space, template, tune, update,
 };
 
 /// What goes on beside the rest.
@@ -59,6 +59,7 @@ pub(super) enum Concern {
     Templates,
     Update,
     Finalization,
+    Rebalancing,
     Pending,
     Space,
     Defragmentation,
@@ -80,7 +81,7 @@ pub(super) struct Row {
 }
 
 /// All concerns, the more urgent first: of those that may act the first does.
-pub(super) static TABLE: [Row; 32] = {
+pub(super) static TABLE: [Row; 33] = {
     use Concern as C;
     use Lane::{Backups, Certificates, Children, Identity, Maintenance, Membership, Pending, Settings, Storage};
     const fn row(
@@ -178,6 +179,12 @@ pub(super) static TABLE: [Row; 32] = {
             "when members use the features of a new version",
             finalize::next,
             &[C::Owner, C::Members, C::Turns, C::Pods, C::Templates],
+        ),
+        row(
+            (C::Rebalancing, Membership),
+            "a majority that a scale-in left on one node",
+            rebalance::next,
+            &[C::Owner, C::Members, C::Secrets, C::Services, C::Pods, C::Templates],
         ),
         row(
             (C::Pending, Pending),

@@ -5,8 +5,6 @@
 use crate::observed::RecordSeen;
 use crate::record::{Homeless, Record};
 
-use super::facts::is_full;
-use super::update::is_whole;
 use super::{Action, Context, Step};
 
 /// Notes in the record which members have lost their node.
@@ -34,16 +32,12 @@ fn homeless(context: Context<'_>, record: &Record) -> Vec<Homeless> {
     voters.filter_map(of).collect()
 }
 
-/// The member whose time has passed, if the others have all data and are a quorum without it.
-pub(super) fn replaceable(context: Context<'_>) -> Option<u32> {
-    let Context { desired, observed, facts, now, .. } = context;
-    let (patience, record) = (desired.lost_node?, observed.record.record()?);
-    let is_over = |one: &&Homeless| now.duration_since(one.since) >= patience;
-    let is_seen = |one: &&Homeless| observed.deleted_nodes.contains_key(&one.ordinal);
-    let ordinal = record.homeless.iter().filter(is_seen).find(is_over)?.ordinal;
-    let mut others = facts.voters.keys().filter(|other| **other != ordinal);
-    let can_do_without = others.all(|other| is_whole(context, *other) && !is_full(observed, *other));
-    (facts.voters.len() > 2 && can_do_without).then_some(ordinal)
+/// The members whose time has passed.
+pub(super) fn due(context: Context<'_>) -> impl Iterator<Item = u32> {
+    let Context { desired, observed, now, .. } = context;
+    let is_over = move |one: &&Homeless| desired.lost_node.is_some_and(|limit| now.duration_since(one.since) >= limit);
+    let homeless = observed.record.record().into_iter().flat_map(|record| &record.homeless);
+    homeless.filter(is_over).map(|one| one.ordinal).filter(|ordinal| observed.deleted_nodes.contains_key(ordinal))
 }
 
 #[cfg(test)]

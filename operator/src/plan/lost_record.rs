@@ -203,6 +203,7 @@ fn composed(
         operation: None,
         postponed: Vec::new(),
         homeless: Vec::new(),
+        rebalance: None,
         tuning,
     }
 }

@@ -10,6 +10,7 @@ mod children;
 mod copies;
 mod delete;
 mod depart;
+mod disruption;
 mod facts;
 mod finalize;
 mod founding;
@@ -28,6 +29,7 @@ mod order;
 mod pause;
 mod pending;
 mod quorum;
+mod rebalance;
 mod record;
 mod remove;
 mod replace;
@@ -38,7 +40,9 @@ mod serving;
 mod size;
 mod space;
 mod template;
+mod terminating;
 mod tune;
+mod unavailable;
 mod update;
 mod version;
 
@@ -49,6 +53,7 @@ use crate::observed::Observed;
 
 pub use action::{Action, Decision, MembershipChange, Stall, Step};
 pub use children::{is_lenient, retry as retry_pods};
+pub(crate) use disruption::CLOSED_BUDGET;
 pub use facts::{Facts, LAG_ENTRIES_MAX};
 pub use finalize::awaited as awaited_feature_level;
 pub use hibernate::sleeps;
@@ -60,6 +65,7 @@ pub use serving::{UNHEARD, unheard};
 pub use size::{budget, statefulset_replicas};
 pub use space::{Shortage, shortages};
 pub use template::in_force;
+pub(crate) use terminating::warning as terminating_volumes;
 pub use version::{allowed as allowed_versions, misnamed};
 
 /// All that a concern may look at.
@@ -75,11 +81,26 @@ pub(crate) struct Context<'a> {
 
 /// The next step and the facts it rests on. `entropy` becomes part of the id of an operation that begins now.
 pub fn plan(desired: &Desired, observed: &Observed, now: Timestamp, entropy: u128) -> Decision {
+    let scaled_out = terminating::scaled_out(desired, observed);
+    let desired = scaled_out.as_ref().unwrap_or(desired);
     let facts = Facts::new(desired, observed);
     let context = Context { desired, observed, facts: &facts, now, entropy };
     let (step, answers) = decide(context);
-    let overdue = operation::overdue(context, &answers);
+    let overdue = overdue(context, &answers);
     Decision { facts, step, answers, overdue }
+}
+
+/// What needs an administrator's attention without blocking a lane.
+fn overdue(context: Context<'_>, answers: &[Answer]) -> Option<Stall> {
+    let Context { desired, observed, .. } = context;
+    let is_running = !desired.deleting && !sleeps(desired, observed);
+    let all = [
+        terminating::blocked(context).filter(|_| is_running),
+        operation::overdue(context, answers),
+        unavailable::stall(context).filter(|_| is_running && !desired.paused),
+    ];
+    let join = |first: Stall, next: Stall| Stall { message: format!("{}; {}", first.message, next.said()), ..first };
+    all.into_iter().flatten().reduce(join)
 }
 
 /// Whether nothing of the spec is left to be carried out for a paused cluster. What an earlier release of the operator made in another way

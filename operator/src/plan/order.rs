@@ -10,11 +10,13 @@ use jiff::SignedDuration;
 
 use crate::crd::UpdateStrategy;
 use crate::crd::operation::OperationPhase;
+use crate::desired::Desired;
 use crate::id::Id;
-use crate::observed::{EndedDefragmentation, MemberState, OrderSeen, OrderStatus, PodSeen, RecordSeen, Task};
+use crate::observed::{EndedDefragmentation, MemberState, Observed, OrderSeen, OrderStatus, PodSeen, RecordSeen, Task};
 use crate::record::{Operation, Record, RemovalReason, Work};
 
 use super::facts::{defragmenting, is_full, state};
+use super::replace::{Needed, dispensable};
 use super::update::{AWAY_MAX, Hindrance, is_ready, is_whole, may_go};
 use super::{Action, Context, Step, awaited_feature_level, backup_first, depart, finalize, operation, pending};
 
@@ -82,23 +84,29 @@ fn misses_an_answer(context: Context<'_>) -> bool {
     context.facts.voters.keys().any(is_silent)
 }
 
-/// Whether the replacement of a member is asked for, and not over. It is refused within a minute if it cannot begin.
-pub(super) fn is_replacement_open(context: Context<'_>) -> bool {
+/// Members whose replacement is requested and not finished. A request fails within a minute if it cannot start.
+pub(super) fn open_replacements(observed: &Observed) -> impl Iterator<Item = Id> {
     let is_over = |status: &OrderStatus| matches!(status.phase, OperationPhase::Complete | OperationPhase::Failed);
-    let is_open = |seen: &OrderSeen| seen.status.as_ref().is_none_or(|status| !is_over(status));
-    context.observed.orders.iter().any(|seen| matches!(seen.task, Task::Replace { .. }) && is_open(seen))
+    observed.orders.iter().filter_map(move |seen| match seen.task {
+        Task::Replace { id, .. } if !seen.status.as_ref().is_some_and(is_over) => Some(id),
+        _ => None,
+    })
+}
+
+/// Whether a running `QuorateOperation` restarts or fences this pod.
+pub(super) fn disrupts(desired: &Desired, observed: &Observed, ordinal: u32, pod: &PodSeen) -> bool {
+    observed.orders.iter().any(|seen| match &seen.task {
+        Task::Restart { member } | Task::Fence { member } => {
+            let before = seen.status.as_ref().and_then(|status| status.before.as_ref());
+            let is_to_go = matches!(seen.task, Task::Fence { .. }) || before == Some(&pod.uid);
+            is_running(seen) && is_to_go && desired.ordinal(member) == Some(ordinal)
+        }
+        _ => false,
+    })
 }
 
 /// Whether the clients of this pod were sent to other members because a person asked for its restart or its fence.
 pub(super) fn sends_away(context: Context<'_>, ordinal: u32, pod: &PodSeen) -> bool {
-    let is_asked_for = |seen: &OrderSeen| match &seen.task {
-        Task::Restart { member } | Task::Fence { member } => {
-            let before = seen.status.as_ref().and_then(|status| status.before.as_ref());
-            let is_to_go = matches!(seen.task, Task::Fence { .. }) || before == Some(&pod.uid);
-            is_running(seen) && is_to_go && context.desired.ordinal(member) == Some(ordinal)
-        }
-        _ => false,
-    };
     // While an operation on another member is running, the restart waits, and the pod can serve clients.
     let is_free = context
         .observed
@@ -106,7 +114,7 @@ pub(super) fn sends_away(context: Context<'_>, ordinal: u32, pod: &PodSeen) -> b
         .record()
         .is_some_and(|record| record.operation.as_ref().is_none_or(|operation| pending::hangs(context, operation)));
     is_free
-        && context.observed.orders.iter().any(is_asked_for)
+        && disrupts(context.desired, context.observed, ordinal, pod)
         && !matches!(may_go(context, ordinal, pod), Err(Hindrance::Lasting(_)))
 }
 
@@ -413,30 +421,21 @@ impl Order<'_> {
             None if ordinal >= desired.replicas => {
                 Ok(Progress::Complete(format!("{member} left, and the spec asks for fewer members now")))
             }
-            _ => Ok(Progress::Goes(format!("another member takes the place of {member}"))),
+            // The new pod may wait indefinitely for a node, which must not delay other repairs.
+            None => Ok(Progress::Waits(format!("the replacement of {member} has not joined yet"))),
+            Some(_) => Ok(Progress::Goes(format!("another member takes the place of {member}"))),
         }
     }
 
     /// What has to happen before the disk of this member may be deleted: the other members must have all data, and be a quorum without it.
     fn spare(&self, member: &str, ordinal: u32) -> Result<Option<Progress>, Refused> {
-        let Context { desired, observed, facts, .. } = self.context;
-        if facts.voters.len() < 3 {
-            let message = format!("{member} may not go: of {} voters none can be spared", facts.voters.len());
-            return Err(Refused("QuorumAtRisk", message));
-        }
-        let others = || facts.voters.keys().filter(move |other| **other != ordinal);
-        let lacks = |other: u32| !is_ready(self.context, other) || is_full(observed, other);
-        if let Some(other) = others().find(|other| lacks(**other)) {
-            let other = desired.pod(*other);
-            let message = format!("{member} may not go: {other} is not ready, or has no room on its disk");
-            return Err(Refused("QuorumAtRisk", message));
-        }
-        match others().find(|other| !is_whole(self.context, **other)) {
-            Some(other) => {
-                let other = desired.pod(*other);
+        match dispensable(self.context, ordinal) {
+            Ok(()) => Ok(None),
+            Err(Needed::Because(why)) => Err(Refused("QuorumAtRisk", format!("{member} may not go: {why}"))),
+            Err(Needed::Until(other)) => {
+                let other = self.context.desired.pod(other);
                 self.hindered(format!("{member} may not go before {other} holds all data")).map(Some)
             }
-            None => Ok(None),
         }
     }
 

@@ -8,11 +8,11 @@ use crate::observed::{Observed, RecordSeen};
 use crate::record::{Record, Work};
 use crate::render::Child;
 
-use super::{Action, Context, Facts, Step, children, operation, serving};
+use super::{Action, Context, Facts, Step, children, disruption, operation, serving};
 
 pub(super) fn next(context: Context<'_>) -> Step {
     let next = children::renewal(context).or_else(|| without_update(context)).or_else(|| with_proven(context));
-    let next = next.or_else(|| serving::bring_back(context));
+    let next = next.or_else(|| serving::bring_back(context)).or_else(|| disruption::while_paused(context));
     let waits = || own_record(context).and_then(|_| operation::without_deadline(context, "the cluster is paused"));
     next.or_else(waits).unwrap_or(Step::Paused)
 }
@@ -28,7 +28,7 @@ pub fn shutdown(desired: &Desired, observed: &Observed, now: Timestamp) -> Step 
         return Step::wait("AwaitPod", format!("{} is being made anew", desired.pod(turn.ordinal)));
     }
     let next = without_update(context).or_else(|| with_proven(context));
-    next.or_else(|| serving::bring_back(context)).unwrap_or(Step::Paused)
+    next.or_else(|| serving::bring_back(context)).or_else(|| disruption::while_paused(context)).unwrap_or(Step::Paused)
 }
 
 /// The record of this very object.

@@ -41,7 +41,7 @@ pub(super) fn hangs(context: Context<'_>, operation: &Operation) -> bool {
             }
             None => observed.refused_pods.get(&ordinal).is_some_and(|refused| is_long_ago(refused.since)),
         },
-        Work::Retire { reason, .. } if remove::stays_for_others(context, ordinal, *reason) => true,
+        Work::Retire { .. } if remove::stays_for_others(context, ordinal) => true,
         Work::Retire { .. } => {
             let goes = observed.pods.get(&ordinal).is_some_and(|pod| pod.deleting)
                 || observed.claims().any(|(_, of, volume)| of == ordinal && volume.deleting);

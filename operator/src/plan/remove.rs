@@ -1,14 +1,21 @@
 //! Removes a member: it hands leadership over and leaves the configuration. Its volume is deleted or kept only after a linearizable
 //! read has shown the configuration without it.
 
+use jiff::SignedDuration;
+
 use crate::claim::Claim;
 use crate::crd::VolumePolicy;
-use crate::observed::{Configuration, RecordSeen, VolumeSeen};
+use crate::observed::{Configuration, Observed, RecordSeen, VolumeSeen};
 use crate::record::{Disk, Record, RemovalReason, Work};
 
+use super::facts::{state, staying};
 use super::guard::{self, Guard, Refusal, Votes, guard, is_removed};
-use super::{Action, Context, MembershipChange, Step};
-use super::{depart, operation, pending, scale};
+use super::replace::{self, Needed};
+use super::{Action, Context, Facts, MembershipChange, Step};
+use super::{depart, operation, pending, scale, terminating};
+
+/// Time for a working kubelet to kill a pod after its grace period and to report that.
+const KILL_MAX: SignedDuration = SignedDuration::from_secs(10);
 
 pub(super) fn next(context: Context<'_>) -> Option<Step> {
     go_on(context).filter(|step| !pending::gives_way(context, step))
@@ -37,7 +44,7 @@ fn remove(
     disk: &Disk,
     reason: RemovalReason,
 ) -> Step {
-    let Context { desired, facts, .. } = context;
+    let Context { desired, observed, facts, .. } = context;
     let pod = desired.pod(ordinal);
     if facts.voters.get(&ordinal) == Some(&disk.member_id) {
         if reason == RemovalReason::ScaleIn && ordinal < desired.replicas {
@@ -47,14 +54,15 @@ fn remove(
         if reason == RemovalReason::ScaleIn && scale::are_needed(context) {
             return cancel(context, "a member that stays has to join first");
         }
-        if reason == RemovalReason::ScaleIn && facts.replaceable().is_some_and(|(other, _)| other != ordinal) {
+        if reason == RemovalReason::ScaleIn && replace::candidate(context).is_some_and(|(other, _)| other != ordinal) {
             return cancel(context, "a member that stays has to be replaced first");
         }
         if reason == RemovalReason::NodeLost && !context.observed.deleted_nodes.contains_key(&ordinal) {
             return cancel(context, "its node is back, or the spec has nobody replaced for that any more");
         }
-        let refusal = refusal(context, ordinal);
-        if refusal.is_some() && matches!(reason, RemovalReason::Asked | RemovalReason::NodeLost) {
+        let refusal = refusal(observed, facts, ordinal);
+        let is_needed = || matches!(replace::dispensable(context, ordinal), Err(Needed::Because(_)));
+        if matches!(reason, RemovalReason::Asked | RemovalReason::NodeLost) && (refusal.is_some() || is_needed()) {
             return cancel(context, "it would cost the quorum or its margin now");
         }
         if refusal.is_some() && reason == RemovalReason::ScaleIn && scale::leaves_next(context) != Some(ordinal) {
@@ -74,7 +82,8 @@ fn remove(
         RemovalReason::ScaleIn => "the spec asks for fewer members",
         RemovalReason::DiskLost => "its disk is gone",
         RemovalReason::Corrupt => "it raised the alarm CORRUPT",
-        RemovalReason::Asked => "a person asked for another one in its place",
+        RemovalReason::Asked if terminating::includes(observed, ordinal) => "its PVC is terminating",
+        RemovalReason::Asked => "a new member replaces it",
         RemovalReason::NodeLost => "the node of its volume was deleted",
         RemovalReason::Recovered => "the cluster was recovered without it",
     };
@@ -82,21 +91,49 @@ fn remove(
 }
 
 /// Why a voter may not be removed now: that would cost the quorum or its margin.
-pub(super) fn refusal(context: Context<'_>, ordinal: u32) -> Option<Refusal> {
-    let facts = context.facts;
-    let is_healthy = facts.healthy.contains(&ordinal);
-    let before = Votes { voters: facts.voters.len(), healthy: facts.healthy.len() };
-    let after = Votes { voters: before.voters - 1, healthy: before.healthy - usize::from(is_healthy) };
+pub(super) fn refusal(observed: &Observed, facts: &Facts, ordinal: u32) -> Option<Refusal> {
+    facts.voters.get(&ordinal)?;
+    let others = staying(observed, facts).filter(|other| *other != ordinal).count();
+    let before = Votes { voters: facts.voters.len(), healthy: others + usize::from(facts.healthy.contains(&ordinal)) };
+    let after = Votes { voters: before.voters - 1, healthy: others };
     guard::votes(before, after).err().filter(|_| !is_removed(Guard::Votes))
 }
 
 /// Whether the pod of a member that nobody wants any more stays until higher ones have left, too: a StatefulSet has the pods of all lower ordinals,
 /// and would make it anew on an empty volume. Not while there is a learner: that would have to wait for this one (`pending::gives_way`).
-pub(super) fn stays_for_others(context: Context<'_>, ordinal: u32, reason: RemovalReason) -> bool {
+pub(super) fn stays_for_others(context: Context<'_>, ordinal: u32) -> bool {
     let Context { desired, observed, .. } = context;
     let has_learner = observed.configuration.as_ref().is_none_or(|configuration| configuration.learner().is_some());
-    let is_unwanted = reason == RemovalReason::ScaleIn && ordinal >= desired.replicas;
+    let is_unwanted = ordinal >= desired.replicas;
     is_unwanted && !has_learner && ordinal + 1 < super::statefulset_replicas(desired, observed)
+}
+
+/// Deletes the pod that keeps the terminating PVCs of this ordinal in use. The ordinal must have no member.
+pub(super) fn release_volumes(context: Context<'_>, ordinal: u32) -> Step {
+    match context.observed.pods.get(&ordinal) {
+        Some(pod) if !pod.deleting => Step::act(Action::delete_pod(ordinal, pod), "its volume claim goes"),
+        Some(_) => await_termination(context, ordinal),
+        None => {
+            Step::wait("AwaitVolume", format!("the volume claim of {} is going away", context.desired.pod(ordinal)))
+        }
+    }
+}
+
+/// Whether a pod has outlived its grace period without responding. On a dead node it stays until the Node object is deleted.
+pub(super) fn is_stuck_terminating(context: Context<'_>, ordinal: u32) -> bool {
+    let ends_at = context.observed.pods.get(&ordinal).and_then(|pod| pod.grace_ends_at);
+    ends_at.is_some_and(|at| context.now.duration_since(at) >= KILL_MAX) && state(context.observed, ordinal).is_none()
+}
+
+/// Invariant: only pods without a member are force-deleted. If the process still runs on a partitioned node, the cluster rejects its id.
+fn await_termination(context: Context<'_>, ordinal: u32) -> Step {
+    match context.observed.pods.get(&ordinal).filter(|_| is_stuck_terminating(context, ordinal)) {
+        Some(pod) => Step::act(
+            Action::ForceDeletePod { ordinal, uid: pod.uid.clone() },
+            "it is not a member, and its node did not confirm the deletion within the grace period",
+        ),
+        None => Step::wait("AwaitPod", format!("{} is going away", context.desired.pod(ordinal))),
+    }
 }
 
 fn cancel(context: Context<'_>, why: &'static str) -> Step {
@@ -114,7 +151,7 @@ fn retire(
     reason: RemovalReason,
 ) -> Step {
     let observed = context.observed;
-    if stays_for_others(context, ordinal, reason) {
+    if stays_for_others(context, ordinal) {
         let message = format!("{} goes when the members above it have left", context.desired.pod(ordinal));
         return Step::wait("AwaitMembers", message);
     }
@@ -142,15 +179,10 @@ fn retire(
             let is_unused = volume.marked.is_none();
             return Step::act(action, if is_unused { "no member lived on it" } else { "its member left the cluster" });
         }
-        return match pod {
-            Some(pod) if !pod.deleting => Step::act(Action::delete_pod(ordinal, pod), "its volume claim goes"),
-            _ => {
-                Step::wait("AwaitVolume", format!("the volume claim of {} is going away", context.desired.pod(ordinal)))
-            }
-        };
+        return release_volumes(context, ordinal);
     }
     if pod.is_some() && goes {
-        return Step::wait("AwaitPod", format!("{} is going away", context.desired.pod(ordinal)));
+        return await_termination(context, ordinal);
     }
     // Until then the pod may still be made, with its volumes.
     if is_unwanted && observed.statefulset.as_ref().is_some_and(|set| !set.settled) {

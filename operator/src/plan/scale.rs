@@ -5,7 +5,7 @@ use crate::record::{Operation, Record, RemovalReason, Work};
 
 use super::facts::has_its_claims;
 use super::operation::{self, begin};
-use super::{Context, Step, order, pending, remove, update};
+use super::{Context, Step, order, pending, rebalance, remove, replace, terminating, update};
 
 pub(super) fn next(context: Context<'_>) -> Option<Step> {
     let RecordSeen::Present { record, resource_version } = &context.observed.record else { return None };
@@ -22,6 +22,9 @@ pub(super) fn next(context: Context<'_>) -> Option<Step> {
         Some(postponed) => operation::resume(context, &postponed),
         None => wanted?,
     };
+    if matches!(operation.work, Work::Remove { .. }) {
+        rebalance::note_scale_in(context, &mut record);
+    }
     let what = match &operation.work {
         Work::Join { .. } => "a member is being added",
         Work::Remove { .. } => "a member is being removed",
@@ -56,28 +59,33 @@ fn surplus(context: Context<'_>, record: &Record) -> Option<Operation> {
 }
 
 /// The highest voter above the wanted size. While its removal would be refused, one that does not run goes before it, because it has to go as
-/// well; and nobody does where a person has asked for the replacement of a member, which may be the one that is missing.
+/// well; and none does while a member is being replaced, which may restore the margin.
 pub(super) fn leaves_next(context: Context<'_>) -> Option<u32> {
-    let Context { desired, facts, .. } = context;
+    let Context { desired, observed, facts, .. } = context;
     let mut unwanted = facts.voters.keys().rev().copied().filter(|ordinal| *ordinal >= desired.replicas);
     let highest = unwanted.next()?;
-    let may_go = |ordinal: u32| remove::refusal(context, ordinal).is_none();
+    let may_go = |ordinal: u32| remove::refusal(observed, facts, ordinal).is_none();
     if may_go(highest) {
         return Some(highest);
     }
     let away = unwanted.find(|ordinal| !update::is_ready(context, *ordinal) && may_go(*ordinal));
-    away.or_else(|| (!order::is_replacement_open(context)).then_some(highest))
+    let is_repairing = order::open_replacements(observed).next().is_some() || vacancies(context).next().is_some();
+    away.or_else(|| (!is_repairing).then_some(highest))
 }
 
 /// Whether members above the wanted size have to stay until one that was replaced is back below it: else voters would be fewer than the spec
-/// asks for, and the last one could never go.
+/// asks for, and the last one could never go. They also stay while a PVC is terminating.
 pub(super) fn are_needed(context: Context<'_>) -> bool {
-    context.facts.voters.len() <= context.desired.replicas as usize
+    context.facts.voters.len() <= context.desired.replicas as usize || terminating::any(context.observed)
+}
+
+/// Ordinals below the wanted size that have no voter.
+pub(super) fn vacancies(context: Context<'_>) -> impl Iterator<Item = u32> {
+    (0..context.desired.replicas).filter(move |ordinal| !context.facts.voters.contains_key(ordinal))
 }
 
 /// The lowest ordinal without a voter. After a recovery the old disks are the only other copies of the data: they go last.
 fn missing(context: Context<'_>, record: &Record) -> Option<Operation> {
-    let missing = (0..context.desired.replicas).filter(|ordinal| !context.facts.voters.contains_key(ordinal));
     let is_copy = |ordinal: &u32| {
         let mut left = record.postponed.iter().filter(|one| one.ordinal == *ordinal);
         left.any(|one| match &one.work {
@@ -85,7 +93,7 @@ fn missing(context: Context<'_>, record: &Record) -> Option<Operation> {
             _ => false,
         })
     };
-    let ordinal = missing.min_by_key(is_copy)?;
+    let ordinal = vacancies(context).min_by_key(is_copy).filter(|_| !replace::is_imminent(context))?;
     Some(begin(context, ordinal, Work::Join { disk: None }))
 }
 

@@ -88,6 +88,10 @@ fn member(context: Context<'_>, record: &Record) -> Option<Step> {
 /// Puts a pod into service or takes it out of it, as its member deserves.
 fn judge(context: Context<'_>, record: &Record, ordinal: u32, pod: &PodSeen) -> Option<Step> {
     let state = super::facts::state(context.observed, ordinal)?;
+    // Its pod stays ready for some seconds after the removal, and must not return to service.
+    if state.phase == MemberPhase::Removed {
+        return None;
+    }
     let (serving, why) = match fitness(context, record, ordinal, state) {
         Fitness::Fit if state.draining => {
             let action = Action::Drain { ordinal, draining: false };

@@ -4,7 +4,7 @@ use crate::desired::Desired;
 use crate::observed::{MemberPhase, Observed};
 use crate::record::Work;
 
-use super::{facts, guard, sleeps};
+use super::{CLOSED_BUDGET, disruption, facts, guard, sleeps, terminating};
 
 /// Replicas of the StatefulSet: one more than the highest ordinal of configuration, record and operations, and none while hibernated. A paused
 /// cluster keeps those that it has.
@@ -34,9 +34,12 @@ pub fn statefulset_replicas(desired: &Desired, observed: &Observed) -> u32 {
 }
 
 /// Pods that an eviction must leave: the votes needed now, or after the promotion that comes next. `None`: no budget,
-/// because the only member could then never be evicted.
+/// because the only member could then never be evicted. It exceeds the number of pods while all evictions are blocked.
 pub fn budget(desired: &Desired, observed: &Observed) -> Option<u32> {
     let record = observed.record.record()?;
+    if terminating::any(observed) {
+        return Some(CLOSED_BUDGET);
+    }
     let voters = match &observed.configuration {
         Some(configuration) => configuration.voters().count(),
         None => record.members.iter().filter(|member| member.voter).count(),
@@ -49,5 +52,9 @@ pub fn budget(desired: &Desired, observed: &Observed) -> Option<u32> {
                 .is_some_and(|state| state.phase == MemberPhase::Running && state.member_id == Some(learner.id))
         });
     let voters = voters + usize::from(promotion);
-    if voters <= 1 { None } else { u32::try_from(guard::quorum(voters)).ok() }
+    match voters {
+        0 | 1 => None,
+        _ if disruption::is_under_way(desired, observed) => Some(CLOSED_BUDGET),
+        _ => u32::try_from(guard::quorum(voters)).ok(),
+    }
 }

@@ -14,7 +14,7 @@ use crate::render::Child;
 use super::facts::state;
 use super::founding::await_pod;
 use super::update::Hindrance;
-use super::{Action, Context, Step, backup_first, is_lenient, operation, update, version};
+use super::{Action, Context, Step, backup_first, disruption, is_lenient, operation, terminating, update, version};
 
 /// For a pod to end and the next one to be made, beside the time that it is given to end.
 const TURN_MAX: SignedDuration = SignedDuration::from_mins(2);
@@ -256,7 +256,8 @@ fn go_on(context: Context<'_>, record: &Record, turn: &Turn) -> Result<Step, End
         return Ok(Step::wait("AwaitTemplate", message));
     }
     let why = if is_wanted { "it is made anew from the spec" } else { "it is made anew from what ran" };
-    Ok(Step::act(Action::delete_pod(turn.ordinal, pod), why))
+    let delete = || Step::act(Action::delete_pod(turn.ordinal, pod), why);
+    Ok(disruption::await_closed(context, turn.ordinal).unwrap_or_else(delete))
 }
 
 /// Whether a refusal says anything about what the pod is made of. A webhook that cannot be reached has judged nothing, and a quota that others have
@@ -288,7 +289,8 @@ pub(super) fn trouble(observed: &Observed, ordinal: u32) -> Option<String> {
 /// What keeps a pod from running, if it may run when it is made of this instead. No template gives it a volume that is still attached to another
 /// node, or the node that is away.
 fn trouble_without(observed: &Observed, record: &Record, ordinal: u32, other: &Template) -> Option<String> {
-    let pod = observed.pods.get(&ordinal).filter(|pod| !pod.awaits_volume)?;
+    let pod =
+        observed.pods.get(&ordinal).filter(|pod| !pod.awaits_volume && !terminating::includes(observed, ordinal))?;
     // Of a pod that no node takes only other rules for nodes make another one.
     let is_helped = || record.template_of(pod.edition).is_none_or(|own| !own.is_placed_alike(other));
     trouble(observed, ordinal).filter(|_| pod.node.is_some() || is_helped() && !lacks_its_node(pod))

@@ -9,7 +9,7 @@ use crate::record::{Operation, Record, Work};
 
 use super::facts::{answered, defragmenting, has_caught_up, is_full, state};
 use super::guard::{Guard, is_removed};
-use super::{Action, Context, Step, backup_first, depart, operation, pending, template};
+use super::{Action, Context, Step, backup_first, depart, operation, pending, template, terminating};
 
 /// A member whose clients were sent away waits no longer than this for another one that may be back in a moment: then it serves again.
 pub(super) const AWAY_MAX: SignedDuration = SignedDuration::from_mins(1);
@@ -251,7 +251,8 @@ pub(super) enum Hindrance {
 /// whoever starts on it waits until there is some.
 pub(super) fn may_go(context: Context<'_>, ordinal: u32, pod: &PodSeen) -> Result<(), Hindrance> {
     let Context { desired, observed, facts, .. } = context;
-    if template::trouble(observed, ordinal).is_some() || pod.node.is_none() {
+    let holds_data = pod.node.is_some() && terminating::includes(observed, ordinal);
+    if !holds_data && (template::trouble(observed, ordinal).is_some() || pod.node.is_none()) {
         // The others decide, so they are there, and answer us in a moment. If the turn of a pod ended with each answer that is missing, it
         // would begin again with the next one, for ever.
         if observed.configuration.is_none() || facts.healthy.len() >= facts.quorum() {
@@ -259,6 +260,9 @@ pub(super) fn may_go(context: Context<'_>, ordinal: u32, pod: &PodSeen) -> Resul
         }
         let message = format!("{} is made anew when more of the other members answer", desired.pod(ordinal));
         return Err(Hindrance::Passing(Box::new(Step::wait("AwaitMember", message))));
+    }
+    if let Some(why) = terminating::hindrance(context) {
+        return Err(Hindrance::Lasting(why));
     }
     if facts.voters.len() == 2 && facts.voters.contains_key(&ordinal) {
         return Err(Hindrance::Lasting("of two voters none may be missing".to_owned()));

@@ -120,7 +120,7 @@ pub enum RemovalReason {
     DiskLost,
     /// It raised the alarm CORRUPT.
     Corrupt,
-    /// A person asked for its replacement.
+    /// Its replacement was requested: by a `QuorateOperation`, by deleting its PVC, or to spread the members after a scale-in.
     Asked,
     /// The node that its volume is bound to was deleted.
     NodeLost,

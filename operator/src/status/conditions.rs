@@ -11,6 +11,7 @@ use crate::plan::{
     MaintenanceState, Step, awaited_feature_level, is_at_rest, maintenance_state, misnamed, shortages, sleeps,
 };
 use crate::protection::CLUSTERS;
+use crate::record::Work;
 use crate::render::{Child, Drift};
 use crate::tls::{LeafKind, SecretKind};
 
@@ -262,6 +263,9 @@ fn reconciling(view: &View<'_>) -> Said {
         (_, None, Some(stall)) => said(type_::RECONCILING, false, stall.reason, "it takes too long; see Stalled"),
         (Step::Paused, ..) => said(type_::RECONCILING, false, "Paused", "mutations are switched off"),
         (Step::Act { .. } | Step::Wait { .. }, ..) => said(type_::RECONCILING, true, doing, doings),
+        _ if view.unhealthy().is_some() && at_rest(view).is_none() => {
+            said(type_::RECONCILING, false, "Steady", "waiting for unhealthy members to return; see Degraded")
+        }
         _ => said(type_::RECONCILING, false, "Steady", "nothing is left to do"),
     }
 }
@@ -309,8 +313,13 @@ fn degraded(view: &View<'_>) -> Said {
     if let Some((reason, message)) = at_rest(view) {
         return said(type_::DEGRADED, false, reason, message);
     }
+    let operation = view.observed.record.record().and_then(|record| record.operation.as_ref());
+    let has_removed = operation.is_some_and(|operation| matches!(operation.work, Work::Retire { .. }));
     match view.unhealthy() {
         Some(message) => said(type_::DEGRADED, true, "VotersUnhealthy", message),
+        None if has_removed && view.facts.voters.len() < view.desired.replicas as usize => {
+            said(type_::DEGRADED, true, "MemberRemoved", view.member_count())
+        }
         None => said(type_::DEGRADED, false, "AllVotersHealthy", "every voter is healthy"),
     }
 }

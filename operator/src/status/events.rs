@@ -136,6 +136,9 @@ pub fn of_action(desired: &Desired, record: &RecordSeen, action: &Action, why: &
             let (reason, turned) = if *serving { ("PodInService", "into") } else { ("PodOutOfService", "out of") };
             normal(reason, pod, format!("{pod} was taken {turned} service for clients: {why}"))
         }
+        Action::ForceDeletePod { ordinal, .. } => {
+            normal("PodForceDeleted", pod(ordinal), format!("{} was force-deleted: {why}", pod(ordinal)))
+        }
         Action::DeletePod { ordinal, .. } => {
             normal("PodDeleted", pod(ordinal), format!("{} was deleted: {why}", pod(ordinal)))
         }

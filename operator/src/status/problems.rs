@@ -1,6 +1,6 @@
 //! Ranks what is wrong with a cluster. The gravest problem is the reason of `Ready`, which `kubectl get qc` shows.
 
-use crate::plan::{Shortage, Stall, Step, shortages};
+use crate::plan::{Shortage, Stall, Step, shortages, terminating_volumes};
 
 use super::View;
 
@@ -21,7 +21,8 @@ pub(super) fn ranked(view: &View<'_>, is_at_rest: bool) -> Vec<Stall> {
         Some(_) if !BLOCKED_CHANGES.contains(&reason) => [stalled, outage],
         _ => [outage.or_else(|| failed_members(view)), stalled],
     };
-    all.into_iter().flatten().collect()
+    // It comes first because the usual reaction to the other problems, deleting a pod, would lose data.
+    terminating_volumes(view.desired, view.observed).into_iter().chain(all.into_iter().flatten()).collect()
 }
 
 /// All that a person has to decide: the reason of the first, and what each says. What stands of an earlier round may say the others already.

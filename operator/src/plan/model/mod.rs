@@ -8,8 +8,10 @@
 //! must find a violation; else it would prove nothing.
 
 mod copies;
+mod disruptions;
 mod editing;
 mod hibernation;
+mod liveness;
 mod orders;
 mod shown;
 mod world;
@@ -25,7 +27,7 @@ use crate::observed::Task;
 
 use super::guard::{Guard, planted};
 use super::{Step, plan};
-use world::{Planned, VERSIONS, Violation, World};
+use world::{Node, Planned, VERSIONS, Violation, World};
 
 /// States that one exploration may visit. While the second operator holds a plan every version counts: who undoes what was done and does it
 /// again gets here, however small the world is.
@@ -56,6 +58,10 @@ struct Budget {
     orders: u8,
     /// Times that the cluster is hibernated, or no more.
     sleeps: u8,
+    /// Granted evictions, deletions of PVCs that are in use, and nodes that fail permanently.
+    evictions: u8,
+    claims: u8,
+    nodes: u8,
 }
 
 #[derive(Clone)]
@@ -88,13 +94,26 @@ struct Explored {
 }
 
 fn explore(first: World, budget: Budget, states_max: usize) -> Explored {
+    explore_checking(first, budget, states_max, |_| Ok(()))
+}
+
+/// The same, with a further check of every state.
+fn explore_checking(
+    first: World,
+    budget: Budget,
+    states_max: usize,
+    mut check: impl FnMut(&World) -> Result<(), Violation>,
+) -> Explored {
     let first = State::new(first, budget, None);
     let mut seen = HashSet::from([first.key()]);
     let mut queue = VecDeque::from([first]);
     while let Some(state) = queue.pop_front() {
-        let next = match successors(&state) {
+        let next = match check(&state.world).and_then(|()| successors(&state)) {
             Ok(next) => next,
-            Err(violation) => return Explored { states: seen.len(), violation: Some(violation) },
+            Err(Violation(what)) => {
+                let violation = Some(Violation(format!("{what}\nstarting from:\n{}", state.world.describe())));
+                return Explored { states: seen.len(), violation };
+            }
         };
         for state in next {
             if seen.len() < states_max && seen.insert(state.key()) {
@@ -109,11 +128,17 @@ fn successors(state: &State) -> Result<Vec<State>, Violation> {
     let State { world, budget, held } = state;
     let mut next: Vec<State> = Vec::new();
     let mut push = |world: World, budget: Budget, held: Option<Planned>| next.push(State::new(world, budget, held));
+    let evicted = if budget.evictions > 0 { world.evictions()? } else { Vec::new() };
+    let after_eviction = Budget { evictions: budget.evictions.saturating_sub(1), ..*budget };
     // The operator, seeing everybody or all but one.
     let views = std::iter::once(None).chain(world.pods.keys().map(|ordinal| Some(*ordinal)));
     for silent in views {
         let Some(planned) = next_act(world, silent) else { continue };
         push(world.act(&planned)?, *budget, held.clone());
+        // An eviction comes between the observation and the action.
+        for world in &evicted {
+            push(world.act(&planned)?, after_eviction, held.clone());
+        }
         push(world.with_status(), *budget, held.clone());
         if let Some(world) = world.half(&planned) {
             push(world, *budget, held.clone());
@@ -128,7 +153,16 @@ fn successors(state: &State) -> Result<Vec<State>, Violation> {
     for world in world.environment() {
         push(world, *budget, held.clone());
     }
-    for ordinal in world.pods.keys() {
+    for world in evicted {
+        push(world, after_eviction, held.clone());
+    }
+    for (claim, ordinal, _) in world.claims().filter(|(.., claim)| budget.claims > 0 && !claim.deleting) {
+        push(world.with_claim_deleted(claim, ordinal), Budget { claims: budget.claims - 1, ..*budget }, held.clone());
+    }
+    for (ordinal, pod) in &world.pods {
+        for node in [Node::Dead, Node::Absent].into_iter().filter(|_| budget.nodes > 0 && pod.node == Node::Up) {
+            push(world.with_failed_node(*ordinal, node), Budget { nodes: budget.nodes - 1, ..*budget }, held.clone());
+        }
         if budget.pods > 0 {
             push(world.without_pod(*ordinal), Budget { pods: budget.pods - 1, ..*budget }, held.clone());
         }
@@ -238,6 +272,9 @@ const NONE: Budget = Budget {
     creations: 0,
     orders: 0,
     sleeps: 0,
+    evictions: 0,
+    claims: 0,
+    nodes: 0,
 };
 
 /// One that was three, with the volumes of the two that were removed.
@@ -360,7 +397,8 @@ fn no_order_of_acts_and_faults_breaks_an_invariant() {
 }
 
 /// Each guard with a small scenario in which something goes wrong without it.
-fn without_guards() -> [(Guard, World, Budget); 9] {
+fn without_guards() -> [(Guard, World, Budget); 12] {
+    let restarting = |replicas| disruptions::restarting(disruptions::cluster(replicas));
     [
         (Guard::FoundOnce, whole(1), Budget { disks: 1, records: 1, ..NONE }),
         (Guard::FoundSameDisk, World::new(1), Budget { disks: 1, ..NONE }),
@@ -371,6 +409,9 @@ fn without_guards() -> [(Guard, World, Budget); 9] {
         (Guard::Loss, whole(3).without_pod(1).without_pod(2), Budget { orders: 1, ..NONE }),
         (Guard::MemberGone, whole(3), Budget { resizes: 1, ..NONE }),
         (Guard::OneAtATime, whole(3), Budget { pods: 1, edits: 1, ..NONE }),
+        (Guard::ClosedBudget, restarting(3), Budget { evictions: 1, ..NONE }),
+        (Guard::SettledBudget, restarting(3), Budget { evictions: 1, ..NONE }),
+        (Guard::TerminatingVolume, restarting(1), Budget { claims: 1, ..NONE }),
         (Guard::Readable, editing::finalized(), Budget { edits: 1, ..NONE }),
     ]
 }

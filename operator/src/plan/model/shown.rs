@@ -3,7 +3,8 @@
 use jiff::Timestamp;
 
 use super::world::{FAILING, VERSIONS, World};
-use super::{REST_STEPS_MAX, next_act, plan, rest, whole};
+use super::{REST_STEPS_MAX, editing, next_act, plan, rest, whole};
+use crate::claim::Claim;
 use crate::crd::QuorateClusterStatus;
 use crate::desired::Desired;
 use crate::status::kstatus::{Verdict, judge_consistent};
@@ -89,6 +90,18 @@ fn cluster_that_wakes_is_waited_for_until_all_members_serve() {
     assert_eq!(judge_consistent(1, &before), Verdict::Current);
     let verdicts = verdicts(asleep.turned(), Some(before));
     assert!(ends_with(&verdicts, Verdict::Current), "{verdicts:?}");
+}
+
+#[test]
+fn terminating_pvc_is_the_headline_and_the_removal_of_its_member_degrades_the_cluster() {
+    let before = shown(&whole(3), 1, None);
+    let condition = |world: &World, kind: &str| {
+        shown(world, 1, Some(&before)).conditions.into_iter().find(|one| one.type_ == kind).unwrap()
+    };
+    let world = whole(3).with_claim_deleted(Claim::Data, 1);
+    let ready = condition(&world, "Ready");
+    assert_eq!((ready.status.as_str(), ready.reason.as_str()), ("False", "VolumeTerminating"));
+    assert!(editing::way(world).iter().any(|world| condition(world, "Degraded").reason == "MemberRemoved"));
 }
 
 #[test]

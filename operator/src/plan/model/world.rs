@@ -4,6 +4,7 @@
 //! server would have refused it.
 
 mod acts;
+mod disruptions;
 mod environment;
 mod members;
 mod orders;
@@ -14,13 +15,16 @@ use std::hash::{Hash, Hasher};
 
 use crate::claim::Claim;
 use crate::crd::VolumePolicy;
-use crate::desired::{Desired, Limits, Template, Timers};
+use crate::desired::{Desired, Limits, Timers};
 use crate::id::Id;
-use crate::observed::{Configuration, ConfiguredMember, Observed, OrderSeen};
+use crate::observed::{Configuration, ConfiguredMember, Observed, OrderSeen, Task};
 use crate::plan::guard::quorum;
-use crate::plan::{Action, budget, fixture, in_force, statefulset_replicas};
+use crate::plan::{Action, budget, fixture, in_force, is_lenient, statefulset_replicas};
 use crate::record::{Operation, Record};
 use crate::render::Child;
+
+use disruptions::BudgetStatus;
+pub use disruptions::Node;
 
 /// The versions of the server in this world: the one that clusters are founded with, one that does not run, and one that does.
 pub static VERSIONS: [&str; 3] = ["0.1.0", FAILING, "0.2.1"];
@@ -57,6 +61,8 @@ pub struct ClaimObject {
     pub uid: u32,
     pub version: u32,
     pub deleting: bool,
+    /// The node that its volume is bound to.
+    pub node: Node,
     pub mark: Option<(Id, Id, String)>,
     /// The claim that was marked.
     pub marked: u32,
@@ -66,7 +72,7 @@ pub struct ClaimObject {
 
 impl ClaimObject {
     fn new(uid: u32) -> Self {
-        Self { uid, version: 1, deleting: false, mark: None, marked: uid, size: (1, 1) }
+        Self { uid, version: 1, deleting: false, node: Node::Up, mark: None, marked: uid, size: (1, 1) }
     }
 }
 
@@ -102,6 +108,8 @@ pub struct Made {
     pub edition: u32,
     /// One of `VERSIONS`.
     pub version: &'static str,
+    /// Whether required scheduling rules are only preferences.
+    pub lenient: bool,
 }
 
 impl Made {
@@ -134,6 +142,8 @@ pub struct Pod {
     pub owner: Owner,
     pub serving: bool,
     pub draining: bool,
+    pub deleting: bool,
+    pub node: Node,
 }
 
 /// The fence of a member, which its disk keeps.
@@ -160,6 +170,8 @@ pub struct World {
     pub set: Option<Set>,
     /// Pods that an eviction must leave.
     pub budget: Option<(u32, Owner)>,
+    /// `None` in scenarios without evictions and graceful termination.
+    pub budget_status: Option<BudgetStatus>,
     /// Secrets and Services.
     pub children: BTreeMap<Child, Owner>,
     /// A certificate between members is about to end.
@@ -196,7 +208,7 @@ impl Hash for World {
         if let Some((record, version)) = record {
             let (members, operation): (_, &Option<Operation>) = (&record.members, &record.operation);
             (record.phase, &record.founder, members, operation, version, &record.tuning, &record.owner_uid).hash(state);
-            (record.copied, &record.postponed).hash(state);
+            (record.copied, &record.postponed, &record.homeless, record.rebalance).hash(state);
             let others = record.editions.others.iter();
             let others = others.map(|one| (one.number, one.template.version.clone(), one.failure.is_some()));
             (&record.template.version, record.editions.proven, record.editions.turn, others.collect::<Vec<_>>())
@@ -206,7 +218,7 @@ impl Hash for World {
         // Which uid comes next tells no worlds apart: it is a new one.
         (set, budget, children, status, pods, volumes, raft, leader, replicas_min).hash(state);
         (logs, self.records, self.expires, &desired.storage.size, &desired.template.version, self.level).hash(state);
-        (&self.former, &self.fences, self.copied, desired.hibernated).hash(state);
+        (&self.former, &self.fences, self.copied, desired.hibernated, desired.paused, &self.budget_status).hash(state);
         self.orders.iter().for_each(|order| format!("{order:?}").hash(state));
     }
 }
@@ -225,9 +237,10 @@ pub struct Planned {
 }
 
 /// What the StatefulSet makes pods of.
-fn made((edition, template): (u32, &Template)) -> Made {
+fn made(desired: &Desired, observed: &Observed) -> Made {
+    let (edition, template) = in_force(desired, observed);
     let version = VERSIONS.into_iter().find(|version| *version == template.version);
-    Made { edition, version: version.expect("this world has no other") }
+    Made { edition, version: version.expect("this world has no other"), lenient: is_lenient(observed) }
 }
 
 impl World {
@@ -242,6 +255,7 @@ impl World {
             records: 0,
             set: None,
             budget: None,
+            budget_status: None,
             children: BTreeMap::new(),
             expires: false,
             status: None,
@@ -276,7 +290,7 @@ impl World {
             owner: self.owner,
             set: self.set,
             replicas: statefulset_replicas(&self.desired, observed),
-            made: made(in_force(&self.desired, observed)),
+            made: made(&self.desired, observed),
             is_turn: observed.record.record().is_some_and(|record| record.editions.turn.is_some()),
             budget: budget(&self.desired, observed),
         }
@@ -291,6 +305,12 @@ impl World {
         }
         if let Some(set) = &mut self.set {
             set.version = 1;
+        }
+        // A restart refers to its pod by uid.
+        let restarts = self.orders.iter_mut().filter(|order| matches!(order.task, Task::Restart { .. }));
+        for before in restarts.filter_map(|order| order.status.as_mut()?.before.as_mut()) {
+            let position = self.pods.values().position(|pod| pod.uid.to_string() == *before);
+            *before = position.map_or(0, |position| position + 1).to_string();
         }
         self.pods_made = 0;
         for pod in self.pods.values_mut() {
@@ -319,7 +339,7 @@ impl World {
 
     /// The member that runs on an ordinal's disk right now; none on the disk of another object, without its log, or behind a fence.
     fn running(&self, ordinal: u32) -> Option<Id> {
-        let pod = self.pods.get(&ordinal).filter(|_| !self.fence(ordinal).stands)?;
+        let pod = self.pods.get(&ordinal).filter(|pod| pod.node == Node::Up && !self.fence(ordinal).stands)?;
         let volume = self.volumes.get(&ordinal).filter(|_| !pod.made.fails())?;
         match volume.content {
             Content::Member(id, owner) if owner == pod.owner && self.has_its_log(ordinal, volume) => Some(id),

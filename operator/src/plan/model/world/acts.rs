@@ -38,6 +38,9 @@ impl World {
                 if self.budget.is_none_or(|(_, owner)| owner == planned.owner) {
                     world.budget = planned.budget.map(|available| (available, planned.owner));
                 }
+                if let Some(status) = &mut world.budget_status {
+                    status.current &= world.budget == self.budget;
+                }
             }
             Action::Apply(child) => {
                 world.expires &= *child != ENDING;
@@ -99,12 +102,24 @@ impl World {
             Action::DeletePod { ordinal, uid, resource_version } => {
                 world.delete_pod(planned, *ordinal, uid, resource_version)?;
             }
+            Action::ForceDeletePod { ordinal, uid } => {
+                if self.pods.get(ordinal).is_some_and(|pod| pod.uid.to_string() == *uid) {
+                    if self.volumes.get(ordinal).is_some_and(|volume| self.configured(&volume.disk_id()).is_some()) {
+                        return violation(format!("the pod of member {ordinal} is force-deleted"));
+                    }
+                    world.pods.remove(ordinal);
+                }
+            }
             Action::WriteOrderStatus { uid, resource_version, status, .. } => {
                 world.tell_order(uid, resource_version, status);
             }
             _ => world.call(planned)?,
         }
         world.elect();
+        if self.budget_status.is_some() {
+            self.check_quorum_kept(&world, planned.action.name())?;
+            self.check_copies_kept(&world, planned.action.name())?;
+        }
         if world.copied && world.leader.is_some() && world.voters().len() > 1 {
             return violation("members decide together on copies of different moments");
         }
@@ -201,11 +216,15 @@ impl World {
         self.check_readable()
     }
 
-    fn matching_claim(&mut self, claim: Claim, ordinal: u32, uid: &str, version: &str) -> Option<&mut ClaimObject> {
-        let object = match claim {
+    pub(super) fn claim_mut(&mut self, claim: Claim, ordinal: u32) -> Option<&mut ClaimObject> {
+        match claim {
             Claim::Data => self.volumes.get_mut(&ordinal).map(|volume| &mut volume.claim),
             Claim::Wal => self.logs.get_mut(&ordinal).map(|log| &mut log.claim),
-        };
+        }
+    }
+
+    fn matching_claim(&mut self, claim: Claim, ordinal: u32, uid: &str, version: &str) -> Option<&mut ClaimObject> {
+        let object = self.claim_mut(claim, ordinal);
         object.filter(|object| object.uid.to_string() == uid && object.version.to_string() == version)
     }
 
@@ -234,7 +253,7 @@ impl World {
         let is_it = |pod: &Pod| pod.uid.to_string() == uid && pod.version.to_string() == version;
         if self.pods.get(&ordinal).is_some_and(is_it) {
             let (had, voters) = (self.has_quorum(&self.voters()), self.voters());
-            self.pods.remove(&ordinal);
+            *self = self.with_pod_deleted(ordinal);
             // An only member cannot be made anew without being away.
             let is_alone = planned.is_turn && voters.len() == 1;
             if had && !is_alone && !voters.is_empty() && !self.has_quorum(&voters) {

@@ -5,7 +5,7 @@ use crate::crd::VolumePolicy;
 use crate::desired::Timers;
 
 use super::acts::ENDING;
-use super::{ClaimObject, Content, Log, Owner, Pod, Set, Volume, World};
+use super::{ClaimObject, Content, Log, Node, Owner, Pod, Set, Volume, World};
 
 /// Twice what profile LowLatency has, so that the order of pushes matters.
 const SLOW: Timers = Timers { heartbeat_milliseconds: 500, election_milliseconds: 5_000 };
@@ -13,7 +13,7 @@ const SLOW: Timers = Timers { heartbeat_milliseconds: 500, election_milliseconds
 impl World {
     /// Steps that Kubernetes could take next, one ordinal at a time.
     pub fn environment(&self) -> Vec<World> {
-        let mut next = Vec::new();
+        let mut next = self.disruption_steps();
         next.extend(self.without_orphans());
         if let Some(set) = self.set.filter(|set| self.is_owned(set.owner)) {
             let absent = (0..set.replicas).filter(|ordinal| !self.pods.contains_key(ordinal));
@@ -21,8 +21,8 @@ impl World {
         }
         for (ordinal, pod) in &self.pods {
             let kept = self.set.is_some_and(|set| set.owner == pod.owner && *ordinal < set.replicas);
-            if !kept {
-                next.push(self.without_pod(*ordinal));
+            if !kept && !pod.deleting {
+                next.push(self.with_pod_deleted(*ordinal));
             }
         }
         let deleted = self.claims().filter(|(_, ordinal, claim)| claim.deleting && !self.pods.contains_key(ordinal));
@@ -57,14 +57,26 @@ impl World {
     }
 
     fn with_pod(&self, ordinal: u32, Set { owner, made, .. }: Set) -> Option<World> {
-        if self.claims().any(|(_, of, claim)| of == ordinal && claim.deleting) {
+        if self.has_terminating_claim(ordinal) {
             return None;
         }
         let mut world = self.clone();
+        let is_stranded = self.volumes.get(&ordinal).is_some_and(|volume| volume.claim.node != Node::Up);
+        let node = if is_stranded { Node::Absent } else { Node::Up };
         world.pods_made += 1;
-        world
-            .pods
-            .insert(ordinal, Pod { uid: world.pods_made, version: 1, made, owner, serving: true, draining: false });
+        world.pods.insert(
+            ordinal,
+            Pod {
+                uid: world.pods_made,
+                version: 1,
+                made,
+                owner,
+                serving: true,
+                draining: false,
+                deleting: false,
+                node,
+            },
+        );
         let template = self.record.as_ref().map_or(&self.desired.template, |(record, _)| &record.template);
         // Flags seed an empty directory only.
         let (timers, limits) = ((None, template.timers), (None, template.limits));

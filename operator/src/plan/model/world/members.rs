@@ -2,7 +2,7 @@
 
 use crate::desired::{Limits, Timers};
 use crate::id::Id;
-use crate::observed::{Configuration, ConfiguredMember};
+use crate::observed::{Configuration, ConfiguredMember, Task};
 use crate::plan::{Action, MembershipChange};
 
 use super::environment::uid;
@@ -212,7 +212,7 @@ impl World {
         self.check_timers()
     }
 
-    /// A voter goes when nobody asked for its place any more, or when its disk is gone.
+    /// A voter goes when nobody asked for its place any more, when its disk is gone, or when its replacement was requested.
     fn check_removal(&self, id: Id) -> Result<(), Violation> {
         let Some(member) = self.raft.iter().flat_map(Configuration::voters).find(|member| member.id == id) else {
             return Ok(());
@@ -221,7 +221,10 @@ impl World {
         let is_there =
             |(of, volume): (&u32, &_)| Volume::disk_id(volume) == member.disk_id && self.has_its_log(*of, volume);
         let disk_is_there = self.volumes.iter().any(is_there);
-        if disk_is_there && ordinal < self.replicas_min {
+        let is_requested = self.has_terminating_claim(ordinal)
+            || self.orders.iter().any(|order| matches!(order.task, Task::Replace { id: of, .. } if of == id))
+            || self.deleted_nodes().contains_key(&ordinal);
+        if disk_is_there && !is_requested && ordinal < self.replicas_min {
             return violation(format!("{} is removed although it has its disk and its place", member.name));
         }
         Ok(())

@@ -8,13 +8,13 @@ use crate::observed::{
     AuthoritySeen, Configuration, ConfiguredMember, MemberPhase, MemberSeen, MemberState, Observed, PodSeen, Progress,
     RecordSeen, StatefulSetSeen, VolumeMark, VolumeSeen,
 };
-use crate::plan::{budget, fixture, in_force, statefulset_replicas};
+use crate::plan::{budget, fixture, statefulset_replicas};
 use crate::render::{Child, Drift};
 use crate::tls;
 
 use super::acts::ENDING;
 use super::environment::uid;
-use super::{ClaimObject, Content, FAILING, LEVEL, Owner, Pod, Set, VERSIONS, World, made};
+use super::{ClaimObject, Content, FAILING, LEVEL, Node, Owner, Pod, Set, VERSIONS, World, made};
 
 impl World {
     /// What an operator sees; one member may not answer it.
@@ -34,17 +34,15 @@ impl World {
             ours: set.owner == self.owner,
             owned: true,
             deleting: false,
-            lenient: false,
+            lenient: set.made.lenient,
             update_revision: "r1".to_owned(),
             settled: true,
             made_of: Some(self.made_of(set)),
             retried_at: None,
         });
         for (ordinal, pod) in &self.pods {
-            let fenced = self.fence(*ordinal).stands;
-            let shown = pod_seen(*ordinal, pod);
-            observed.pods.insert(*ordinal, PodSeen { ready: shown.ready && !fenced, ..shown });
-            let seen = if pod.made.fails() {
+            observed.pods.insert(*ordinal, PodSeen { ready: self.is_ready(*ordinal), ..pod_seen(*ordinal, pod) });
+            let seen = if pod.made.fails() || pod.node != Node::Up {
                 MemberSeen::Silent { reason: "refused".to_owned() }
             } else if silent == Some(*ordinal) {
                 MemberSeen::Silent { reason: "cut off".to_owned() }
@@ -66,10 +64,21 @@ impl World {
         let recorded = self.record.as_ref().map(|(record, _)| record.cluster_id);
         let is_asked = |raft: &Configuration| recorded.is_none_or(|cluster| cluster == raft.cluster_id);
         observed.configuration = self.raft.clone().filter(|raft| is_asked(raft) && self.has_quorum(&voters));
+        observed.budget.closed = self.is_budget_closed();
+        observed.budget.unsettled = self.budget.is_some()
+            && self.budget_status.as_ref().is_some_and(|status| !status.current || !status.granted.is_empty());
+        observed.deleted_nodes = self.deleted_nodes();
+        observed.deleted_nodes.retain(|ordinal, _| self.pods.contains_key(ordinal));
         observed.orders = self.orders.clone();
         observed.drift = self.drift(&observed);
         observed.authorities = self.authorities();
         observed
+    }
+
+    /// Ordinals whose volume is on a deleted node, if the spec asks for their replacement.
+    pub(super) fn deleted_nodes(&self) -> BTreeMap<u32, String> {
+        let lost = self.claims().filter(|(.., claim)| claim.node == Node::Absent && self.desired.lost_node.is_some());
+        lost.map(|(_, ordinal, _)| (ordinal, format!("node{ordinal}"))).collect()
     }
 
     /// Nobody looks at the fingerprint but who has lost the record.
@@ -115,7 +124,7 @@ impl World {
         let available = budget(&self.desired, observed);
         let as_wanted = self.budget.map(|(available, _)| available) == available;
         all.extend(judge(Child::Budget, self.budget.map(|(_, owner)| owner), as_wanted));
-        let wanted = (statefulset_replicas(&self.desired, observed), made(in_force(&self.desired, observed)));
+        let wanted = (statefulset_replicas(&self.desired, observed), made(&self.desired, observed));
         let as_wanted = self.set.map(|set| (set.replicas, set.made)) == Some(wanted);
         all.extend(judge(Child::StatefulSet, self.set.map(|set| set.owner), as_wanted));
         all
@@ -183,14 +192,24 @@ impl World {
 }
 
 fn pod_seen(ordinal: u32, pod: &Pod) -> PodSeen {
+    let (usual, unschedulable) = (fixture::pod(ordinal), pod.node == Node::Absent);
+    let trouble = match pod.node {
+        Node::Absent => "not scheduled: volume node affinity conflict",
+        _ if pod.made.fails() => "OOMKilled",
+        _ => "",
+    };
     PodSeen {
         uid: pod.uid.to_string(),
         resource_version: pod.version.to_string(),
-        ready: !pod.made.fails(),
+        deleting: pod.deleting,
+        grace_ends_at: usual.readiness_since.filter(|_| pod.deleting),
+        unschedulable,
+        node: usual.node.filter(|_| !unschedulable),
         serving: pod.serving,
         edition: pod.made.edition,
-        trouble: if pod.made.fails() { "OOMKilled".to_owned() } else { String::new() },
-        ..fixture::pod(ordinal)
+        lenient: pod.made.lenient,
+        trouble: trouble.to_owned(),
+        ..usual
     }
 }
 
@@ -202,6 +221,7 @@ fn seen_volume(claim: &ClaimObject) -> VolumeSeen {
         lost: false,
         request: format!("{}Gi", claim.size.0),
         class: None,
+        dynamic: true,
         capacity: Some(format!("{}Gi", claim.size.1)),
         growth: String::new(),
         resized_at: None,
