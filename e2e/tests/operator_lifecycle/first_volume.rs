@@ -11,8 +11,8 @@ use crate::world::World;
 pub async fn corrected(world: &World) -> Outcome {
     let claims: Api<PersistentVolumeClaim> = Api::default_namespaced(world.client.clone());
     let is_asked_for = async || Ok(claims.get_opt("data-first-0").await?.is_some());
-    // No file system is as small as that.
-    world.create("first", 1, json!({"spec": {"storage": {"size": "1Ki"}}})).await?;
+    // The provisioner of the test rejects this size.
+    world.create("first", 1, json!({"spec": {"storage": {"size": "1Mi"}}})).await?;
     world.await_until("a claim that gets no volume", is_asked_for).await?;
     world
         .patch("first", json!({"spec": {"storage": {"size": "512Mi", "retention": {"whenDeleted": "Delete"}}}}))
