@@ -281,7 +281,7 @@ impl Store {
         if command::counted_bytes(&data, self.0.identity.member_id) > self.0.limits.load().request_bytes_max {
             return Err(ApiError::RequestTooLarge);
         }
-        let turn = self.0.budget.proposal_turn(data.len()).await;
+        let turn = self.while_applying(self.0.budget.proposal_turn(data.len())).await?;
         if turn.is_some() {
             // The member may have been fenced during the wait.
             self.refuse_fenced()?;

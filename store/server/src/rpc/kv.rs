@@ -158,7 +158,7 @@ impl Kv {
             if _unmeasured.is_none() {
                 self.store.authorize(&request).await?;
                 let bytes = self.store.look(|rows, _| apply::returned_bytes(rows, &request))?;
-                room = Some(budget.promise(bytes).await);
+                room = Some(self.store.while_applying(budget.promise(bytes)).await?);
             }
         }
         Ok((self.store.propose(request).await?, room.map(Charge::kept)))

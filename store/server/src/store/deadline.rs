@@ -1,11 +1,15 @@
 //! Until when the client of the call at hand waits. It travels beside the call and not through it, so that every service obeys it: whatever
 //! the call waits for ends with it, and a proposal is not handed on after it.
 
+use std::pin::pin;
+use std::task::Poll;
 use std::time::Duration;
 
+use quorate_api::Error;
 use tokio::time::Instant;
 
 use super::Store;
+use super::overdue::Begun;
 
 tokio::task_local! {
     static UNTIL: Instant;
@@ -28,5 +32,30 @@ impl Store {
     pub(crate) fn deadline(&self) -> Instant {
         let longest = Instant::now() + self.request_timeout();
         UNTIL.try_with(|until| longest.min(*until)).unwrap_or(longest)
+    }
+
+    /// Lets a write wait behind earlier writes, for as long as this member applies entries.
+    ///
+    /// # Errors
+    /// A timeout, if no entry was applied for a whole request timeout.
+    pub(crate) async fn while_applying<T>(&self, wait: impl Future<Output = T>) -> Result<T, Error> {
+        let mut wait = pin!(wait);
+        if let Poll::Ready(ready) = futures::poll!(&mut wait) {
+            return Ok(ready);
+        }
+        // Boxed, because every write would have to hold the timer.
+        Box::pin(async {
+            loop {
+                let (begun, applied) = (Begun::now(&self.0.status.load()), self.0.status.load().applied);
+                if let Ok(ready) = tokio::time::timeout(self.request_timeout(), &mut wait).await {
+                    return Ok(ready);
+                }
+                let status = self.0.status.load();
+                if status.applied == applied {
+                    return Err(begun.overdue(&status));
+                }
+            }
+        })
+        .await
     }
 }

@@ -203,3 +203,21 @@ async fn a_put_that_its_client_gave_up_for_want_of_a_leader_never_happens() {
     let first = members[2].kv().range(at(now.create_revision)).await.unwrap().into_inner().kvs.remove(0);
     assert_eq!([&first.value[..], &now.value[..]], [b"new", b"new"], "the first value and the last");
 }
+
+#[tokio::test]
+async fn writes_that_queue_without_a_quorum_time_out_without_waiting_for_their_turn() {
+    const WRITES: u32 = 700;
+    let dir = tempfile::tempdir().unwrap();
+    // With this budget, about a quarter of the writes are proposed concurrently.
+    let mut members = three(dir.path(), "--memory-budget-bytes=67108864").await;
+    members[2].put("k", "v").await;
+    members[..2].iter_mut().for_each(Member::kill);
+    members[2].until(|state| state.leader_id == 0).await;
+    let failed = || members[2].metric("etcd_server_proposals_failed_total");
+    let (kv, before) = (members[2].kv(), failed());
+    let put = pb::PutRequest { key: "k".into(), value: vec![0; 50_000].into(), ..Default::default() };
+    let puts = (0..WRITES).map(async |_| kv.clone().put(put.clone()).await.unwrap_err().code());
+    let codes = futures::future::join_all(puts).await;
+    let timeouts = codes.iter().filter(|code| **code != Code::ResourceExhausted).count();
+    assert!(failed() - before < timeouts as f64, "all {timeouts} writes were proposed");
+}
