@@ -86,12 +86,18 @@ struct Asking {
     snapshots: mpsc::Sender<IncomingSnapshot>,
 }
 
+/// Adds a sample to the estimate of the network's round trip. CPU contention and queues only add delay, so the estimate falls immediately and
+/// rises slowly: it needs at least a dozen consecutive longer samples to quadruple.
+fn baseline(estimate: Duration, sample: Duration) -> Duration {
+    if estimate.is_zero() { sample } else { sample.min(estimate * 9 / 8) }
+}
+
 /// What is known of the connection to one peer.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Link {
     /// Since when frames can be sent to it.
     pub connected_since: Option<Instant>,
-    /// Smoothed round trip; zero before the first answer.
+    /// Round trip of the network, without queueing; zero before the first response.
     pub round_trip: Duration,
     pub sent_bytes: u64,
     pub received_bytes: u64,
@@ -352,9 +358,7 @@ impl Peers {
     /// A ping was answered after this time.
     fn measured(&self, id: MemberId, now: Duration) {
         self.0.local.metrics.peers.round_trip(id, now);
-        self.0.links.update_known(id, |link| {
-            link.round_trip = if link.round_trip.is_zero() { now } else { (link.round_trip * 7 + now) / 8 };
-        });
+        self.0.links.update_known(id, |link| link.round_trip = baseline(link.round_trip, now));
     }
 
     fn fetches(&self) -> MutexGuard<'_, HashMap<MemberId, oneshot::Sender<Stream>>> {

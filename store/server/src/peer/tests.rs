@@ -436,3 +436,14 @@ async fn a_member_that_is_connected_is_refused_when_its_disk_turns_out_to_be_ano
     until("it is told", || there.local().other_disk().is_some()).await;
     assert!(here.local().other_disk().is_none());
 }
+
+#[test]
+fn the_round_trip_follows_distance_but_not_cpu_contention() {
+    let (near, far) = (Duration::from_micros(300), Duration::from_millis(80));
+    let mut estimate = near;
+    for ping in 0..600 {
+        estimate = baseline(estimate, if ping % 20 == 0 { near } else { far });
+        assert!(estimate < Duration::from_millis(3), "{estimate:?} after {ping} pings");
+    }
+    assert_eq!([far; 60].into_iter().fold(near, baseline), far);
+}
