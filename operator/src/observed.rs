@@ -26,7 +26,7 @@ pub struct Observed {
     pub status_cluster_id: Option<Id>,
     pub record: RecordSeen,
     pub statefulset: Option<StatefulSetSeen>,
-    pub(crate) budget: ObservedBudget,
+    pub budget: ObservedBudget,
     /// By ordinal, as are the maps below.
     pub pods: BTreeMap<u32, PodSeen>,
     /// Pods that could not be made; read only while one is missing.
@@ -135,7 +135,7 @@ pub struct StatefulSetSeen {
 
 /// The PodDisruptionBudget; the default if there is none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct ObservedBudget {
+pub struct ObservedBudget {
     /// Whether it denies all evictions.
     pub closed: bool,
     /// Whether the disruption controller has yet to see the spec, or the deletion of an evicted pod.
@@ -149,7 +149,7 @@ pub struct PodSeen {
     pub resource_version: String,
     pub deleting: bool,
     /// When the grace period of its deletion ends; `None` if it is not terminating, or was force-deleted.
-    pub(crate) grace_ends_at: Option<Timestamp>,
+    pub grace_ends_at: Option<Timestamp>,
     pub ready: bool,
     /// The scheduler finds no node for it.
     pub unschedulable: bool,
@@ -216,7 +216,7 @@ pub struct VolumeSeen {
     /// The storage class that was asked for, or that Kubernetes has chosen.
     pub class: Option<String>,
     /// Whether a provisioner creates the volume on demand.
-    pub(crate) dynamic: bool,
+    pub dynamic: bool,
     /// What the volume holds, as its provisioner says; `None` while there is no volume.
     pub capacity: Option<String>,
     /// What it waits for while it has less than that, in words.

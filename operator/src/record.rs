@@ -65,7 +65,7 @@ pub struct Record {
     pub homeless: Vec<Homeless>,
     /// Set from a scale-in until the placement of the remaining members was checked. Earlier operators ignore it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) rebalance: Option<Rebalance>,
+    pub rebalance: Option<Rebalance>,
     /// What was last decided to be pushed to running members.
     pub tuning: Tuning,
 }
@@ -119,7 +119,7 @@ pub struct Homeless {
 /// The last step that changed the placement of the members, with the number of their nodes before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) enum Rebalance {
+pub enum Rebalance {
     ScaledIn { nodes: usize },
     Moved { nodes: usize },
 }
