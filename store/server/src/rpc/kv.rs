@@ -151,7 +151,7 @@ impl Kv {
         let (budget, mut keys, mut room, mut _unmeasured) = (self.store.budget(), 0_usize, None, None);
         apply::each_returned_key(&request, &mut |_| keys += 1);
         if apply::reads_ranges(&request) {
-            let (measured, charge) = Box::pin(self.with_room(request)).await?;
+            let (measured, charge) = self.store.while_applying(Box::pin(self.with_room(request))).await??;
             (request, room) = (measured, Some(charge));
         } else if keys > 0 {
             _unmeasured = budget.skip_measuring(keys.saturating_mul(self.store.limits().request_bytes_max));

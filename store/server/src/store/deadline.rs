@@ -8,8 +8,8 @@ use std::time::Duration;
 use quorate_api::Error;
 use tokio::time::Instant;
 
-use super::Store;
 use super::overdue::Begun;
+use super::{Status, Store};
 
 tokio::task_local! {
     static UNTIL: Instant;
@@ -34,10 +34,10 @@ impl Store {
         UNTIL.try_with(|until| longest.min(*until)).unwrap_or(longest)
     }
 
-    /// Lets a write wait behind earlier writes, for as long as this member applies entries.
+    /// Lets a write wait behind earlier requests, for as long as the cluster makes progress.
     ///
     /// # Errors
-    /// A timeout, if no entry was applied for a whole request timeout.
+    /// A timeout, if no entry was applied for a whole request timeout while proposals were pending or there was no leader.
     pub(crate) async fn while_applying<T>(&self, wait: impl Future<Output = T>) -> Result<T, Error> {
         let mut wait = pin!(wait);
         if let Poll::Ready(ready) = futures::poll!(&mut wait) {
@@ -45,13 +45,15 @@ impl Store {
         }
         // Boxed, because every write would have to hold the timer.
         Box::pin(async {
+            let is_idle = |status: &Status| status.leader != 0 && self.pending_proposals() == 0;
             loop {
-                let (begun, applied) = (Begun::now(&self.0.status.load()), self.0.status.load().applied);
+                let before = self.0.status.load_full();
+                let (begun, was_idle) = (Begun::now(&before), is_idle(&before));
                 if let Ok(ready) = tokio::time::timeout(self.request_timeout(), &mut wait).await {
                     return Ok(ready);
                 }
                 let status = self.0.status.load();
-                if status.applied == applied {
+                if status.applied == before.applied && !was_idle {
                     return Err(begun.overdue(&status));
                 }
             }

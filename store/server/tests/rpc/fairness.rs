@@ -104,6 +104,20 @@ async fn a_client_that_reads_no_response_holds_only_its_share() {
 }
 
 #[tokio::test]
+async fn a_write_behind_unread_responses_waits_until_its_deadline_on_an_idle_cluster() {
+    let (server, _client) = start().await;
+    let mut frozen = frozen(&server).await;
+    for mut frozen in vec![frozen.clone(); 80] {
+        tokio::spawn(async move { frozen.get("large").await });
+    }
+    until_at_least(&server, "quorate_memory_largest_connection_bytes", 16 * MIB).await;
+    let put = frozen.kv.put(pb::PutRequest { key: "large".into(), prev_kv: true, ..Default::default() });
+    // The member's request timeout is at most 7 s.
+    let response = tokio::time::timeout(Duration::from_secs(9), put).await;
+    assert!(response.is_err(), "{:?}", response.map(|response| response.err()));
+}
+
+#[tokio::test]
 async fn many_clients_that_read_no_response_are_closed_when_others_need_the_memory() {
     let (server, mut client) = start().await;
     for _ in 0..60 {
