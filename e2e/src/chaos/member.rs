@@ -167,11 +167,13 @@ impl Member {
         }
     }
 
-    /// Limits the writes of the process to its disk; 0 removes the limit. Does nothing if the kernel has no such limit.
+    /// Limits the writes of the process to its disk; 0 removes the limit.
     pub fn slow_disk(&self, writes_per_second: u32) -> Result<(), Error> {
         match (&self.group, self.disk.device()?) {
             (Some(group), Some(device)) => group.limit(&device, writes_per_second),
-            _ => Ok(()),
+            _ => Err(Error::io("slow-disk needs the io or blkio controller in", "/sys/fs/cgroup")(
+                std::io::ErrorKind::Unsupported.into(),
+            )),
         }
     }
 

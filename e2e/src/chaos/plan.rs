@@ -7,6 +7,8 @@ use std::time::Duration;
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 
+use super::slow_disk::SlowDisk;
+
 /// Shortest and longest duration of a fault in milliseconds. The range has values below and above the election timeout of one second.
 const HOLD_MS: std::ops::RangeInclusive<u64> = 200..=3_500;
 
@@ -113,9 +115,9 @@ impl Kind {
         self.is_network() != other.is_network() && !apart
     }
 
-    /// The kinds of faults that are drawn by default.
+    /// The kinds of faults that are drawn by default: all that this kernel supports.
     pub fn default_mix() -> Vec<Kind> {
-        Kind::ALL.to_vec()
+        Kind::ALL.into_iter().filter(|kind| *kind != Kind::SlowDisk || SlowDisk::supported()).collect()
     }
 }
 
@@ -282,7 +284,7 @@ mod tests {
     use super::*;
 
     fn steps(seed: u64, count: usize) -> Vec<Step> {
-        let kinds = Kind::default_mix();
+        let kinds = Kind::ALL.to_vec();
         let plan = Plan { members: 3, duration: Duration::ZERO, seed, tls: true, kinds, go_clients: true };
         let mut draws = Draws::new(&plan, ChaCha8Rng::seed_from_u64(seed));
         (0..count).map(|_| draws.step()).collect()

@@ -1,14 +1,20 @@
-//! Limits the writes of one process to one block device, with the throttle of the kernel's blkio controller (cgroup v1).
-//! [`SlowDisk::supported`] tells whether the kernel has it; if not, this fault is left out.
+//! Limits the writes of one process to one block device, with the io controller of cgroup v2 or the blkio controller of v1.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use crate::crash::Error;
 use crate::crash::workspace::abandoned;
+use crate::kubernetes::Cgroup;
 
-const ROOT: &str = "/sys/fs/cgroup/blkio";
-const LIMIT: &str = "blkio.throttle.write_iops_device";
+const V1_ROOT: &str = "/sys/fs/cgroup/blkio";
+const V1_LIMIT: &str = "blkio.throttle.write_iops_device";
+const V2_ROOT: &str = "/sys/fs/cgroup";
+
+fn has_io_controller() -> bool {
+    let controllers = fs::read_to_string(Path::new(V2_ROOT).join("cgroup.controllers")).unwrap_or_default();
+    controllers.split_whitespace().any(|name| name == "io")
+}
 
 /// The cgroup of one member. It is removed when this value is dropped, after the process has ended.
 #[derive(Debug)]
@@ -18,17 +24,23 @@ pub struct SlowDisk {
 
 impl SlowDisk {
     pub fn supported() -> bool {
-        PathBuf::from(ROOT).join("blkio.throttle.read_iops_device").is_file()
+        has_io_controller() || Path::new(V1_ROOT).join(V1_LIMIT).is_file()
     }
 
     /// Creates the group of a member. Its name has the name of the run's workspace and that of the member.
     pub fn create(workspace: &str, name: &str) -> Result<SlowDisk, Error> {
-        for group in abandoned(Path::new(ROOT)) {
+        let root = Path::new(if has_io_controller() { V2_ROOT } else { V1_ROOT });
+        for group in abandoned(root) {
             // A group that still has a process cannot be removed. The next run tries again.
             let _ = fs::remove_dir(group);
         }
-        let folder = PathBuf::from(ROOT).join(format!("{workspace}-{name}"));
-        fs::create_dir(&folder).map_err(Error::io("create", &folder))?;
+        let name = format!("{workspace}-{name}");
+        let folder = root.join(&name);
+        let created = match has_io_controller() {
+            true => Cgroup::named(&name).create().map_err(std::io::Error::other),
+            false => fs::create_dir(&folder),
+        };
+        created.map_err(Error::io("create", &folder))?;
         Ok(SlowDisk { folder })
     }
 
@@ -40,8 +52,13 @@ impl SlowDisk {
 
     /// Limits the writes per second to the device; 0 removes the limit.
     pub fn limit(&self, device: &str, writes_per_second: u32) -> Result<(), Error> {
-        let path = self.folder.join(LIMIT);
-        fs::write(&path, format!("{device} {writes_per_second}")).map_err(Error::io("write", path))
+        let (file, limit) = match (has_io_controller(), writes_per_second) {
+            (true, 0) => ("io.max", "wiops=max".to_owned()),
+            (true, _) => ("io.max", format!("wiops={writes_per_second}")),
+            (false, _) => (V1_LIMIT, writes_per_second.to_string()),
+        };
+        let path = self.folder.join(file);
+        fs::write(&path, format!("{device} {limit}")).map_err(Error::io("write", path))
     }
 }
 

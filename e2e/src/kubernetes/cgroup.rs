@@ -18,6 +18,12 @@ const CONTROLLERS: [&str; 6] = ["cpu", "cpuset", "io", "memory", "pids", "hugetl
 /// Time limit for the end of killed processes. They end within milliseconds unless they wait for a disk.
 const KILL_LIMIT: Duration = Duration::from_secs(60);
 const KILL_POLL: Duration = Duration::from_millis(5);
+/// The leaf for the processes of a container's root cgroup. kind and Docker-in-Docker use the same name.
+const INIT_GROUP: &str = "init";
+/// Processes may fork while they are moved.
+const MOVE_PASSES_MAX: usize = 100;
+/// Enough for the largest test.
+const INOTIFY_INSTANCES_MIN: u32 = 512;
 
 /// The group with the same name in every hierarchy of the machine.
 #[derive(Debug, Clone)]
@@ -46,9 +52,10 @@ impl Cgroup {
     /// Creates the group and its parents.
     pub fn create(&self) -> Result<()> {
         for base in hierarchies() {
+            vacate_namespace_root(&base)?;
             let mut folder = base;
             for part in Path::new(&self.name) {
-                hand_down_controllers(&folder);
+                enable_controllers(&folder)?;
                 let parent = folder.clone();
                 folder.push(part);
                 if !folder.exists() {
@@ -123,7 +130,7 @@ impl Cgroup {
 /// there, too.
 fn hierarchies() -> Vec<PathBuf> {
     let mount = PathBuf::from(MOUNT);
-    if mount.join("cgroup.controllers").exists() {
+    if is_v2() {
         return vec![mount];
     }
     let Ok(entries) = fs::read_dir(&mount) else { return Vec::new() };
@@ -136,15 +143,53 @@ fn hierarchies() -> Vec<PathBuf> {
     folders
 }
 
-/// For cgroup v2 only: enables the controllers for the group's children. The kernel refuses a controller that it lacks, and kubelet then
-/// reports which one is missing.
-fn hand_down_controllers(folder: &Path) {
-    let file = folder.join("cgroup.subtree_control");
-    if file.exists() {
-        for controller in CONTROLLERS {
-            let _ = fs::write(&file, format!("+{controller}"));
+/// In a container on cgroup v2, moves the processes of the root cgroup into a leaf. Only the host's root may have both processes and
+/// controllers for its children, and only that root has no `cgroup.type`.
+fn vacate_namespace_root(root: &Path) -> Result<()> {
+    if !is_v2() || !root.join("cgroup.type").exists() {
+        return Ok(());
+    }
+    let leaf = root.join(INIT_GROUP);
+    for _ in 0..MOVE_PASSES_MAX {
+        let pids = fs::read_to_string(root.join("cgroup.procs")).map_err(io("list the processes of", root))?;
+        if pids.is_empty() {
+            return Ok(());
+        }
+        fs::create_dir_all(&leaf).map_err(io("the container must be privileged: create the cgroup", &leaf))?;
+        for pid in pids.lines() {
+            // The process may have exited. The next pass finds those that remain.
+            let _ = fs::write(leaf.join("cgroup.procs"), pid);
         }
     }
+    Err(io("move all processes out of the cgroup", root)(std::io::ErrorKind::ResourceBusy.into()))
+}
+
+/// For cgroup v2 only: enables the available controllers for the group's children. The kubelet reports a missing one.
+fn enable_controllers(group: &Path) -> Result<()> {
+    if !is_v2() {
+        return Ok(());
+    }
+    let available = fs::read_to_string(group.join("cgroup.controllers")).unwrap_or_default();
+    let file = group.join("cgroup.subtree_control");
+    for controller in available.split_whitespace().filter(|name| CONTROLLERS.contains(name)) {
+        fs::write(&file, format!("+{controller}")).map_err(io("enable a controller in", &file))?;
+    }
+    Ok(())
+}
+
+/// A warning if pods could exhaust root's inotify instances. On cgroup v2, containerd takes two for each pod.
+pub(super) fn inotify_warning() -> Option<String> {
+    let limit: u32 = fs::read_to_string("/proc/sys/fs/inotify/max_user_instances").ok()?.trim().parse().ok()?;
+    (is_v2() && limit < INOTIFY_INSTANCES_MIN).then(|| {
+        format!(
+            "warning: the limit of {limit} inotify instances allows about {} pods; for more, run `sysctl fs.inotify.max_user_instances={INOTIFY_INSTANCES_MIN}` on the host",
+            limit / 3
+        )
+    })
+}
+
+fn is_v2() -> bool {
+    Path::new(MOUNT).join("cgroup.controllers").exists()
 }
 
 /// For cgroup v1 only: copies the parent's cpuset. A new group has an empty one, and no process can enter it before it is set.

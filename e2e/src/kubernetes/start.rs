@@ -11,7 +11,7 @@ use kube::{Api, Client};
 use quorate_harness::Identity;
 
 use super::addons::{self, COREDNS, SYSTEM_NAMESPACE};
-use super::cgroup::Cgroup;
+use super::cgroup::{Cgroup, inotify_warning};
 use super::cleanup::clean;
 use super::cluster::{Cluster, Parts, is_ready, start_store};
 use super::error::{Error, Result, kube as kube_error};
@@ -144,6 +144,9 @@ async fn start(
     status: &Status,
 ) -> Result<Cluster> {
     let Builder { nodes, store, port, audited, .. } = builder;
+    if let Some(warning) = inotify_warning() {
+        status.tell(&warning);
+    }
     pki::write(&layout, nodes)?;
     let control_plane = cgroup.child("control-plane");
     control_plane.create()?;
