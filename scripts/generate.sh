@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Writes the files that are generated from code (CRDs, docs/flags.md, the server's variables) or from config/ (the chart's rights, dashboard and alerts, and the
+# Writes the files that are generated from code (CRDs, docs/flags.md, docs/reference, the server's variables) or from config/ (the chart's rights, dashboard and alerts, and the
 # alerts as an object) or, with --check, fails when a committed one is stale.
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
@@ -49,6 +49,7 @@ generate() {
   # All programs at once, as the later stages need them: for one package alone its dependencies are built anew with fewer features.
   cargo build --quiet --workspace --bins
   "$CARGO_TARGET_DIR/debug/crdgen" "$1"
+  "$CARGO_TARGET_DIR/debug/quorate-docgen" "$1"
   "$CARGO_TARGET_DIR/debug/quorate" --print-flags-doc >"$1/docs/flags.md"
   grep '^| .--' "$1/docs/flags.md" | cut -d'|' -f3 | grep -oE '(ETCD|QUORATE)_[A-Z0-9_]+' | LC_ALL=C sort -u >"$1/operator/src/status/variables.txt"
 }

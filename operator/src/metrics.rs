@@ -1,14 +1,20 @@
 //! What Prometheus can ask of the operator.
 
+use std::cell::RefCell;
+
+use prometheus::core::{Collector, Desc};
 use prometheus::{HistogramOpts, HistogramVec, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry, TextEncoder};
 
 use crate::crd::QuorateClusterStatus;
 use crate::record::Operation;
 use crate::status::type_;
 
+const PREFIX: &str = "quorate_operator";
+
 /// All metrics of the process.
 pub struct Metrics {
     registry: Registry,
+    descriptors: Vec<Desc>,
     reconciles: IntCounterVec,
     failures: IntCounterVec,
     actions: IntCounterVec,
@@ -32,15 +38,20 @@ impl Default for Metrics {
 
 impl Metrics {
     fn new() -> Result<Self, prometheus::Error> {
-        let registry = Registry::new_custom(Some("quorate_operator".to_owned()), None)?;
+        let registry = Registry::new_custom(Some(PREFIX.to_owned()), None)?;
+        let descriptors = RefCell::new(Vec::new());
+        let register = |collector: Box<dyn Collector>| {
+            descriptors.borrow_mut().extend(collector.desc().into_iter().cloned());
+            registry.register(collector)
+        };
         let counter = |name: &str, help: &str, labels: &[&str]| -> Result<IntCounterVec, prometheus::Error> {
             let metric = IntCounterVec::new(Opts::new(name, help), labels)?;
-            registry.register(Box::new(metric.clone()))?;
+            register(Box::new(metric.clone()))?;
             Ok(metric)
         };
         let gauge = |name: &str, help: &str, labels: &[&str]| -> Result<IntGaugeVec, prometheus::Error> {
             let metric = IntGaugeVec::new(Opts::new(name, help), labels)?;
-            registry.register(Box::new(metric.clone()))?;
+            register(Box::new(metric.clone()))?;
             Ok(metric)
         };
         let reconciles = counter("reconcile_runs_total", "Rounds of observing and planning.", &["namespace", "name"])?;
@@ -80,10 +91,11 @@ impl Metrics {
             &[],
         )?;
         let leader = IntGauge::new("leader", "1 while this process holds the lease.")?;
-        registry.register(Box::new(duration.clone()))?;
-        registry.register(Box::new(leader.clone()))?;
+        register(Box::new(duration.clone()))?;
+        register(Box::new(leader.clone()))?;
         Ok(Self {
             registry,
+            descriptors: descriptors.into_inner(),
             reconciles,
             failures,
             actions,
@@ -98,6 +110,14 @@ impl Metrics {
             unshipped,
             leader,
         })
+    }
+
+    /// Describes every metric, including those without samples.
+    pub fn into_descriptors(self) -> Vec<Desc> {
+        self.descriptors
+            .into_iter()
+            .map(|metric| Desc { fq_name: format!("{PREFIX}_{}", metric.fq_name), ..metric })
+            .collect()
     }
 
     /// Counts a round and times it until the guard is dropped.

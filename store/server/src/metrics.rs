@@ -17,15 +17,16 @@ mod outcomes;
 mod parts;
 mod peers;
 mod process;
+mod registry;
 mod rocksdb;
 mod streams;
 mod transfers;
 mod under_way;
 
-use prometheus::core::Collector;
+use prometheus::core::{Collector, Desc};
 use prometheus::{
     Encoder, Gauge, Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts,
-    Registry, TextEncoder,
+    TextEncoder,
 };
 use tokio::runtime::Handle;
 
@@ -37,6 +38,7 @@ pub use lease::Lease;
 pub use memory::Memory;
 pub use parts::{Disk, Health, Mvcc, Network, Scrapes, SendLoop, Server, Watch};
 pub use peers::Peers;
+use registry::Registry;
 pub use rocksdb::Rocksdb;
 pub use streams::Streams;
 pub use transfers::Transfers;
@@ -65,7 +67,7 @@ pub struct Metrics {
 impl Metrics {
     /// `extensive` adds a histogram of every gRPC method (`--metrics=extensive`).
     pub fn new(extensive: bool) -> Metrics {
-        let registry = Registry::new();
+        let registry = Registry::default();
         register(&registry, cpu::ThisProcess::new());
         never::register(&registry);
         Metrics {
@@ -92,6 +94,10 @@ impl Metrics {
     /// Registers what another part measures under names of its own.
     pub fn add(&self, collector: impl Collector + 'static) {
         register(&self.registry, collector);
+    }
+
+    pub(crate) fn descriptors(&self) -> Vec<Desc> {
+        self.registry.descriptors()
     }
 
     /// Sets the runtimes in which the tasks of this server run.

@@ -22,6 +22,7 @@ pub use level::{NotRaised, cancel_downgrade, raise as raise_feature_level};
 pub use lifecycle::{Lifecycle, Phase, Planes, Refused};
 pub use open::{Opened, open};
 pub use recovery::INCIDENT_BYTES_MAX;
+pub use serve::metric_descriptors;
 
 use std::path::PathBuf;
 use std::sync::Arc;

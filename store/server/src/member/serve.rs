@@ -492,3 +492,13 @@ impl Status {
         }
     }
 }
+
+/// Describes every metric of a member, including those that it registers while it starts.
+pub fn metric_descriptors() -> Vec<prometheus::core::Desc> {
+    let metrics = Metrics::new(true);
+    metrics.add(Disks::new(".".as_ref(), None));
+    metrics.add(Lives::new(Vec::new()));
+    metrics.server.identify(0, 0);
+    metrics.server.show_gates([]);
+    metrics.descriptors()
+}

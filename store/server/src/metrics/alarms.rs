@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};
 
-use prometheus::{IntGaugeVec, Registry};
+use prometheus::IntGaugeVec;
 use quorate_api::etcdserverpb::{AlarmMember, AlarmType};
 use quorate_core::log::MemberId;
 
 use super::gauges;
+use super::registry::Registry;
 
 /// Alarms that are no longer raised and still shown, as 0: any client may raise them in the name of members that do not exist.
 const LOWERED_SHOWN_MAX: usize = 64;
@@ -76,7 +77,7 @@ mod tests {
 
     #[test]
     fn an_alarm_is_1_while_it_is_raised_and_0_from_then_on() {
-        let registry = Registry::new();
+        let registry = Registry::default();
         let alarms = Alarms::new(&registry);
         alarms.set(&[raised(0x1f, AlarmType::Nospace.into()), raised(0x1f, 9)]);
         alarms.set(&[raised(0x1f, 9), raised(0x2f, AlarmType::Corrupt.into())]);
@@ -92,7 +93,7 @@ mod tests {
 
     #[test]
     fn alarms_of_members_that_a_client_made_up_do_not_stay_for_ever() {
-        let registry = Registry::new();
+        let registry = Registry::default();
         let alarms = Alarms::new(&registry);
         for member in 1..=1_000 {
             alarms.set(&[raised(member, AlarmType::Nospace.into())]);

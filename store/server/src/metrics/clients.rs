@@ -3,9 +3,10 @@
 use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwap;
-use prometheus::{IntCounter, IntCounterVec, Registry};
+use prometheus::{IntCounter, IntCounterVec};
 
 use super::counters;
+use super::registry::Registry;
 
 /// The number of versions that are counted separately: far more than a cluster sees, and few enough that no client can fill the memory.
 const VERSIONS_MAX: usize = 64;
@@ -36,7 +37,7 @@ fn find<'a>(known: &'a [Arc<Client>], version: &str) -> Option<&'a Client> {
 }
 
 impl Clients {
-    pub fn new(registry: &Registry) -> Clients {
+    pub(super) fn new(registry: &Registry) -> Clients {
         let all = counters(
             registry,
             "etcd_server_client_requests_total",

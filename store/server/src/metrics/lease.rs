@@ -1,8 +1,9 @@
 //! Leases: what was applied on this member, and what it did as leader.
 
-use prometheus::{Histogram, IntCounter, Registry};
+use prometheus::{Histogram, IntCounter};
 use quorate_core::apply::LeaseChange;
 
+use super::registry::Registry;
 use super::{counter, histogram};
 
 pub struct Lease {

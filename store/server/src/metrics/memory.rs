@@ -1,7 +1,8 @@
 //! The memory budget, set when somebody scrapes.
 
-use prometheus::{IntCounter, IntGauge, IntGaugeVec, Opts, Registry};
+use prometheus::{IntCounter, IntGauge, IntGaugeVec, Opts};
 
+use super::registry::Registry;
 use super::{counter, gauge, register};
 use crate::memory::{Budget, Part};
 

@@ -1,8 +1,7 @@
 //! Families of etcd for what never happens here: dashboards find them, they stay at 0, and their help says why.
 
-use prometheus::Registry;
-
 use super::parts::DISK;
+use super::registry::Registry;
 use super::{counter, gauge, histogram};
 
 const NO_PROXY: &str = "Always 0: there is no proxy in this program.";

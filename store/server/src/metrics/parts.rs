@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use prometheus::{Gauge, Histogram, HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry};
+use prometheus::{Gauge, Histogram, HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts};
 
 use quorate_api::etcdserverpb::{self as pb, response_op::Response};
 use quorate_core::apply::{Outcome, Response as Applied};
@@ -11,6 +11,7 @@ use quorate_core::apply::{Outcome, Response as Applied};
 use super::clients::Clients;
 use super::noted::Noted;
 use super::outcomes::Outcomes;
+use super::registry::Registry;
 use super::{Keys, counter, counters, float_gauge, gauge, gauges, histogram, histograms, labelled_one, register};
 use crate::version;
 

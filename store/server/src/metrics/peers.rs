@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use prometheus::{HistogramVec, IntCounterVec, IntGaugeVec, Registry};
+use prometheus::{HistogramVec, IntCounterVec, IntGaugeVec};
 use quorate_core::log::MemberId;
 
+use super::registry::Registry;
 use super::{counters, gauges, histograms};
 use crate::peer::Link;
 
@@ -123,7 +124,7 @@ mod tests {
 
     #[test]
     fn a_member_that_was_removed_is_not_shown_as_one_that_is_away() {
-        let (peers, link) = (Peers::new(&Registry::new()), Link::default());
+        let (peers, link) = (Peers::new(&Registry::default()), Link::default());
         let away = || peers.active.collect().iter().map(|family| family.get_metric().len()).sum::<usize>();
         peers.set(1, [(&2, &link), (&3, &link)]);
         assert_eq!(away(), 2);

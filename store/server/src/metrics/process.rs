@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use nix::sys::resource::{Resource, getrlimit};
-use prometheus::{Gauge, IntCounter, IntGauge, Registry};
+use prometheus::{Gauge, IntCounter, IntGauge};
 use tokio::runtime::Handle;
 
+use super::registry::Registry;
 use super::{counter, float_gauge, gauge};
 
 pub(super) struct Process {
@@ -25,7 +26,7 @@ pub(super) struct Process {
 }
 
 impl Process {
-    pub fn new(r: &Registry) -> Process {
+    pub(super) fn new(r: &Registry) -> Process {
         Process {
             fds_used: gauge(r, "os_fd_used", "The number of used file descriptors."),
             fds_limit: gauge(r, "os_fd_limit", "The file descriptor limit."),
@@ -114,7 +115,7 @@ mod tests {
     #[test]
     fn tasks_are_counted_wherever_they_run() {
         let runtimes = [(); 2].map(|()| tokio::runtime::Builder::new_current_thread().build().unwrap());
-        let process = Process::new(&Registry::new());
+        let process = Process::new(&Registry::default());
         process.look();
         assert_eq!(process.tasks.get(), 0, "outside of any");
         process.runs_in(runtimes.iter().map(|runtime| runtime.handle().clone()).collect());

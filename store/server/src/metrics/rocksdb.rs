@@ -1,8 +1,9 @@
 //! RocksDB's own figures, set when somebody scrapes.
 
-use prometheus::{IntGauge, Registry};
+use prometheus::IntGauge;
 
 use super::gauge;
+use super::registry::Registry;
 use crate::backend::Metrics;
 
 type Read = fn(&Metrics) -> u64;

@@ -1,8 +1,9 @@
 //! Streams of clients that failed although their client was still there.
 
-use prometheus::{IntCounter, Registry};
+use prometheus::IntCounter;
 
 use super::counters;
+use super::registry::Registry;
 
 /// Fed by who reads and who encodes the messages of a stream. What renewals are answered with always fits into a message, so no failed
 /// send of them is counted.

@@ -2,10 +2,11 @@
 
 use std::time::Instant;
 
-use prometheus::{Histogram, HistogramVec, IntCounterVec, IntGaugeVec, Registry};
+use prometheus::{Histogram, HistogramVec, IntCounterVec, IntGaugeVec};
 use quorate_core::log::MemberId;
 
 use super::parts::DISK;
+use super::registry::Registry;
 use super::{counters, gauges, histogram, histograms};
 
 /// From a tenth of a second to 51 s, as etcd's.
