@@ -54,39 +54,38 @@ impl Metrics {
             register(Box::new(metric.clone()))?;
             Ok(metric)
         };
-        let reconciles = counter("reconcile_runs_total", "Rounds of observing and planning.", &["namespace", "name"])?;
-        let failures =
-            counter("reconcile_failures_total", "Rounds that ended with an error, by its kind.", &["error"])?;
+        let reconciles = counter("reconcile_runs_total", "Reconciles of the cluster.", &["namespace", "name"])?;
+        let failures = counter("reconcile_failures_total", "Reconciles that failed, by kind of error.", &["error"])?;
         let actions =
-            counter("actions_total", "Actions, by name and result (done, stale, failed).", &["action", "result"])?;
-        let stalls = counter("guard_refusals_total", "Rounds that ended without a safe step, by reason.", &["reason"])?;
+            counter("actions_total", "Operator actions, by result: done, stale or failed.", &["action", "result"])?;
+        let stalls = counter("guard_refusals_total", "Reconciles that stalled, by reason.", &["reason"])?;
         let cluster = ["namespace", "name"];
-        let conditions = gauge("condition", "1 when the condition holds.", &["namespace", "name", "type"])?;
-        let voters = gauge("voters", "Members that vote.", &cluster)?;
-        let margin = gauge("quorum_margin", "Voters that may still fail; negative without quorum.", &cluster)?;
+        let conditions = gauge("condition", "1 if the cluster's condition is True.", &["namespace", "name", "type"])?;
+        let voters = gauge("voters", "Voting members of the cluster.", &cluster)?;
+        let margin = gauge("quorum_margin", "Further voter failures tolerated; negative without a quorum.", &cluster)?;
         let operation = ["namespace", "name", "type"];
         let operation_started = gauge(
             "operation_started_timestamp_seconds",
-            "When the operation under way began; absent while there is none.",
+            "Unix time at which the cluster's current operation started. Absent without an operation.",
             &operation,
         )?;
         let operation_deadline = gauge(
             "operation_deadline_timestamp_seconds",
-            "Until when the operation under way shall have come to its next stage; absent while there is none.",
+            "Unix time by which the cluster's current operation must reach the next stage. Absent without a deadline.",
             &operation,
         )?;
         let last_backup = gauge(
             "last_backup_timestamp_seconds",
-            "When the cluster was in the state that the newest good backup holds; absent while there is none.",
+            "Unix time of the data in the newest good backup. Absent without a good backup.",
             &cluster,
         )?;
         let unshipped = gauge(
             "continuous_backup_behind_seconds",
-            "Age of the oldest change that is not in the backups, rounded up to a power of two, and 0 up to ten; absent while none is sent there.",
+            "Continuous backup lag, rounded up to a power of two; 0 for ten seconds or less. Absent without continuous backup.",
             &cluster,
         )?;
         let duration = HistogramVec::new(
-            HistogramOpts::new("reconcile_duration_seconds", "Time of one round including its action.")
+            HistogramOpts::new("reconcile_duration_seconds", "Duration of reconciles, including actions.")
                 .buckets(vec![0.01, 0.05, 0.1, 0.5, 1.0, 5.0, 15.0]),
             &[],
         )?;

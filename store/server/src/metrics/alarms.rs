@@ -21,7 +21,7 @@ pub struct Alarms {
 
 impl Alarms {
     pub(super) fn new(registry: &Registry) -> Alarms {
-        let help = "1 while a member's alarm is raised.";
+        let help = "1 while the alarm is active for the member.";
         let raised = gauges(registry, "etcd_debugging_server_alarms", help, &["server_id", "alarm_type"]);
         Alarms { raised, shown: Mutex::default() }
     }

@@ -41,7 +41,7 @@ impl Clients {
         let all = counters(
             registry,
             "etcd_server_client_requests_total",
-            "Requests by the version of the client.",
+            "Client requests, by the API version that the client reports.",
             &["type", "client_api_version"],
         );
         Clients { all, known: ArcSwap::default(), others: Client::new("unknown") }

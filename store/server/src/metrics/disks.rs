@@ -23,8 +23,8 @@ impl Disks {
         let log = log.map(|log| ("wal", log.to_owned()));
         Disks {
             folders: [("data", data.to_owned())].into_iter().chain(log).collect(),
-            size_bytes: gauges("quorate_disk_size_bytes", "Size of the disk with the data, and of that with the log."),
-            available_bytes: gauges("quorate_disk_available_bytes", "Bytes of it that this member may still fill."),
+            size_bytes: gauges("quorate_disk_size_bytes", "Capacity of the data or WAL file system."),
+            available_bytes: gauges("quorate_disk_available_bytes", "Available space on the data or WAL file system."),
         }
     }
 }

@@ -135,13 +135,14 @@ impl Grpc {
             register(registry, vec.clone());
             vec
         };
-        let started = vec("grpc_server_started_total", "Calls started.", &LABELS);
-        let received = vec("grpc_server_msg_received_total", "Messages received.", &LABELS);
-        let sent = vec("grpc_server_msg_sent_total", "Messages sent.", &LABELS);
+        let started = vec("grpc_server_started_total", "RPCs started on the server.", &LABELS);
+        let received = vec("grpc_server_msg_received_total", "gRPC messages received from clients.", &LABELS);
+        let sent = vec("grpc_server_msg_sent_total", "gRPC messages sent to clients.", &LABELS);
         let with_code = ["grpc_type", "grpc_service", "grpc_method", "grpc_code"];
-        let handled = vec("grpc_server_handled_total", "Calls completed, by code.", &with_code);
+        let handled = vec("grpc_server_handled_total", "RPCs completed, by gRPC status code.", &with_code);
         let seconds = extensive.then(|| {
-            let options = HistogramOpts::new("grpc_server_handling_seconds", "Seconds from a call's start to its end.");
+            let options =
+                HistogramOpts::new("grpc_server_handling_seconds", "RPC latency. Requires --metrics=extensive.");
             let vec = HistogramVec::new(options, &LABELS).expect(WELL_FORMED);
             register(registry, vec.clone());
             vec

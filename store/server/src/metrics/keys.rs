@@ -19,7 +19,7 @@ pub struct Keys {
 
 impl Keys {
     pub(super) fn new(r: &Registry) -> Keys {
-        let gauge = IntGauge::new("etcd_debugging_mvcc_keys_total", "Keys that live.").expect(DISTINCT);
+        let gauge = IntGauge::new("etcd_debugging_mvcc_keys_total", "Number of live keys.").expect(DISTINCT);
         let keys = Keys { gauge, is_known: Arc::default() };
         register(r, keys.clone());
         keys

@@ -19,11 +19,16 @@ pub struct Lease {
 impl Lease {
     pub(super) fn new(r: &Registry) -> Lease {
         Lease {
-            granted: counter(r, "etcd_debugging_lease_granted_total", "Grants applied."),
-            revoked: counter(r, "etcd_debugging_lease_revoked_total", "Revocations applied, and expiries among them."),
-            renewed: counter(r, "etcd_debugging_lease_renewed_total", "Renewals by this member as leader."),
-            expired: counter(r, "etcd_debugging_server_lease_expired_total", "Expiries by this member as leader."),
-            ttl_seconds: histogram(r, "etcd_debugging_lease_ttl_total", "Granted seconds to live.", (1.0, 2.0, 24)),
+            granted: counter(r, "etcd_debugging_lease_granted_total", "Leases granted."),
+            revoked: counter(r, "etcd_debugging_lease_revoked_total", "Leases revoked, including expired leases."),
+            renewed: counter(r, "etcd_debugging_lease_renewed_total", "Leases renewed by this member as leader."),
+            expired: counter(r, "etcd_debugging_server_lease_expired_total", "Leases expired while leader."),
+            ttl_seconds: histogram(
+                r,
+                "etcd_debugging_lease_ttl_total",
+                "Granted lease TTLs in seconds.",
+                (1.0, 2.0, 24),
+            ),
         }
     }
 

@@ -17,22 +17,22 @@ pub struct Memory {
 
 impl Memory {
     pub(super) fn new(r: &Registry) -> Memory {
-        let charged = Opts::new("quorate_memory_charged_bytes", "Bytes that are charged to the memory budget.");
+        let charged = Opts::new("quorate_memory_charged_bytes", "Bytes charged to the memory budget, by component.");
         let charged = IntGaugeVec::new(charged, &["part"]).expect("the names are well-formed");
         register(r, charged.clone());
         Memory {
             bytes_max: gauge(r, "quorate_memory_budget_bytes", "The memory budget (--memory-budget-bytes)."),
             charged,
-            refused: counter(r, "quorate_memory_refused_total", "Requests refused because the budget was full."),
+            refused: counter(r, "quorate_memory_refused_total", "Requests rejected by the memory budget."),
             largest_connection: gauge(
                 r,
                 "quorate_memory_largest_connection_bytes",
-                "Bytes of requests and responses of the client connection that holds the most.",
+                "Request and response bytes held by the client connection that uses the most memory.",
             ),
             waiting: gauge(
                 r,
                 "quorate_memory_waiting_requests",
-                "Large requests that wait for memory before they are read or proposed.",
+                "Large requests waiting for memory before being read or proposed.",
             ),
             evictions: counter(
                 r,

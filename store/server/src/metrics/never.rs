@@ -4,10 +4,10 @@ use super::parts::DISK;
 use super::registry::Registry;
 use super::{counter, gauge, histogram};
 
-const NO_PROXY: &str = "Always 0: there is no proxy in this program.";
-const NO_V2: &str = "Always 0: etcd's store of version 2 never was here.";
-const NO_GO: &str = "Always 0: the memory of this program is not managed by Go.";
-const ONE_WRITE: &str = "Always 0: RocksDB writes a batch in one go, without this phase of bbolt.";
+const NO_PROXY: &str = "Always 0: Quorate has no gRPC proxy.";
+const NO_V2: &str = "Always 0: Quorate has no v2 store.";
+const NO_GO: &str = "Always 0: Quorate does not use the Go runtime.";
+const ONE_WRITE: &str = "Always 0: RocksDB has no equivalent of this bbolt commit phase.";
 
 pub(super) fn register(r: &Registry) {
     for name in ["cache_hits_total", "cache_keys_total", "cache_misses_total", "watchers_coalescing_total"] {
@@ -25,13 +25,13 @@ pub(super) fn register(r: &Registry) {
     histogram(
         r,
         "etcd_debugging_mvcc_index_compaction_pause_duration_milliseconds",
-        "Always 0: no index is kept in memory that would have to be compacted.",
+        "Always 0: Quorate has no in-memory key index to compact.",
         (0.5, 2.0, 14),
     );
     histogram(
         r,
         "etcd_debugging_snap_save_marshalling_duration_seconds",
-        "Always 0: the database is raft's snapshot, and nothing is encoded for one.",
+        "Always 0: the database serves as the Raft snapshot, so nothing is marshaled.",
         DISK,
     );
 }

@@ -67,53 +67,58 @@ impl Server {
         let one = |name, help, label, value| labelled_one(r, name, help, label, value);
         one(
             "etcd_server_version",
-            "1 under the version of etcd whose behaviour this server has.",
+            "Always 1. The label is the etcd version that this server is compatible with.",
             "server_version",
             version::ETCD,
         );
-        one("quorate_server_version", "1 under this server's own version.", "server_version", version::QUORATE);
-        let cluster_version = Opts::new("etcd_cluster_version", "1 under the cluster version.");
+        one(
+            "quorate_server_version",
+            "Always 1. The label is the Quorate version.",
+            "server_version",
+            version::QUORATE,
+        );
+        let cluster_version = Opts::new("etcd_cluster_version", "Always 1. The label is the cluster version.");
         let cluster_version =
             IntGaugeVec::new(cluster_version, &["cluster_version"]).expect("the names are well-formed");
         register(r, cluster_version.clone());
         cluster_version.with_label_values(&[version::minor(version::ETCD_CLUSTER)]).set(1);
         one(
             "etcd_server_go_version",
-            "1 under the version of the compiler, which is Rust's here.",
+            "Always 1. The label is the minimum Rust version of this build; Quorate does not use Go.",
             "server_go_version",
             concat!("rust", env!("CARGO_PKG_RUST_VERSION")),
         );
         Server {
             registry: registry.clone(),
             cluster_version,
-            has_leader: gauge(r, "etcd_server_has_leader", "1 when a leader is known."),
-            is_leader: gauge(r, "etcd_server_is_leader", "1 when this member leads."),
-            is_learner: gauge(r, "etcd_server_is_learner", "1 when this member is a learner."),
-            voters: gauge(r, "quorate_server_voters", "Members that vote, as far as this one knows."),
-            leader_changes: counter(r, "etcd_server_leader_changes_seen_total", "Changes of the leader seen."),
-            proposals_committed: gauge(r, "etcd_server_proposals_committed_total", "The committed index."),
-            proposals_applied: gauge(r, "etcd_server_proposals_applied_total", "The applied index."),
-            proposals_pending: gauge(r, "etcd_server_proposals_pending", "Proposals that wait for their outcome."),
-            proposals_failed: counter(r, "etcd_server_proposals_failed_total", "Proposals that failed or timed out."),
-            quota_bytes: float_gauge(r, "etcd_server_quota_backend_bytes", "The quota in bytes; -1 is none."),
+            has_leader: gauge(r, "etcd_server_has_leader", "1 if this member has a leader."),
+            is_leader: gauge(r, "etcd_server_is_leader", "1 if this member is the leader."),
+            is_learner: gauge(r, "etcd_server_is_learner", "1 if this member is a learner."),
+            voters: gauge(r, "quorate_server_voters", "Voting members known to this member."),
+            leader_changes: counter(r, "etcd_server_leader_changes_seen_total", "Leader changes seen."),
+            proposals_committed: gauge(r, "etcd_server_proposals_committed_total", "Raft commit index."),
+            proposals_applied: gauge(r, "etcd_server_proposals_applied_total", "Raft applied index."),
+            proposals_pending: gauge(r, "etcd_server_proposals_pending", "Raft proposals awaiting a result."),
+            proposals_failed: counter(r, "etcd_server_proposals_failed_total", "Failed or abandoned proposals."),
+            quota_bytes: float_gauge(r, "etcd_server_quota_backend_bytes", "Database quota; -1 if disabled."),
             applies: histograms(
                 r,
                 "etcd_server_apply_duration_seconds",
-                "Seconds to apply a request; those that are applied together share the time.",
+                "Time to apply a request. Requests in one batch each count an equal share.",
                 APPLY,
                 &["version", "op", "success"],
             ),
-            slow_apply: counter(r, "etcd_server_slow_apply_total", "Applies slower than the warning limit."),
-            read_indexes_failed: counter(r, "etcd_server_read_indexes_failed_total", "Failed rounds of ReadIndex."),
+            slow_apply: counter(r, "etcd_server_slow_apply_total", "Applies that exceeded the warning duration."),
+            read_indexes_failed: counter(r, "etcd_server_read_indexes_failed_total", "Failed ReadIndex rounds."),
             read_indexes_slow: counter(
                 r,
                 "etcd_server_slow_read_indexes_total",
-                "Rounds of ReadIndex that were not answered in time; they count as failed, too.",
+                "ReadIndex rounds that timed out. Each also counts as a failed round.",
             ),
             heartbeats_late: counter(
                 r,
                 "etcd_server_heartbeat_send_failures_total",
-                "Heartbeats that this leader sent more than an interval too late.",
+                "Heartbeats that this member, as leader, sent more than one interval late.",
             ),
             promotions: counter(
                 r,
@@ -123,24 +128,24 @@ impl Server {
             promotions_failed: counters(
                 r,
                 "etcd_server_learner_promote_failures",
-                "Learners not promoted while this member was leader.",
+                "Failed learner promotions while this member was leader.",
                 &["Reason"],
             ),
             snapshot_applying: gauge(
                 r,
                 "etcd_server_snapshot_apply_in_progress_total",
-                "1 while a snapshot replaces this member's state.",
+                "1 while this member is applying a Raft snapshot.",
             ),
             clients: Clients::new(r),
             requests: histograms(
                 r,
                 "etcd_server_request_duration_seconds",
-                "Seconds from a request's arrival to its answer.",
+                "Latency of client requests, from arrival to response.",
                 DISK,
                 &["type", "success"],
             ),
             frequent: Default::default(),
-            ranges: histograms(r, "etcd_server_range_duration_seconds", "Seconds of a range.", APPLY, &["success"]),
+            ranges: histograms(r, "etcd_server_range_duration_seconds", "Range execution time.", APPLY, &["success"]),
             ranged: Outcomes::default(),
         }
     }
@@ -202,7 +207,7 @@ impl Server {
 
     /// Shows which feature gates of etcd are on, by name and stage.
     pub fn show_gates<'a>(&self, gates: impl IntoIterator<Item = (&'a str, &'a str, bool)>) {
-        let help = "1 while a feature gate of etcd is on, by --feature-gates or its default.";
+        let help = "1 if the etcd feature gate is enabled, by --feature-gates or by default.";
         let shown = gauges(&self.registry, "etcd_server_feature_enabled", help, &["name", "stage"]);
         for (name, stage, is_on) in gates {
             shown.with_label_values(&[name, stage]).set(i64::from(is_on));
@@ -217,8 +222,8 @@ impl Server {
     /// Sets the ids of this member and its cluster, when they are known.
     pub fn identify(&self, member_id: u64, cluster_id: u64) {
         let one = |name, help, label, id| labelled_one(&self.registry, name, help, label, &format!("{id:x}"));
-        one("etcd_server_id", "1 under this member's id in hexadecimal.", "server_id", member_id);
-        one("quorate_cluster_id", "1 under the cluster's id in hexadecimal.", "cluster_id", cluster_id);
+        one("etcd_server_id", "Always 1. The label is the member ID in hexadecimal.", "server_id", member_id);
+        one("quorate_cluster_id", "Always 1. The label is the cluster ID in hexadecimal.", "cluster_id", cluster_id);
     }
 }
 
@@ -251,50 +256,50 @@ pub struct Disk {
 impl Disk {
     pub(super) fn new(r: &Registry) -> Disk {
         Disk {
-            wal_write: histogram(r, "etcd_disk_wal_write_duration_seconds", "Seconds of writing to the log.", DISK),
-            wal_written_bytes: gauge(r, "etcd_disk_wal_write_bytes_total", "Bytes written to the log."),
-            wal_fsync: histogram(r, "etcd_disk_wal_fsync_duration_seconds", "Seconds of syncing the log.", DISK),
+            wal_write: histogram(r, "etcd_disk_wal_write_duration_seconds", "Latency of WAL writes.", DISK),
+            wal_written_bytes: gauge(r, "etcd_disk_wal_write_bytes_total", "Bytes written to the WAL."),
+            wal_fsync: histogram(r, "etcd_disk_wal_fsync_duration_seconds", "Latency of WAL fsyncs.", DISK),
             backend_commit: histogram(
                 r,
                 "etcd_disk_backend_commit_duration_seconds",
-                "Seconds of writing a batch.",
+                "Latency of writing a batch to RocksDB.",
                 DISK,
             ),
             backend_commit_write: histogram(
                 r,
                 "etcd_debugging_disk_backend_commit_write_duration_seconds",
-                "Seconds of writing a batch, which is all of its commit.",
+                "Latency of writing a batch to RocksDB. Equals etcd_disk_backend_commit_duration_seconds.",
                 DISK,
             ),
             flush: histogram(
                 r,
                 "etcd_debugging_snap_save_total_duration_seconds",
-                "Seconds of flushing the database, which is raft's snapshot: then the log before it may go.",
+                "Duration of database flushes, which serve as Raft snapshots and allow WAL truncation.",
                 DISK,
             ),
             flush_sync: histogram(
                 r,
                 "etcd_snap_fsync_duration_seconds",
-                "Seconds of flushing the database, which is written and synced in one go.",
+                "Duration of database flushes, including both the write and the fsync.",
                 DISK,
             ),
             snapshot: histogram(
                 r,
                 "etcd_disk_backend_snapshot_duration_seconds",
-                "Seconds of sending the state to a client.",
+                "Time to send a database snapshot to a client.",
                 (0.01, 2.0, 17),
             ),
             defrag: histogram(
                 r,
                 "etcd_disk_backend_defrag_duration_seconds",
-                "Seconds of a defragmentation.",
+                "Duration of defragmentations.",
                 (0.1, 2.0, 13),
             ),
-            full: gauge(r, "quorate_disk_full", "1 while this member cannot store more."),
-            scrubbed_versions: counter(r, "quorate_scrub_versions_total", "Versions of keys that the scrub reread."),
-            scrubbed_bytes: counter(r, "quorate_scrub_bytes_total", "Bytes of them."),
-            scrub_passes: counter(r, "quorate_scrub_passes_total", "Times that the scrub came to the end."),
-            defrag_inflight: gauge(r, "etcd_disk_defrag_inflight", "1 while defragmenting; reads and writes go on."),
+            full: gauge(r, "quorate_disk_full", "1 while this member is out of disk space."),
+            scrubbed_versions: counter(r, "quorate_scrub_versions_total", "Key versions verified by the scrub."),
+            scrubbed_bytes: counter(r, "quorate_scrub_bytes_total", "Bytes verified by the background scrub."),
+            scrub_passes: counter(r, "quorate_scrub_passes_total", "Completed passes of the background scrub."),
+            defrag_inflight: gauge(r, "etcd_disk_defrag_inflight", "1 while a defragmentation is running."),
         }
     }
 }
@@ -354,19 +359,19 @@ impl Compaction {
             deleted_versions: counter(
                 r,
                 "etcd_debugging_mvcc_db_compaction_keys_total",
-                "Versions of keys that sweeps deleted.",
+                "Key versions deleted by history compaction.",
             ),
-            last: gauge(r, "etcd_debugging_mvcc_db_compaction_last", "Unix time of the last compaction."),
+            last: gauge(r, "etcd_debugging_mvcc_db_compaction_last", "Unix time of the last history compaction."),
             pause: histogram(
                 r,
                 "etcd_debugging_mvcc_db_compaction_pause_duration_milliseconds",
-                "Milliseconds for which a step of the sweep holds up everything else.",
+                "Time for which one step of a history compaction blocks applies.",
                 (1.0, 2.0, 13),
             ),
             total: histogram(
                 r,
                 "etcd_debugging_mvcc_db_compaction_total_duration_milliseconds",
-                "Milliseconds from a compaction to the end of the sweep behind it.",
+                "Time from a history compaction until all compacted key versions are deleted.",
                 (100.0, 2.0, 14),
             ),
         }
@@ -391,19 +396,24 @@ impl Mvcc {
             // The second is the name of etcd before 3.4, which dashboards still ask for.
             db_total_bytes: ["etcd_mvcc_db_total_size_in_bytes", "etcd_debugging_mvcc_db_total_size_in_bytes"]
                 .map(|name| gauge(r, name, "Size of the database in bytes.")),
-            db_in_use_bytes: gauge(r, "etcd_mvcc_db_total_size_in_use_in_bytes", "Size in use in bytes."),
-            current_revision: gauge(r, "etcd_debugging_mvcc_current_revision", "The store's revision."),
-            compact_revision: gauge(r, "etcd_debugging_mvcc_compact_revision", "The revision of the last compaction."),
-            auth_revision: gauge(r, "etcd_debugging_auth_revision", "The revision of users and roles."),
+            db_in_use_bytes: gauge(r, "etcd_mvcc_db_total_size_in_use_in_bytes", "Database bytes in use."),
+            current_revision: gauge(r, "etcd_debugging_mvcc_current_revision", "Current key-value store revision."),
+            compact_revision: gauge(r, "etcd_debugging_mvcc_compact_revision", "Last compacted revision."),
+            auth_revision: gauge(r, "etcd_debugging_auth_revision", "Current revision of the auth store."),
             swept_revision: gauge(
                 r,
                 "quorate_mvcc_swept_revision",
-                "The compaction whose rows are gone from this member's database; -1 for none since the start.",
+                "Revision of the last history compaction whose key versions are all deleted; -1 if none since startup.",
             ),
-            hash: histogram(r, "etcd_mvcc_hash_duration_seconds", "Seconds of Hash.", (0.01, 2.0, 15)),
-            hash_rev: histogram(r, "etcd_mvcc_hash_rev_duration_seconds", "Seconds of HashKV.", (0.01, 2.0, 15)),
+            hash: histogram(r, "etcd_mvcc_hash_duration_seconds", "Duration of Hash requests.", (0.01, 2.0, 15)),
+            hash_rev: histogram(
+                r,
+                "etcd_mvcc_hash_rev_duration_seconds",
+                "Duration of HashKV requests.",
+                (0.01, 2.0, 15),
+            ),
             put_bytes: gauge(r, "etcd_debugging_mvcc_total_put_size_in_bytes", "Bytes of keys and values put."),
-            open_views: gauge(r, "etcd_mvcc_db_open_read_transactions", "Snapshots of the database that are read."),
+            open_views: gauge(r, "etcd_mvcc_db_open_read_transactions", "Open database read transactions."),
             keys: Keys::new(r),
             compaction: Compaction::new(r),
         }
@@ -462,14 +472,14 @@ impl Watch {
     pub(super) fn new(r: &Registry) -> Watch {
         Watch {
             streams: gauge(r, "etcd_debugging_mvcc_watch_stream_total", "Open watch streams."),
-            watchers: gauge(r, "etcd_debugging_mvcc_watcher_total", "Watchers."),
+            watchers: gauge(r, "etcd_debugging_mvcc_watcher_total", "Active watchers."),
             slow_watchers: gauge(
                 r,
                 "etcd_debugging_mvcc_slow_watcher_total",
-                "Watchers that catch up, or wait for their client to read.",
+                "Watchers that are catching up or are blocked by a slow client.",
             ),
-            pending_events: gauge(r, "etcd_debugging_mvcc_pending_events_total", "Events queued for clients."),
-            events: counter(r, "etcd_debugging_mvcc_events_total", "Events sent by this member."),
+            pending_events: gauge(r, "etcd_debugging_mvcc_pending_events_total", "Unsent watch events."),
+            events: counter(r, "etcd_debugging_mvcc_events_total", "Watch events sent by this member."),
             send_loop: SendLoop::new(r),
         }
     }
@@ -492,13 +502,13 @@ impl SendLoop {
         };
         let noted = |histogram| Arc::new(Noted::new(&histogram));
         SendLoop {
-            control: seconds("control_stream_duration", "Seconds of answering what a client asks of its watchers."),
-            progress: seconds("progress_duration", "Seconds of a stream's round of progress messages."),
+            control: seconds("control_stream_duration", "Time to handle a control request on a watch stream."),
+            progress: seconds("progress_duration", "Time to queue the progress notifications of a watch stream."),
             events: noted(seconds(
                 "watch_stream_duration",
-                "Seconds of queueing events for a stream, for all its watchers together; no client is waited for.",
+                "Time to queue events for all watchers of a watch stream. Excludes waiting for the client.",
             )),
-            event: noted(seconds("watch_stream_duration_per_event", "The same, for each event.")),
+            event: noted(seconds("watch_stream_duration_per_event", "Time per event to queue watch events.")),
         }
     }
 
@@ -524,13 +534,10 @@ pub struct Scrapes {
 
 impl Scrapes {
     pub(super) fn new(r: &Registry) -> Scrapes {
-        let help = "Scrapes by their status; those that could fail in Go do not here.";
+        let help = "Scrapes by HTTP status code. The series for 500 and 503 are always 0.";
         let answered = counters(r, "promhttp_metric_handler_requests_total", help, &["code"]);
         let [answered, _, _] = ["200", "500", "503"].map(|code| answered.with_label_values(&[code]));
-        Scrapes {
-            in_flight: gauge(r, "promhttp_metric_handler_requests_in_flight", "Scrapes that are being answered."),
-            answered,
-        }
+        Scrapes { in_flight: gauge(r, "promhttp_metric_handler_requests_in_flight", "Scrapes in progress."), answered }
     }
 }
 
@@ -550,7 +557,7 @@ impl Network {
                 "Bytes received from gRPC clients.",
             ),
             client_sent_bytes: counter(r, "etcd_network_client_grpc_sent_bytes_total", "Bytes sent to gRPC clients."),
-            client_connections: gauge(r, "quorate_network_client_connections", "Open connections of clients."),
+            client_connections: gauge(r, "quorate_network_client_connections", "Open client connections."),
         }
     }
 }
@@ -568,15 +575,16 @@ pub struct Health {
 impl Health {
     pub(super) fn new(r: &Registry) -> Health {
         const WELL_FORMED: &str = "the names are well-formed";
-        let result = Opts::new("etcd_server_healthcheck", "The last result of each check; 1 is success.");
+        let result =
+            Opts::new("etcd_server_healthcheck", "Last result of each /livez and /readyz check; 1 is success.");
         let result = IntGaugeVec::new(result, &["type", "name"]).expect(WELL_FORMED);
-        let total = Opts::new("etcd_server_healthchecks_total", "Runs of each check.");
+        let total = Opts::new("etcd_server_healthchecks_total", "Runs of each /livez and /readyz check, by result.");
         let total = IntCounterVec::new(total, &["type", "name", "status"]).expect(WELL_FORMED);
         register(r, result.clone());
         register(r, total.clone());
         Health {
-            success: counter(r, "etcd_server_health_success", "Successful answers of /health."),
-            failures: counter(r, "etcd_server_health_failures", "Failed answers of /health."),
+            success: counter(r, "etcd_server_health_success", "Successful /health checks."),
+            failures: counter(r, "etcd_server_health_failures", "Failed /health checks."),
             result,
             total,
         }

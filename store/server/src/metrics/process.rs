@@ -33,7 +33,7 @@ impl Process {
             memory_limit_bytes: float_gauge(
                 r,
                 "process_virtual_memory_max_bytes",
-                "The most virtual memory that this process may have.",
+                "Virtual memory limit of the process in bytes.",
             ),
             received_bytes: counter(
                 r,
@@ -45,10 +45,10 @@ impl Process {
                 "process_network_transmit_bytes_total",
                 "Bytes that the process's network namespace sent over IP.",
             ),
-            tasks: gauge(r, "go_goroutines", "Tasks that exist, which are here what goroutines are in Go."),
-            threads: gauge(r, "go_threads", "Threads of this process."),
+            tasks: gauge(r, "go_goroutines", "Live async tasks, Quorate's equivalent of goroutines."),
+            threads: gauge(r, "go_threads", "OS threads of the process."),
             allocated_bytes: ["go_memstats_alloc_bytes", "go_memstats_heap_alloc_bytes"]
-                .map(|name| gauge(r, name, "Bytes in RAM that are no part of a file, because there is no heap of Go.")),
+                .map(|name| gauge(r, name, "Anonymous resident memory (RssAnon) in bytes. Quorate has no Go heap.")),
             runtimes: ArcSwap::default(),
         }
     }

@@ -9,25 +9,25 @@ use crate::backend::Metrics;
 type Read = fn(&Metrics) -> u64;
 
 const FIGURES: [(&str, &str, Read); 17] = [
-    ("live_file_bytes", "Bytes of files in use.", |m| m.live_file_bytes),
-    ("total_file_bytes", "Bytes of all files, also those that only snapshots keep.", |m| m.total_file_bytes),
-    ("memtable_bytes", "Bytes of memtables.", |m| m.memtable_bytes),
-    ("unflushed_bytes", "Bytes written since the last flush; a start would apply them again.", |m| m.unflushed_bytes),
-    ("unmerged_files", "Flushed files that wait to be merged, of the family with most.", |m| m.unmerged_files),
-    ("block_cache_bytes", "Bytes in the block cache.", |m| m.block_cache_bytes),
-    ("block_cache_pinned_bytes", "Bytes of the block cache that are pinned.", |m| m.block_cache_pinned_bytes),
+    ("live_file_bytes", "Size of the live RocksDB data files.", |m| m.live_file_bytes),
+    ("total_file_bytes", "Size of all RocksDB data files, including obsolete files in use.", |m| m.total_file_bytes),
+    ("memtable_bytes", "Memory used by RocksDB memtables.", |m| m.memtable_bytes),
+    ("unflushed_bytes", "Bytes written since the last flush, to be reapplied after a crash.", |m| m.unflushed_bytes),
+    ("unmerged_files", "Most level-0 files awaiting compaction in any column family.", |m| m.unmerged_files),
+    ("block_cache_bytes", "Memory used by the RocksDB block cache.", |m| m.block_cache_bytes),
+    ("block_cache_pinned_bytes", "Pinned bytes in the RocksDB block cache.", |m| m.block_cache_pinned_bytes),
     ("table_reader_bytes", "Bytes of indexes and filters outside the block cache.", |m| m.table_reader_bytes),
-    ("pending_compaction_bytes", "Bytes that compactions still have to rewrite.", |m| m.pending_compaction_bytes),
-    ("running_compactions", "Compactions that run.", |m| m.running_compactions),
-    ("running_flushes", "Flushes that run.", |m| m.running_flushes),
-    ("immutable_memtables", "Memtables that wait to be flushed.", |m| m.immutable_memtables),
-    ("delayed_write_rate_bytes", "Bytes a second to which writers are slowed; 0 is not at all.", |m| {
+    ("pending_compaction_bytes", "Estimated bytes awaiting RocksDB compaction.", |m| m.pending_compaction_bytes),
+    ("running_compactions", "RocksDB compactions in progress.", |m| m.running_compactions),
+    ("running_flushes", "RocksDB memtable flushes in progress.", |m| m.running_flushes),
+    ("immutable_memtables", "RocksDB memtables waiting to be flushed.", |m| m.immutable_memtables),
+    ("delayed_write_rate_bytes", "Write rate limit in bytes per second during a RocksDB write stall; else 0.", |m| {
         m.delayed_write_rate
     }),
-    ("write_stopped", "1 while writers are stopped.", |m| m.write_stopped),
-    ("background_errors", "Flushes and compactions that failed and were tried again.", |m| m.background_errors),
-    ("snapshots", "Snapshots held by reads.", |m| m.snapshots),
-    ("estimated_rows", "Estimated rows of all families.", |m| m.estimated_keys),
+    ("write_stopped", "1 while RocksDB has stopped writes.", |m| m.write_stopped),
+    ("background_errors", "Failed RocksDB flushes and compactions.", |m| m.background_errors),
+    ("snapshots", "RocksDB snapshots held by reads.", |m| m.snapshots),
+    ("estimated_rows", "Estimated number of RocksDB keys in all column families.", |m| m.estimated_keys),
 ];
 
 pub struct Rocksdb(Vec<(IntGauge, Read)>);

@@ -18,7 +18,7 @@ impl Streams {
         let failures = counters(
             registry,
             "etcd_network_server_stream_failures_total",
-            "Streams that failed while their client was there.",
+            "Watch and lease keep-alive streams that failed, excluding client disconnects.",
             &["Type", "API"],
         );
         let failures = |kind: &str, api: &str| failures.with_label_values(&[kind, api]);

@@ -40,10 +40,16 @@ impl Direction {
     fn new(r: &Registry, verb: &str, label: &str) -> Direction {
         let name = |rest: &str| format!("etcd_network_snapshot_{verb}_{rest}");
         Direction {
-            inflight: gauges(r, &name("inflights_total"), "Snapshots that are under way.", &[label]),
-            success: counters(r, &name("success"), "Snapshots that arrived.", &[label]),
-            failures: counters(r, &name("failures"), "Snapshots that did not arrive.", &[label]),
-            seconds: histograms(r, &name("total_duration_seconds"), "Seconds of a snapshot's way.", TRANSFER, &[label]),
+            inflight: gauges(r, &name("inflights_total"), "Raft snapshot transfers in progress.", &[label]),
+            success: counters(r, &name("success"), "Successful Raft snapshot transfers.", &[label]),
+            failures: counters(r, &name("failures"), "Failed Raft snapshot transfers.", &[label]),
+            seconds: histograms(
+                r,
+                &name("total_duration_seconds"),
+                "Duration of successful Raft snapshot transfers.",
+                TRANSFER,
+                &[label],
+            ),
         }
     }
 
@@ -62,13 +68,13 @@ impl Transfers {
             save: histogram(
                 r,
                 "etcd_snap_db_save_total_duration_seconds",
-                "Seconds from a received snapshot's first chunk until it is durable.",
+                "Time to receive, verify and persist a Raft snapshot.",
                 TRANSFER,
             ),
             sync: histogram(
                 r,
                 "etcd_snap_db_fsync_duration_seconds",
-                "Seconds of syncing the files of a received snapshot, all together.",
+                "Total fsync time for the files of a received Raft snapshot.",
                 DISK,
             ),
         }

@@ -24,11 +24,11 @@ impl Lives {
             planes,
             not_before: gauges(
                 "quorate_tls_certificate_not_before_timestamp_seconds",
-                "Unix time from which on the certificate in use is valid.",
+                "Unix time at which the earliest-expiring TLS certificate in use becomes valid.",
             ),
             not_after: gauges(
                 "quorate_tls_certificate_not_after_timestamp_seconds",
-                "Unix time at which it ends. Of several certificates the first to end is told.",
+                "Earliest expiry of the TLS certificates in use, as Unix time.",
             ),
         }
     }
