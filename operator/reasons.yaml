@@ -161,7 +161,7 @@ sections:
     AllVotersHealthy: "`False`. Every voter is healthy."
     Hibernated: *hibernated
     Hibernating: *hibernating
-    MemberRemoved: "`True`. The operator is cleaning up after a removed member, and there are fewer voters than `spec.replicas`."
+    MemberRemoved: "`True`. A member was removed, and its replacement is not a voter yet."
     Resuming: *resuming
     VotersUnhealthy: "`True`. The message lists each unhealthy voter with its problem."
 
@@ -380,7 +380,7 @@ sections:
     AuthorityDeleted: The Secret of a CA was deleted.
     AuthorityReplaced: A CA was replaced. For the client CA this is a `Warning`, and clients must reload their Secret.
     BackupAsked: A `QuorateBackup` was created before an update or hibernation.
-    BackupUnhealthy: "`Warning`. `BackupHealthy` became `False`."
+    BackupUnhealthy: "`Warning`. `BackupHealthy` became `False`, or the first backup failed."
     ClientsDrained: A member started or stopped draining its client connections.
     Complete: On a `QuorateOperation` or `QuorateBackup` that succeeded.
     ContinuousBackup: The continuous backup Deployment was created or updated.
@@ -448,6 +448,4 @@ other: [
   Claim, ContainerCreating, ContainerStatusUnknown, ControllerResizeInProgress, DeadlineExceeded, FailedAttachVolume, FailedMapVolume, FailedMount,
   FileSystemResizePending, ImagePull, In, Infeasible, Insufficient, Lost, NodeResizeInProgress, NodeResizePending, Opaque, Pending, PodScheduled,
   ReplicaFailure, ResizeError, Resizing, Succeeded, Unknown,
-  # Tests in controller/cost.rs and controller/silence.rs
-  Disabled, Failure, List, NotFound, Status,
   ]

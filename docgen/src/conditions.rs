@@ -12,7 +12,7 @@ use crate::markdown::{Page, code};
 
 /// The modules of the operator that choose reasons.
 const MODULES: [&str; 6] = ["act", "backup", "controller", "observe", "plan", "status"];
-const TEST_MODULES: [&str; 3] = ["tests", "model", "fixture"];
+const TEST_MODULES: [&str; 6] = ["tests", "model", "fixture", "cost", "silence", "kstatus"];
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]

@@ -200,6 +200,7 @@ impl Metrics {
             // An absent series is what is wanted; there is nothing to do when it was never there.
             let _ = self.conditions.remove_label_values(&[namespace, name, condition]);
         }
+        let _ = self.reconciles.remove_label_values(&[namespace, name]);
         let _ = self.voters.remove_label_values(&[namespace, name]);
         let _ = self.margin.remove_label_values(&[namespace, name]);
         let _ = self.last_backup.remove_label_values(&[namespace, name]);
@@ -270,5 +271,14 @@ mod tests {
         let text = metrics.render().unwrap();
         assert!(text.contains("quorate_operator_actions_total{action=\"Found\",result=\"done\"} 1"), "{text}");
         assert!(text.contains("quorate_operator_leader 1"), "{text}");
+    }
+
+    #[test]
+    fn a_deleted_cluster_leaves_no_series() {
+        let metrics = Metrics::default();
+        drop(metrics.round("team", "main"));
+        metrics.show("team", "main", &QuorateClusterStatus::default());
+        metrics.forget("team", "main");
+        assert!(!metrics.render().unwrap().contains("team"));
     }
 }

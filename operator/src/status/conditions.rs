@@ -314,7 +314,9 @@ fn degraded(view: &View<'_>) -> Said {
         return said(type_::DEGRADED, false, reason, message);
     }
     let operation = view.observed.record.record().and_then(|record| record.operation.as_ref());
-    let has_removed = operation.is_some_and(|operation| matches!(operation.work, Work::Retire { .. }));
+    // The record does not distinguish the join of a replacement from a scale-out.
+    let has_removed = operation.is_some_and(|operation| matches!(operation.work, Work::Retire { .. }))
+        || view.previous.is_some_and(|status| status.conditions.iter().any(|one| one.reason == "MemberRemoved"));
     match view.unhealthy() {
         Some(message) => said(type_::DEGRADED, true, "VotersUnhealthy", message),
         None if has_removed && view.facts.voters.len() < view.desired.replicas as usize => {

@@ -243,6 +243,7 @@ pub fn of_transitions(before: Option<&QuorateClusterStatus>, now: &QuorateCluste
     let find = |status: &QuorateClusterStatus, kind: &str| {
         status.conditions.iter().find(|one| one.type_ == kind).map(|one| (one.status.clone(), one.message.clone()))
     };
+    let awaits_backup = |status: &QuorateClusterStatus| status.conditions.iter().any(|one| one.reason == "NoBackup");
     let transitions = WATCHED.into_iter().filter_map(|(kind, wanted, warning)| {
         let (status, message) = find(now, kind)?;
         let was = before.and_then(|before| find(before, kind)).map(|(status, _)| status);
@@ -255,7 +256,9 @@ pub fn of_transitions(before: Option<&QuorateClusterStatus>, now: &QuorateCluste
         let is_of_members = [type_::DEGRADED, type_::QUORUM_LOST].contains(&kind);
         let had_members = before.is_some_and(|before| before.voters > 0);
         let is_known = !warning || (was.is_some() && (had_members || !is_of_members));
-        let is_new = status == wanted && was.as_deref() != Some(wanted) && is_known;
+        let first_backup_failed =
+            kind == type_::BACKUP_HEALTHY && before.is_some_and(awaits_backup) && !awaits_backup(now);
+        let is_new = status == wanted && (was.as_deref() != Some(wanted) || first_backup_failed) && is_known;
         let subject = format!("{}of{}", now.quorum.as_ref().map_or(0, |quorum| quorum.healthy), now.voters);
         is_new.then_some(NewEvent { warning, reason, subject, note: message })
     });
@@ -346,5 +349,17 @@ mod tests {
         let restored = QuorateClusterStatus { voters: 0, ..status("False", "False") };
         assert_eq!(reasons(Some(&restored), &bad), [""; 0], "its first pod is not there yet");
         assert_eq!(reasons(Some(&bad), &good), ["Ready"]);
+    }
+
+    #[test]
+    fn a_failed_first_backup_is_reported_once() {
+        let status = |reason: &str| {
+            let condition = serde_json::json!({"type": "BackupHealthy", "status": "False", "reason": reason, "message": "", "lastTransitionTime": "2026-01-01T00:00:00Z"});
+            QuorateClusterStatus { conditions: vec![serde_json::from_value(condition).unwrap()], ..Default::default() }
+        };
+        let (waiting, failed) = (status("NoBackup"), status("PlaceRefuses"));
+        assert_eq!(of_transitions(Some(&waiting), &failed)[0].reason, "BackupUnhealthy");
+        assert!(of_transitions(Some(&failed), &failed).is_empty());
+        assert!(of_transitions(Some(&waiting), &waiting).is_empty());
     }
 }

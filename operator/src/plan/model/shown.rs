@@ -105,6 +105,23 @@ fn terminating_pvc_is_the_headline_and_the_removal_of_its_member_degrades_the_cl
 }
 
 #[test]
+fn a_cluster_is_degraded_until_the_replacement_of_a_member_votes() {
+    let mut status = shown(&whole(3), 1, None);
+    let is_degraded = |status: &QuorateClusterStatus| {
+        status.conditions.iter().any(|one| one.type_ == "Degraded" && one.status == "True")
+    };
+    let mut joining = Vec::new();
+    for world in editing::way(whole(3).with_claim_deleted(Claim::Data, 1)) {
+        status = shown(&world, 1, Some(&status));
+        if status.voters < 3 && status.operation.as_ref().is_some_and(|operation| operation.kind == "ScaleOut") {
+            joining.push(is_degraded(&status));
+        }
+    }
+    assert!(!joining.is_empty() && !joining.contains(&false), "{joining:?}");
+    assert!(!is_degraded(&status));
+}
+
+#[test]
 fn update_that_cannot_run_is_never_called_current_and_fails_in_the_end() {
     for size in [1, 3] {
         let world = whole(size);
