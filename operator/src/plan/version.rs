@@ -69,7 +69,7 @@ pub(super) fn unreadable(context: Context<'_>, record: &Record, version: &str) -
     let oldest = oldest(context.observed, context.facts, record)?;
     (oldest > wanted && !is_removed(Guard::Readable)).then(|| {
         format!(
-            "version {version} cannot read the members' disks, because they use features of {oldest}: set spec.version to a version of {oldest} or later. \"Go back to the version before\" in docs/operations.md prepares the disks for an earlier one"
+            "version {version} cannot read the members' disks, because they use features of {oldest}: set spec.version to a version of {oldest} or later. \"Downgrade\" in docs/operations.md prepares the disks for an earlier one"
         )
     })
 }
