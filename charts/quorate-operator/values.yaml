@@ -1,42 +1,42 @@
-# Replicas of the operator: one leads, the others wait for its lease.
+# Number of operator replicas. One is the leader, and the others stand by.
 replicas: 2
 image:
   repository: quorate-operator
-  # The chart's appVersion when empty.
+  # Image tag. Defaults to the chart's appVersion.
   tag: ""
-  # Such as sha256:…; it decides which image is used, whatever the tag says.
+  # Image digest, such as sha256:…. Takes precedence over the tag.
   digest: ""
   pullPolicy: IfNotPresent
   pullSecrets: []
-# Name of the objects, in the place of that of the release. Two releases of one name, in two namespaces, need it: some objects are in none.
+# Name of the chart's objects. Defaults to the release name. Required for same-named releases in two namespaces, because some objects are cluster-scoped.
 fullnameOverride: ""
 # Labels of every object of the chart.
 commonLabels: {}
 crds:
-  # Install and upgrade the CRDs with the chart; they stay when the chart is removed.
+  # Installs and upgrades the CRDs with the chart. They are kept on uninstall.
   install: true
 monitoring:
-  # Lets Prometheus scrape members and operator and load the alerts, if the Prometheus Operator is installed, and adds the dashboard to Grafana.
+  # Installs the Grafana dashboard and, if the Prometheus Operator is installed, the alerts and scrape targets.
   enabled: false
-  # Labels by which your Prometheus selects such objects, such as {release: kube-prometheus-stack}.
+  # Labels by which your Prometheus selects monitors and rules, such as {release: kube-prometheus-stack}.
   labels: {}
-  # With ServiceMonitors instead of PodMonitors, for a Prometheus that selects only these.
+  # Uses ServiceMonitors instead of PodMonitors.
   serviceMonitors: false
-# Namespaces that are watched; all when empty. With names, the rights are bound in these namespaces only.
+# Restricts the operator and its RBAC permissions to these namespaces. Defaults to all namespaces.
 watchNamespaces: []
 rbac:
-  # Let who may view or edit a namespace view or edit its clusters: adds to Kubernetes' own roles view, edit and admin.
+  # Adds Quorate's resources to the built-in roles view, edit and admin.
   aggregate: true
 serviceAccount:
   create: true
-  # That of the other objects when empty.
+  # Name of the ServiceAccount. Defaults to the name of the chart's other objects.
   name: ""
   annotations: {}
-# DNS domain of the Kubernetes cluster, for the names in certificates. The operator finds it out when empty.
+# DNS domain of the Kubernetes cluster, for the names in certificates. Detected by default.
 clusterDomain: ""
-# Level, or a list of target=level.
+# A log level, or a list of target=level.
 logLevel: info
-# Further environment of the operator, as in a container's env and envFrom. `quorate-operator --help` lists the variables.
+# Additional env and envFrom entries of the operator. `quorate-operator --help` lists the variables.
 extraEnv: []
 extraEnvFrom: []
 resources:
@@ -46,13 +46,13 @@ podLabels: {}
 podAnnotations: {}
 priorityClassName: ""
 nodeSelector: {}
-# Beside those of lost nodes, which replicas leave after 30 s.
+# Added to the tolerations that evict replicas from a failed node after 30 s.
 tolerations: []
 affinity: {}
-# Without any, the replicas prefer different nodes.
+# Topology spread constraints. By default, replicas prefer different nodes.
 topologySpreadConstraints: []
 podSecurityContext:
-  # The user is that of the image, or the one that OpenShift chooses.
+  # Runs as the image's user, or as the user that OpenShift assigns.
   runAsNonRoot: true
   seccompProfile: {type: RuntimeDefault}
 securityContext:
