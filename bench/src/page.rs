@@ -20,7 +20,7 @@ const MIB: f64 = 1_048_576.0;
 
 /// Stands above the table of the floor.
 const FLOOR: &str = "\
-### The floor
+### Baseline server
 
 The floor is a third server in the same rounds (`--floor`). It does only what any store must do that is made of Quorate's parts: it speaks HTTP/2 by the same
 library, syncs each batch of writes on a majority, and writes the three rows of a change to RocksDB. It has no elections, checks, metrics or leases, and
@@ -247,7 +247,7 @@ and with `--output docs/performance.md` replaces it here. With `--output FILE.js
 
 Each ratio is Quorate's figure over the other server's in the same round: the median, with the least and the most in brackets. For op/s more is better, for
 all others less is. In the pictures the thin line goes from the least to the most; a bar is grey if Quorate was better in some rounds and worse in others.
-Servers, loader and other programs share the processors, so CPU per operation says more than throughput does. [store/README.md](../store/README.md#what-a-request-costs)
+Servers, loader and other programs share the processors, so CPU per operation says more than throughput does. [Request costs](design/costs.md)
 says what Quorate does beyond the floor, which `--floor` measures.
 
 {sections}## {AFTER_RESULTS}
@@ -266,7 +266,7 @@ says what Quorate does beyond the floor, which `--floor` measures.
 - Clients ask for random ones of these keys over at most {connections} connections, each when it has the answer to its last request. They use all members in turn, beginning with the leader. Every answer is checked. A request that is refused as one of too many, or as unavailable, is sent again after 10 ms.
 - `50 % load` is half of the rate that etcd answers to 256 clients. Then requests are sent when they are due, whether or not others were answered, and latency counts from that time.
 - `put` overwrites a key, and `txn-put` does it in a transaction; `get` is linearizable, and `get-serializable` is served by the member alone; `get-beside-lists` is `get` while one more client reads lists; `keep-alive` renews a lease on an open stream, and `keep-alive-many` {LEASES} leases in turn, each client {BATCH} at a time.
-- `list` reads {list} keys, `page` {page} with the number of all behind them, `page-pinned` the same at an earlier revision, `keys-only` all without their values, and `count` counts them (from some million keys on, Quorate's [index for counts](../store/README.md#counts) is still being built when the window begins); `1 GB` is a million keys of 1 KiB. `list-deleted` lists all keys after they were created and deleted {DELETIONS} times.
+- `list` reads {list} keys, `page` {page} with the number of all behind them, `page-pinned` the same at an earlier revision, `keys-only` all without their values, and `count` counts them (from some million keys on, Quorate's [index for counts](design/mvcc.md#counts) is still being built when the window begins); `1 GB` is a million keys of 1 KiB. `list-deleted` lists all keys after they were created and deleted {DELETIONS} times.
 - `churn` deletes 100 keys, creates 100 others and lists these in one transaction.
 - `watch` puts a key when the last event has come to all streams, `watch-one-stream` when it has come to all watches; an operation is an event, and its latency counts from the put.
 - `expiry` lets leases end within one second, each with a key; an operation is a lease, and its latency is the time from its end until a watcher hears that the key is deleted.

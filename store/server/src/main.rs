@@ -33,7 +33,7 @@ fn main() -> ExitCode {
         return backup::command(arguments);
     }
     // The kernel zeroes a huge page when it is first touched, and the thread that serves everybody waits: 7 ms in a virtual machine whose
-    // memory its host has yet to find (`store/README.md`, "Memory"). The allocator asks for such pages.
+    // memory its host has yet to find (`docs/design/memory.md`, "Allocator and scheduler"). The allocator asks for such pages.
     let small_pages = nix::sys::prctl::set_thp_disable(true);
     let limits_native_memory = native::limit();
     // Before there are threads, which inherit it.

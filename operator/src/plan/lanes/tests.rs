@@ -13,7 +13,7 @@ use crate::tls::{LeafKind, SecretKind};
 
 /// The table as the architecture page prints it.
 fn printed() -> String {
-    let mut text = "| Lane | Concern | It sees to | It gives way to |\n| --- | --- | --- | --- |\n".to_owned();
+    let mut text = "| Lane | Concern | Responsibility | Yields to |\n| --- | --- | --- | --- |\n".to_owned();
     for Row { concern, lane, what, gives_way_to, .. } in &TABLE {
         let others: Vec<String> = gives_way_to.iter().map(|other| format!("{other:?}")).collect();
         text.push_str(&format!("| {lane:?} | {concern:?} | {what} | {} |\n", others.join(", ")));

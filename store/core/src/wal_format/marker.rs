@@ -1,4 +1,4 @@
-//! The marker of a snapshot. As soon as it is synced, the snapshot counts and is installed, also after a crash (`store/README.md`,
+//! The marker of a snapshot. As soon as it is synced, the snapshot counts and is installed, also after a crash (`docs/design/wal.md`,
 //! "Snapshots").
 
 use super::record::{number_at, u32_at, u64_at};

@@ -1,5 +1,5 @@
 //! The format of the write-ahead log: encoding, decoding, and the scan at a start. It does no I/O, so that server and simulator run the
-//! same code. Design: `store/README.md`, "WAL".
+//! same code. Design: `docs/design/wal.md`, "WAL".
 //!
 //! The log is a chain of *segments* (files). A segment starts with a preamble (magic, format version) and a segment record; then
 //! come *groups*, each what went to disk in one write and one sync. A group is a group record followed by its entry records, and

@@ -1,5 +1,5 @@
 //! The ordered store on RocksDB. Its own log is off: the raft log is the write-ahead log, and all families are flushed atomically, so
-//! that after a crash they stand at one point of it. Design: `store/README.md`, "MVCC on RocksDB".
+//! that after a crash they stand at one point of it. Design: `docs/design/mvcc.md`, "MVCC on RocksDB".
 //!
 //! Invariant: every family holds the same applied row (`APPLIED_KEY`), in memory and on disk; opening asserts it.
 

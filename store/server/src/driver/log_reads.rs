@@ -17,7 +17,7 @@ use crate::wal::{RaftReader, WalReader};
 const GAIN: u32 = 2;
 
 /// The log is read at this fraction of the rate at which snapshots are sent. Each entry passes the leader's own threads (read, encode,
-/// send, acknowledge), so one byte of the log slows clients down as much as several bytes of a snapshot's files. `store/README.md` has the
+/// send, acknowledge), so one byte of the log slows clients down as much as several bytes of a snapshot's files. `docs/design/wal.md` has the
 /// figures.
 const PART_OF_RATE: u64 = 4;
 

@@ -1,5 +1,5 @@
 //! The leases of this member: the storage thread tells of grants and revocations, the driver of leadership, a leader's task proposes what
-//! expires, and renewals are answered from memory once leadership is confirmed (`store/README.md`, "Leases"). The times themselves are kept by
+//! expires, and renewals are answered from memory once leadership is confirmed (`docs/design/services.md`, "Leases"). The times themselves are kept by
 //! `quorate_core::lease`.
 //!
 //! Invariant: nothing is renewed or proposed without a confirmation of leadership, in the very term of this lessor, that began

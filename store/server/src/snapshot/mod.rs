@@ -1,5 +1,5 @@
 //! Whole-state catch-up: a checkpoint of one member's database travels as files and replaces another's. Design:
-//! `store/README.md`, "Snapshots".
+//! `docs/design/wal.md`, "Snapshots".
 //!
 //! The sender: `Outgoing::build`, then `Outgoing::chunks`. The receiver: `Incoming::begin`, `write` for each chunk, `finish`
 //! (verified and synced) → raft steps the snapshot → a synced group of the log with `Received::marker` → `Received::install`

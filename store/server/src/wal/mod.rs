@@ -1,4 +1,4 @@
-//! The write-ahead log on disk: group commit into preallocated, recycled segments. Design: `store/README.md`, "WAL"; the format is in
+//! The write-ahead log on disk: group commit into preallocated, recycled segments. Design: `docs/design/wal.md`, "WAL"; the format is in
 //! `quorate_core::wal_format`.
 //!
 //! One thread owns the `Wal`. Any thread can read entries through a `WalReader`. The callers decide what is written, and when.

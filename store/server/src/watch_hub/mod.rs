@@ -1,5 +1,5 @@
 //! The watches of this member: the ring of recent events, the index of watched keys, and a task for each client stream
-//! (`store/README.md`, "Watch"). What decides, from publishing to the order of messages, is `quorate_core::watch`.
+//! (`docs/design/services.md`, "Watch"). What decides, from publishing to the order of messages, is `quorate_core::watch`.
 //!
 //! The storage thread publishes. If that is quick, it also finds the streams that want an event and wakes them; else a dispatcher task does. Each
 //! stream's task takes what it wants out of the ring, as fast as its client reads. A stream that falls out of the ring reads the log.
