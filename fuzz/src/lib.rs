@@ -1,6 +1,5 @@
-//! Fuzz targets: one function for each decoder of bytes that come from a disk, a peer or a person. A function gets any bytes and
-//! panics when the decoder breaks a promise: it never panics, never believes a length that it has not checked, and what it accepts
-//! it encodes to bytes that mean the same.
+//! Fuzz targets for network input, stored formats and configuration. Not every parser has one: see `docs/correctness.md`, "Fuzzing".
+//! Each target passes arbitrary bytes to a decoder, which must not panic or trust an unchecked length. Accepted input must round-trip.
 //!
 //! `make fuzz` runs them under libFuzzer; `tests/targets.rs` runs them over their seeds and a fixed set of mutations.
 

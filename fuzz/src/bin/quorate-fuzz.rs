@@ -16,7 +16,7 @@ const INPUT_SECONDS_MAX: u32 = 10;
 const INPUT_BYTES_MAX: u32 = 8192;
 
 #[derive(Parser)]
-#[command(name = "quorate-fuzz", about = "Fuzzes every decoder and ends with a table of runs and findings")]
+#[command(name = "quorate-fuzz", about = "Runs the fuzz targets and prints a table of runs and findings")]
 struct Arguments {
     /// The fuzzer itself, built with the feature `libfuzzer`
     #[arg(long)]

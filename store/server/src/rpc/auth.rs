@@ -1,5 +1,5 @@
-//! Auth: users, roles, and the tokens with which users call (`etcd-surface` 2.11). Changes are replicated; questions are answered from the
-//! users and roles that this member applied, after it has caught up with what was acknowledged anywhere.
+//! etcd's Auth service: users, roles and tokens. Changes are replicated. Queries read this member's applied state, after it has caught up
+//! with all acknowledged writes.
 
 use quorate_api::Error;
 use quorate_api::authpb as pb_auth;
