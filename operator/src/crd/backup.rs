@@ -1,4 +1,4 @@
-//! `QuorateBackup`: one backup of a cluster. `spec.backup` of a cluster says where they go by default, and when they are made.
+//! `QuorateBackup`, and `spec.backup` of a cluster with the default destination and schedule.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use kube::{CustomResource, KubeSchema};
@@ -9,7 +9,7 @@ use super::destination::DestinationSpec;
 use super::schema::rules;
 use super::verification::VerificationSpec;
 
-/// What is backed up, and where to.
+/// The cluster to back up, and the destination. Immutable.
 #[derive(CustomResource, KubeSchema, Serialize, Deserialize, Clone, Debug, PartialEq)]
 #[kube(
     group = "quorate.io",
@@ -17,7 +17,7 @@ use super::verification::VerificationSpec;
     kind = "QuorateBackup",
     namespaced,
     cel,
-    doc = "A backup of a QuorateCluster. It is complete when it was restored and has the hash of the cluster. Deleting this object leaves what is stored.",
+    doc = "A backup of a QuorateCluster, verified by a test restore by default. Deleting this object does not delete the stored backup.",
     derive = "PartialEq",
     shortname = "qb",
     category = "quorate",
@@ -39,40 +39,39 @@ use super::verification::VerificationSpec;
 )]
 #[serde(rename_all = "camelCase")]
 pub struct QuorateBackupSpec {
-    /// Name of the QuorateCluster, which is in the same namespace.
+    /// Name of the QuorateCluster, in the same namespace.
     #[schemars(length(min = 1, max = 40))]
     pub cluster: String,
-    /// Where it is stored; where spec.backup of the cluster says when absent.
+    /// Destination of the backup. Defaults to the cluster's spec.backup.destination.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub destination: Option<DestinationSpec>,
-    /// Which earlier backups stay after it was made; all when absent.
+    /// Retention policy applied to the cluster's earlier backups in the destination. By default, all backups are kept.
     #[serde(default)]
     pub retention: RetentionSpec,
-    /// Whether a snapshot in etcd's own format is stored beside it. It is not encrypted.
+    /// Also stores a snapshot in etcd's format. Cannot be combined with encryption. Defaults to false.
     #[serde(default)]
     pub etcd_snapshot: bool,
-    /// Where the backup is restored for verification. Defaults to the setting of its schedule, or else of the cluster.
+    /// Verification of the backup by a test restore. Defaults to the setting of its schedule, or else of the cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub verification: Option<VerificationSpec>,
-    /// Set by the operator: the QuorateBackupSchedule that it was made for, or spec.backup for the schedule of the cluster.
+    /// Name of the QuorateBackupSchedule that created the backup, or spec.backup for the cluster's own schedule. Set by the operator.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 40))]
     pub schedule: Option<String>,
-    /// Set by the operator: the time of the schedule, or that at which a missed one was made up for.
+    /// Scheduled time of the backup, or the time at which a missed run was caught up. Set by the operator.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub scheduled_at: Option<Time>,
 }
 
-/// Which backups stay. One stays if one of the two rules keeps it; without any rule all do. The newest good one and the newest verified one
-/// always stay.
+/// A retention policy. A backup is kept if either rule matches it, or if no rule is set.
 #[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, PartialEq, Eq, Default)]
 #[serde(rename_all = "camelCase", default)]
 pub struct RetentionSpec {
-    /// How many of the newest good ones stay.
+    /// Number of most recent successful backups to keep. From 1 to 10000.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("x-kubernetes-validations" = rules(&[("self >= 1 && self <= 10000", "retention.keepLast must be from 1 to 10000")])))]
     pub keep_last: Option<i64>,
-    /// For how many days they stay.
+    /// Number of days to keep each backup. From 1 to 36500.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("x-kubernetes-validations" = rules(&[("self >= 1 && self <= 36500", "retention.keepDays must be from 1 to 36500")])))]
     pub keep_days: Option<i64>,
@@ -85,35 +84,36 @@ pub struct RetentionSpec {
 ])))]
 #[serde(rename_all = "camelCase")]
 pub struct ClusterBackupSpec {
-    /// Where they are stored.
+    /// Destination of the backups: exactly one of s3, gcs, azure and volumeClaim. Each cluster needs a separate prefix or PVC.
     pub destination: DestinationSpec,
-    /// When they are made, in cron's five fields (minute, hour, day of the month, month, day of the week), such as 0 */6 * * *, or as a macro such as @daily; only when
-    /// somebody creates a QuorateBackup if absent.
+    /// Backup schedule, as a five-field cron expression such as `0 */6 * * *` or a macro such as @daily. By default, no backups are
+    /// scheduled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 128))]
     #[schemars(extend("x-kubernetes-validations" = schedule_rules()))]
     pub schedule: Option<String>,
-    /// Time zone of the schedule, by its name in the IANA database such as Europe/Berlin.
+    /// IANA time zone of the schedule, such as Europe/Berlin. Defaults to Etc/UTC.
     #[serde(default = "time_zone")]
     #[schemars(length(min = 1, max = 64))]
     pub time_zone: String,
-    /// Whether every change in between is stored within ten seconds, too: no more than those are lost with all disks, and a restore goes to any
-    /// moment. It begins after the first backup, in a pod of its own.
+    /// Enables continuous backup and point-in-time recovery, starting after the first backup. The RPO is normally ten seconds, and grows if
+    /// the destination is slow or unavailable; status.continuousBackup.behindSeconds shows the current lag. Defaults to true.
     #[serde(default = "continuous")]
     pub continuous: bool,
-    /// Where each backup is restored for verification. Defaults to an emptyDir.
+    /// Verification of each backup by a test restore. By default, backups are restored into an emptyDir.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub verification: Option<VerificationSpec>,
-    /// Which ones stay.
+    /// Retention policy. A backup is kept if either rule matches it. The newest successful and the newest verified backup are always kept.
+    /// By default, all backups are kept.
     #[serde(default)]
     pub retention: RetentionSpec,
-    /// Whether a snapshot in etcd's own format is stored beside each of them. It is not encrypted.
+    /// Also stores a snapshot in etcd's format. Cannot be combined with encryption. Defaults to false.
     #[serde(default)]
     pub etcd_snapshot: bool,
-    /// Whether members are updated to another version only after a backup.
+    /// Delays a version change until a backup has succeeded. Defaults to false.
     #[serde(default)]
     pub before_update: bool,
-    /// Whether a cluster that is to be hibernated serves until there is a backup.
+    /// Delays hibernation until a backup has succeeded. Defaults to false.
     #[serde(default)]
     pub before_hibernation: bool,
 }
@@ -133,54 +133,55 @@ pub(super) fn schedule_rules() -> serde_json::Value {
     )])
 }
 
-/// What came of a backup. It is also the operator's only record of it.
+/// Progress and result of the backup. The operator keeps no other record of them.
 #[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, PartialEq, Default)]
 #[serde(rename_all = "camelCase", default)]
 pub struct QuorateBackupStatus {
     pub phase: BackupPhase,
-    /// Why it is in this phase, in one word.
+    /// Machine-readable reason for the phase.
     pub reason: String,
-    /// The reason in a sentence, and what helps.
+    /// Human-readable explanation of the reason, with the remedy.
     pub message: String,
-    /// Where it is stored.
+    /// Destination in which the backup is stored.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub place: Option<String>,
-    /// Its name there, by which it is restored.
+    /// Name of the backup in the destination. To restore it, use this name in spec.bootstrap.backup.name.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
-    /// The cluster as the backups know it: its id, and what tells it from others with the same id.
+    /// Name of the cluster's archive in the destination. It distinguishes clusters that have the same cluster ID.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub archive: Option<String>,
-    /// When the cluster was in this state.
+    /// Time of the cluster state that the backup contains.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub time: Option<Time>,
-    /// The newest revision in it.
+    /// Latest revision in the backup.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub revision: Option<i64>,
-    /// Keys in it.
+    /// Number of keys in the backup.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub keys: Option<i64>,
-    /// Size of its rows.
+    /// Size of the backed-up rows, in bytes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub bytes: Option<i64>,
-    /// HashKV of the cluster at that revision, which the restored one had, too.
+    /// HashKV of the cluster at the backup's revision. Verification compares the restored data with it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hash: Option<i64>,
-    /// How long it took to restore it.
+    /// Duration of the test restore, in seconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restore_seconds: Option<i64>,
+    /// Time at which the backup started.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub started_at: Option<Time>,
-    /// When it was complete, or had failed.
+    /// Time at which the backup completed or failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub finished_at: Option<Time>,
-    /// Complete, Failed or Deleted, after its end. Before that, PodBlocked while its pod cannot run.
+    /// Conditions of the backup: PodBlocked while its pod cannot run, and Complete, Failed or Deleted once it has finished.
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["type"]))]
     pub conditions: Vec<Condition>,
 }
 
-/// How far a backup is. While it is Running, a member sends its state to the destination; while it is Verifying, this is restored. It is
-/// Deleted when a later backup was made whose retention did not keep it, or when it is missing from the destination.
+/// Phase of the backup. Running: the data is being uploaded. Verifying: a test restore is in progress. Deleted: the backup was removed by
+/// retention, or is missing from the destination.
 #[derive(JsonSchema, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq, Hash, Default)]
 pub enum BackupPhase {
     #[default]
@@ -193,12 +194,12 @@ pub enum BackupPhase {
 }
 
 impl BackupPhase {
-    /// Whether nothing more happens.
+    /// Whether the backup has finished.
     pub fn is_over(self) -> bool {
         matches!(self, Self::Complete | Self::Failed | Self::Deleted)
     }
 
-    /// The word of the API.
+    /// The name used in the API.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Waiting => "Waiting",

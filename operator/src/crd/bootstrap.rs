@@ -1,4 +1,4 @@
-//! `spec.bootstrap`: what a cluster begins with.
+//! `spec.bootstrap`: the initial data of a cluster.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use schemars::JsonSchema;
@@ -7,40 +7,40 @@ use serde::{Deserialize, Serialize};
 use super::destination::DestinationSpec;
 use super::schema::rules;
 
-/// The state that the first member begins with. It counts until the cluster is founded, and never for disks that hold data.
+/// The initial data of a new cluster. Ignored after bootstrap, and never overwrites existing data.
 #[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, PartialEq, Default)]
 #[schemars(extend("x-kubernetes-validations" = rules(&[
     ("has(self.backup) != has(self.etcdSnapshot)", "bootstrap must hold exactly one of backup and etcdSnapshot"),
 ])))]
 #[serde(rename_all = "camelCase", default)]
 pub struct BootstrapSpec {
-    /// A backup of a Quorate cluster.
+    /// Restores a Quorate backup. Set at most one of name, time and revision. By default, the newest state is restored.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backup: Option<BackupSourceSpec>,
-    /// A snapshot that `etcdctl snapshot save` has written, also of an etcd.
+    /// Restores a file written by `etcdctl snapshot save`, from etcd or Quorate.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub etcd_snapshot: Option<SnapshotSourceSpec>,
 }
 
-/// Which backup: the newest state that can be restored unless a name, a time or a revision is given.
+/// The backup to restore. Defaults to the newest state.
 #[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, PartialEq, Default)]
 #[schemars(extend("x-kubernetes-validations" = rules(&[
     ("[has(self.name), has(self.time), has(self.revision)].exists_one(one, one) || !(has(self.name) || has(self.time) || has(self.revision))", "bootstrap.backup must hold at most one of name, time and revision"),
 ])))]
 #[serde(rename_all = "camelCase", default)]
 pub struct BackupSourceSpec {
-    /// Where it is stored; where spec.backup of this cluster says when absent.
+    /// Destination that holds the backups. Defaults to spec.backup.destination.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub destination: Option<DestinationSpec>,
-    /// Its name there. That is not the name of its QuorateBackup, which has it in status.name.
+    /// Name of the backup in the destination, such as 20261224T020000Z-r91. This is a QuorateBackup's status.name, not its metadata.name.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 64))]
     #[schemars(extend("x-kubernetes-validations" = rules(&[("self.matches('^[0-9]{8}T[0-9]{6}Z-r[0-9]+$')", "bootstrap.backup.name must be the name under which it is stored, such as 20261224T020000Z-r91, and not that of its QuorateBackup; kubectl get qb shows both")])))]
     pub name: Option<String>,
-    /// What there was at this time.
+    /// Target time for point-in-time recovery, in RFC 3339 format.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub time: Option<Time>,
-    /// What there was at this revision.
+    /// Target revision. Restores the state just before the next revision was committed.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("x-kubernetes-validations" = rules(&[("self >= 1", "bootstrap.backup.revision must be 1 or more")])))]
     pub revision: Option<i64>,
@@ -53,14 +53,14 @@ pub struct BackupSourceSpec {
     pub allow_incomplete: Option<bool>,
 }
 
-/// Where a snapshot is.
+/// The location of an etcd snapshot.
 #[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, PartialEq)]
 #[serde(rename_all = "camelCase")]
 pub struct SnapshotSourceSpec {
-    /// The bucket, container or claim that it is in; that of spec.backup when absent.
+    /// Bucket, container or PVC that holds the snapshot. Defaults to spec.backup.destination.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub destination: Option<DestinationSpec>,
-    /// Its path there, behind the prefix, such as etcd/snapshot.db.
+    /// Path of the snapshot under the destination's prefix, such as etcd/snapshot.db.
     #[schemars(length(min = 1, max = 512))]
     #[schemars(extend("x-kubernetes-validations" = rules(&[("self.matches('^[A-Za-z0-9._=-]+(/[A-Za-z0-9._=-]+)*$') && !self.contains('..')", "bootstrap.etcdSnapshot.path must be the path of a file, such as etcd/snapshot.db")])))]
     pub path: String,

@@ -20,7 +20,7 @@ use super::storage::StorageSpec;
 use super::tls::TlsSpec;
 use super::update::UpdateSpec;
 
-/// What a Quorate cluster shall be.
+/// Desired state of the cluster.
 #[derive(CustomResource, KubeSchema, Serialize, Deserialize, Clone, Debug, PartialEq)]
 #[kube(
     group = "quorate.io",
@@ -28,7 +28,7 @@ use super::update::UpdateSpec;
     kind = "QuorateCluster",
     namespaced,
     cel,
-    doc = "A replicated key-value store that speaks etcd's protocol, run and repaired by the operator.",
+    doc = "An etcd-compatible replicated key-value store, managed by the Quorate operator.",
     derive = "PartialEq",
     shortname = "qc",
     category = "quorate",
@@ -60,65 +60,68 @@ use super::update::UpdateSpec;
 )]
 #[serde(rename_all = "camelCase")]
 pub struct QuorateClusterSpec {
-    /// Voting members: 1, 3, 5, 7 or 9.
+    /// Number of voting members: 1, 3, 5, 7 or 9. Defaults to 3.
     #[serde(default = "default_replicas")]
     #[x_kube(validation = Rule::new("self in [1, 3, 5, 7, 9]")
         .message("replicas must be 1, 3, 5, 7 or 9: an even number adds no fault tolerance, and more members only slow down writes. To stop all pods, set hibernated: true"))]
     pub replicas: i32,
 
-    /// Version of Quorate (not of etcd), a semantic version without a leading v; the tag of the image.
+    /// Version of Quorate (not of etcd), as a semantic version without a leading v. Also the image tag. Changing it starts a rolling
+    /// update; status.versions lists the allowed minor versions.
     #[schemars(length(min = 5, max = 64))]
     #[schemars(extend("x-kubernetes-validations" = version_rules()))]
     pub version: String,
 
-    /// Where the server's image comes from.
+    /// Container image of the members.
     #[serde(default)]
     pub image: ImageSpec,
 
-    /// The volume of each member.
+    /// Persistent volumes of the members.
     pub storage: StorageSpec,
 
-    /// Timing of the consensus protocol.
+    /// Raft timers and log retention.
     #[serde(default)]
     pub raft: RaftSpec,
 
-    /// What one request and the whole store may hold.
+    /// Storage quota and request limits. Changes apply without a restart.
     #[serde(default)]
     pub limits: LimitsSpec,
 
-    /// Encryption and certificates of clients and peers.
+    /// TLS for client and peer connections. Defaults to mTLS for both, with certificates issued by the operator.
     #[serde(default)]
     pub tls: TlsSpec,
 
-    /// What is passed on to the pods.
+    /// Settings of the members' pods. Changing them starts a rolling update.
     #[serde(default)]
     pub pods: PodsSpec,
 
-    /// Where backups are stored, and when they are made; none are when absent.
+    /// Scheduled and continuous backups. Disabled by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup: Option<ClusterBackupSpec>,
 
-    /// What the cluster begins with; it begins empty when absent.
+    /// Restores a new cluster from exactly one of backup and etcdSnapshot. Ignored after bootstrap, and never overwrites existing data. By
+    /// default, the cluster starts empty.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bootstrap: Option<BootstrapSpec>,
 
-    /// How members are updated.
+    /// Settings of rolling updates and version upgrades.
     #[serde(default)]
     pub update: UpdateSpec,
 
-    /// What is done for members that do not return by themselves.
+    /// Automatic replacement of members whose node was deleted.
     #[serde(default)]
     pub repair: RepairSpec,
 
-    /// What is done to healthy members, and when.
+    /// Defragmentation, history compaction and maintenance windows.
     #[serde(default)]
     pub maintenance: MaintenanceSpec,
 
-    /// Whether the API server refuses to delete this object, as long as this is true. The condition DeletionProtected says whether it does.
+    /// Makes the API server reject deletion of the QuorateCluster. The condition DeletionProtected shows whether the protection is
+    /// enforced. Defaults to false.
     #[serde(default)]
     pub deletion_protection: bool,
 
-    /// Whether the cluster has no pods and serves nobody. Its volumes stay, and it serves again with all its data when this is false.
+    /// Stops all pods and keeps their volumes. The cluster resumes with all its data when this is set to false. Defaults to false.
     #[serde(default)]
     pub hibernated: bool,
 }
@@ -140,20 +143,20 @@ fn default_replicas() -> i32 {
     3
 }
 
-/// Image of the server; its tag is always `spec.version`, and a digest pins what the tag stands for.
+/// The server image. Its tag is always `spec.version`.
 #[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, PartialEq)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ImageSpec {
-    /// Repository without a tag.
+    /// Image repository, without a tag or digest. The tag is spec.version. Defaults to quorate.
     #[schemars(length(min = 1, max = 255))]
     #[schemars(extend("x-kubernetes-validations" = rules(&[("!self.matches('(@|:[^/]*$)')", "image.repository must not hold a tag or a digest: the tag is spec.version")])))]
     pub repository: String,
-    /// Digest that the image must have; any image with the tag when absent.
+    /// Digest that pins the image, as sha256: and 64 hex digits. It must belong to spec.version. By default, the tag selects the image.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 71, max = 71))]
     #[schemars(extend("x-kubernetes-validations" = rules(&[("self.matches('^sha256:[0-9a-f]{64}$')", "image.digest must be sha256: and 64 lower-case hex digits")])))]
     pub digest: Option<String>,
-    /// When the kubelet pulls it.
+    /// Image pull policy. Defaults to IfNotPresent.
     pub pull_policy: PullPolicy,
     /// Secrets with registry credentials, each as `name: NAME` (as in a pod's imagePullSecrets) or as a plain name.
     #[serde(deserialize_with = "spelling::names")]
@@ -172,7 +175,7 @@ impl Default for ImageSpec {
     }
 }
 
-/// When the kubelet pulls the image.
+/// An image pull policy.
 #[derive(JsonSchema, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PullPolicy {
     Always,
@@ -195,17 +198,18 @@ impl PullPolicy {
 #[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, PartialEq)]
 #[serde(rename_all = "camelCase", default)]
 pub struct LimitsSpec {
-    /// Size of the store at which writes are refused with NOSPACE.
+    /// Storage quota for keys, values and uncompacted history. At the quota, the cluster raises NOSPACE and rejects writes. From 16Mi to
+    /// 100Gi. Defaults to 8Gi.
     #[serde(deserialize_with = "spelling::quantity")]
     #[schemars(with = "QuantityText")]
     #[schemars(extend("x-kubernetes-validations" = rules(&[("isQuantity(string(self)) && quantity(string(self)).compareTo(quantity('16Mi')) >= 0 && quantity(string(self)).compareTo(quantity('100Gi')) <= 0", "limits.quotaBytes must be a quantity from 16Mi to 100Gi, such as 8Gi")])))]
     pub quota_bytes: String,
-    /// Size of the largest request, in bytes or as a quantity such as 10Mi.
+    /// Maximum size of a request, in bytes or as a quantity such as 10Mi. From 64Ki to 64Mi. Defaults to 1572864 (1.5 MiB).
     #[serde(deserialize_with = "spelling::bytes")]
     #[schemars(with = "QuantityText")]
     #[schemars(extend("x-kubernetes-validations" = rules(&[("isQuantity(string(self)) && quantity(string(self)).compareTo(quantity('64Ki')) >= 0 && quantity(string(self)).compareTo(quantity('64Mi')) <= 0", "limits.maxRequestBytes must be from 65536 (64 KiB) to 67108864 (64 MiB)")])))]
     pub max_request_bytes: i64,
-    /// Most operations in one transaction.
+    /// Maximum number of operations in a transaction. From 1 to 10000. Defaults to 128.
     #[schemars(extend("x-kubernetes-validations" = rules(&[("self >= 1 && self <= 10000", "limits.maxTxnOps must be from 1 to 10000")])))]
     pub max_txn_ops: i64,
 }

@@ -1,4 +1,4 @@
-//! Where backups are kept, and what the pods run with that go there.
+//! Backup destinations, and the settings of the pods that use them.
 
 use std::collections::BTreeMap;
 
@@ -9,41 +9,41 @@ use serde::{Deserialize, Serialize};
 use super::pods::{QuantityText, ResourcesSpec};
 use super::schema::rules;
 
-/// One bucket, container or volume claim. Each cluster needs a prefix, or a claim, of its own.
+/// A bucket, container or PVC. Each cluster needs a separate prefix or PVC.
 #[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, PartialEq, Default)]
 #[schemars(extend("x-kubernetes-validations" = rules(&[
     ("[has(self.s3), has(self.gcs), has(self.azure), has(self.volumeClaim)].exists_one(one, one)", "destination must hold exactly one of s3, gcs, azure and volumeClaim"),
 ])))]
 #[serde(rename_all = "camelCase", default)]
 pub struct DestinationSpec {
-    /// A bucket of Amazon S3, or of another server with the same protocol.
+    /// An Amazon S3 or S3-compatible bucket.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub s3: Option<S3Spec>,
-    /// A bucket of Google Cloud Storage.
+    /// A Google Cloud Storage bucket.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub gcs: Option<GcsSpec>,
-    /// A container of Azure Blob Storage.
+    /// An Azure Blob Storage container.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub azure: Option<AzureSpec>,
-    /// A volume claim that exists.
+    /// An existing PVC in the cluster's namespace.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub volume_claim: Option<ClaimSpec>,
-    /// Name of a Secret whose keys are the variables with the credentials, such as AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. When absent,
-    /// the pods use what their service account or their node may do.
+    /// Name of a Secret whose keys become environment variables, such as AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. By default, the pods
+    /// use the workload identity of their service account or node.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub credentials_secret: Option<String>,
-    /// Name of a Secret whose key `key` encrypts the backups: 64 hexadecimal digits. Without them nobody can restore the backups, so keep a
-    /// copy outside of Kubernetes.
+    /// Name of a Secret whose entry `key` holds the encryption key, as 64 hex digits. Backups cannot be restored without this key, so keep
+    /// a copy outside Kubernetes. By default, backups are not encrypted.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub encryption_key_secret: Option<String>,
-    /// The pods that make, verify and restore backups.
+    /// Settings of the pods that create, verify and restore backups. The image, tolerations and node selector are those of the members.
     pub pods: JobPodsSpec,
 }
 
 impl DestinationSpec {
-    /// The URL of a bucket or container, without the server; `None` for a volume claim.
+    /// The URL of a bucket or container, without the endpoint; `None` for a PVC.
     pub fn url(&self) -> Option<String> {
         let (scheme, bucket, prefix) = match self {
             Self { s3: Some(s3), .. } => ("s3", &s3.bucket, &s3.prefix),
@@ -55,7 +55,7 @@ impl DestinationSpec {
         Some(format!("{scheme}://{bucket}{below}"))
     }
 
-    /// The place itself, in words. It stays the same when credentials or pods are changed.
+    /// A description of the location. It does not depend on credentials or pod settings.
     pub fn place(&self) -> String {
         let url = self.url().unwrap_or_default();
         match self {
@@ -70,12 +70,12 @@ impl DestinationSpec {
         }
     }
 
-    /// Whether backups here go on with those that were made there: in the same place, with the same key.
+    /// Whether both destinations have the same location and encryption key, and so hold the same series of backups.
     pub fn continues(&self, there: &Self) -> bool {
         self.place() == there.place() && self.encryption_key_secret == there.encryption_key_secret
     }
 
-    /// The Secret with the authority that signed the certificate of its server.
+    /// The Secret with the CA certificate of the endpoint.
     pub fn ca_secret(&self) -> Option<&String> {
         let s3 = self.s3.as_ref().and_then(|s3| s3.ca_secret.as_ref());
         let gcs = self.gcs.as_ref().and_then(|gcs| gcs.ca_secret.as_ref());
@@ -83,15 +83,15 @@ impl DestinationSpec {
     }
 }
 
-/// A bucket of S3.
+/// An S3 bucket.
 #[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, PartialEq)]
 #[serde(rename_all = "camelCase")]
 pub struct S3Spec {
-    /// Its name.
+    /// Name of the bucket.
     #[schemars(length(min = 1, max = 222))]
     #[schemars(extend("x-kubernetes-validations" = bucket_rules()))]
     pub bucket: String,
-    /// What the names of all objects begin with, such as team/main.
+    /// Prefix of all object names, such as team/main. Defaults to no prefix.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 512))]
     #[schemars(extend("x-kubernetes-validations" = prefix_rules()))]
@@ -100,42 +100,42 @@ pub struct S3Spec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 64))]
     pub region: Option<String>,
-    /// URL of the server, if it is not Amazon's.
+    /// URL of an S3-compatible server. Defaults to Amazon S3.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 512))]
     #[schemars(extend("x-kubernetes-validations" = server_rules("s3.endpoint must be the URL of a server, such as https://minio.storage.svc:9000")))]
     pub endpoint: Option<String>,
-    /// Name of a Secret whose key `ca.crt` has the authority that signed the server's certificate, if it is a private one.
+    /// Name of a Secret whose entry `ca.crt` holds a private CA for the endpoint. By default, only the system's CAs are trusted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub ca_secret: Option<String>,
 }
 
-/// A bucket of Google Cloud Storage.
+/// A Google Cloud Storage bucket.
 #[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, PartialEq)]
 #[serde(rename_all = "camelCase")]
 pub struct GcsSpec {
-    /// Its name.
+    /// Name of the bucket.
     #[schemars(length(min = 1, max = 222))]
     #[schemars(extend("x-kubernetes-validations" = bucket_rules()))]
     pub bucket: String,
-    /// What the names of all objects begin with, such as team/main.
+    /// Prefix of all object names, such as team/main. Defaults to no prefix.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 512))]
     #[schemars(extend("x-kubernetes-validations" = prefix_rules()))]
     pub prefix: Option<String>,
-    /// URL of the server, if it is not Google's.
+    /// URL of a compatible server. Defaults to Google Cloud Storage.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 512))]
     #[schemars(extend("x-kubernetes-validations" = server_rules("gcs.endpoint must be the URL of a server, such as http://fake-gcs-server.test.svc:4443")))]
     pub endpoint: Option<String>,
-    /// Name of a Secret whose key `ca.crt` has the authority that signed the server's certificate, if it is a private one.
+    /// Name of a Secret whose entry `ca.crt` holds a private CA for the endpoint. By default, only the system's CAs are trusted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub ca_secret: Option<String>,
 }
 
-/// A container of Azure Blob Storage.
+/// An Azure Blob Storage container.
 #[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, PartialEq)]
 #[serde(rename_all = "camelCase")]
 pub struct AzureSpec {
@@ -146,42 +146,42 @@ pub struct AzureSpec {
     #[schemars(length(min = 1, max = 222))]
     #[schemars(extend("x-kubernetes-validations" = bucket_rules()))]
     pub container: String,
-    /// What the names of all objects begin with, such as team/main.
+    /// Prefix of all object names, such as team/main. Defaults to no prefix.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 512))]
     #[schemars(extend("x-kubernetes-validations" = prefix_rules()))]
     pub prefix: Option<String>,
-    /// URL of the account's blobs, if they are not in Azure's public cloud.
+    /// Blob service URL of the storage account. Defaults to its URL in Azure's public cloud.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 512))]
     #[schemars(extend("x-kubernetes-validations" = rules(&[("self.matches('^https?://[^/]+(/[^/]+)?/?$')", "azure.endpoint must be the URL of the account's blobs, such as https://main.blob.core.chinacloudapi.cn")])))]
     pub endpoint: Option<String>,
-    /// Name of a Secret whose key `ca.crt` has the authority that signed the server's certificate, if it is a private one.
+    /// Name of a Secret whose entry `ca.crt` holds a private CA for the endpoint. By default, only the system's CAs are trusted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub ca_secret: Option<String>,
 }
 
-/// A volume claim.
+/// An existing PVC in the cluster's namespace.
 #[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, PartialEq)]
 #[serde(rename_all = "camelCase")]
 pub struct ClaimSpec {
-    /// Its name.
+    /// Name of the PVC.
     #[schemars(length(min = 1, max = 253))]
     pub name: String,
 }
 
-/// Settings of the pods that use a destination. Everything else is as with the members: image, tolerations and labels of nodes.
+/// Settings of the pods that use a destination.
 #[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, PartialEq)]
 #[serde(rename_all = "camelCase", default)]
 pub struct JobPodsSpec {
-    /// Requests and limits of the container.
+    /// Resource requests and limits. Defaults to requests of 100m CPU and 256Mi of memory, with a memory limit of 1Gi.
     pub resources: ResourcesSpec,
     /// Service account for workload identity, which applies unless credentialsSecret has keys for the bucket. Defaults to the namespace's default.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub service_account_name: Option<String>,
-    /// Labels besides the operator's own, such as azure.workload.identity/use.
+    /// Additional pod labels, such as azure.workload.identity/use.
     #[schemars(extend("maxProperties" = 32))]
     #[schemars(extend("x-kubernetes-validations" = rules(&[("self.all(key, !key.startsWith('quorate.io/') && !(key in ['app.kubernetes.io/managed-by', 'app.kubernetes.io/component']))", "destination.pods.labels must not begin with quorate.io/ or be app.kubernetes.io/managed-by or app.kubernetes.io/component, which the operator sets")])))]
     pub labels: BTreeMap<String, String>,
@@ -245,7 +245,7 @@ fn server_rules(message: &str) -> serde_json::Value {
     rules(&[("self.matches('^https?://[^/]+/?$')", message)])
 }
 
-/// A name that can be part of a URL.
+/// A bucket name that is safe in a URL.
 fn bucket_rules() -> serde_json::Value {
     rules(&[(
         "self.matches('^[A-Za-z0-9][A-Za-z0-9._-]*$')",
@@ -253,7 +253,7 @@ fn bucket_rules() -> serde_json::Value {
     )])
 }
 
-/// The same of a path.
+/// A prefix that is safe in a URL.
 fn prefix_rules() -> serde_json::Value {
     rules(&[(
         "self.matches('^/?[A-Za-z0-9._=-]+(/[A-Za-z0-9._=-]+)*/?$')",

@@ -1,4 +1,4 @@
-//! `QuorateOperation`: something that a person asks to be done to a cluster once.
+//! `QuorateOperation`: a one-off action on a cluster.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use kube::{CustomResource, KubeSchema};
@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::schema::rules;
 
-/// The task, and the cluster.
+/// The target cluster, and exactly one action. Immutable.
 #[derive(CustomResource, KubeSchema, Serialize, Deserialize, Clone, Debug, PartialEq)]
 #[kube(
     group = "quorate.io",
@@ -15,7 +15,7 @@ use super::schema::rules;
     kind = "QuorateOperation",
     namespaced,
     cel,
-    doc = "Something that the operator does to a QuorateCluster once, or refuses where it would cost the quorum.",
+    doc = "A one-off action on a QuorateCluster. The operator rejects an action that would lose the quorum.",
     derive = "PartialEq",
     shortname = "qop",
     category = "quorate",
@@ -32,19 +32,19 @@ use super::schema::rules;
 )]
 #[serde(rename_all = "camelCase")]
 pub struct QuorateOperationSpec {
-    /// Name of the QuorateCluster, which is in the same namespace.
+    /// Name of the QuorateCluster, in the same namespace.
     #[schemars(length(min = 1, max = 40))]
     pub cluster: String,
 
-    /// Hands leadership to another member.
+    /// Transfers leadership to another member.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub move_leader: Option<MoveLeader>,
 
-    /// Moves the clients and the leadership of a member to the others, and then replaces its pod; its disk stays.
+    /// Restarts a member: drains its clients, transfers leadership, and replaces its pod. The volumes are kept.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restart: Option<OneMember>,
 
-    /// Removes a member with its volumes. A new one takes its place and receives the data from the others.
+    /// Removes a member, deletes its volumes, and adds a new member that receives the data from the leader.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replace_member: Option<KnownMember>,
 
@@ -52,86 +52,89 @@ pub struct QuorateOperationSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub defragment: Option<AnyMember>,
 
-    /// Compacts the history. Clients that watch or read from an earlier revision are refused then, and must start again.
+    /// Compacts the history. Clients that watch or read an earlier revision must then resynchronize.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub compact: Option<Compact>,
 
-    /// Lets the members use the features of their minor version. After that the previous version can take over only after a downgrade.
+    /// Finalizes an upgrade by enabling the features of the new minor version. Returning to the previous version then requires a downgrade.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub finalize_upgrade: Option<FinalizeUpgrade>,
 
-    /// Takes a member out of service until this object is deleted, or the others need it for a quorum: its process runs, its disk stays, and it takes part in nothing.
+    /// Takes a member out of Raft and client service, keeping its pod and volumes. The member rejoins when the QuorateOperation is deleted,
+    /// or when the cluster needs it for a quorum.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fence: Option<OneMember>,
 
-    /// Makes a new cluster of the member with the newest log when a majority of the members is lost for ever. What only they have acknowledged is lost.
+    /// Recovers from the permanent loss of a majority, by forming a new cluster from the survivor with the newest log. Acknowledged writes
+    /// that no survivor received are lost.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recover_quorum: Option<RecoverQuorum>,
 
-    /// Seconds that it is kept after its end; for ever when absent. Do not set this if a GitOps tool creates it, which would create it again.
+    /// Seconds after which a finished QuorateOperation is deleted. Do not set this with GitOps tools, which would recreate and rerun the
+    /// operation. By default, it is kept until the cluster is deleted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[x_kube(validation = Rule::new("self >= 0 && self <= 31536000")
         .message("ttlSecondsAfterFinished must be from 0 to 31536000 (a year)"))]
     pub ttl_seconds_after_finished: Option<i64>,
 }
 
-/// To whom leadership goes.
+/// The target of a leadership transfer.
 #[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, PartialEq, Default)]
 #[serde(rename_all = "camelCase")]
 pub struct MoveLeader {
-    /// Pod of the new leader, such as main-2; any member that can lead when absent.
+    /// Pod name of the new leader, such as main-2. Defaults to any eligible member.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 63))]
     pub to: Option<String>,
 }
 
-/// A certain member.
+/// A member, identified by its pod.
 #[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, PartialEq, Default)]
 #[serde(rename_all = "camelCase")]
 pub struct OneMember {
-    /// Its pod, such as main-1.
+    /// Pod name of the member, such as main-1.
     #[schemars(length(min = 1, max = 63))]
     pub member: String,
 }
 
-/// A certain member, and not the next one in its place.
+/// A member, identified by its pod and member ID.
 #[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, PartialEq, Default)]
 #[serde(rename_all = "camelCase")]
 pub struct KnownMember {
-    /// Its pod, such as main-1.
+    /// Pod name of the member, such as main-1.
     #[schemars(length(min = 1, max = 63))]
     pub member: String,
-    /// Its id in status.members of the QuorateCluster. So the same operation created again does nothing to the member that came after it.
+    /// Member ID from the cluster's status.members, as 16 hex digits. It keeps a recreated operation from affecting a replacement member.
     #[serde(rename = "memberID")]
     #[schemars(length(min = 16, max = 16))]
     #[schemars(extend("x-kubernetes-validations" = rules(&[("self.matches('^[0-9a-f]{16}$')", "memberID must be the 16 hex digits that status.members of the QuorateCluster shows")])))]
     pub member_id: String,
 }
 
-/// A certain member, or all of them.
+/// One member, or all members.
 #[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, PartialEq, Default)]
 #[serde(rename_all = "camelCase")]
 pub struct AnyMember {
-    /// Its pod, such as main-1; all members when absent.
+    /// Pod name of the member, such as main-1. Defaults to all members.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 63))]
     pub member: Option<String>,
 }
 
-/// Who is lost for ever.
+/// The members that are permanently lost.
 #[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, PartialEq, Default)]
 #[serde(rename_all = "camelCase")]
 pub struct RecoverQuorum {
-    /// All members whose disks are gone. With each of them you confirm that its disk will not come back.
+    /// All members whose volumes are lost. Listing a member confirms that its volume will never return.
     #[schemars(length(min = 1, max = 9))]
     pub lost: Vec<KnownMember>,
 }
 
-/// How much of the history goes.
+/// The target of a history compaction.
 #[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, PartialEq, Default)]
 #[serde(rename_all = "camelCase")]
 pub struct Compact {
-    /// The history before this revision is deleted; before the newest revision when absent.
+    /// Revision before which the history is discarded. Defaults to the current revision.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revision: Option<i64>,
 }
@@ -140,30 +143,30 @@ pub struct Compact {
 #[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, PartialEq, Default)]
 #[serde(rename_all = "camelCase")]
 pub struct FinalizeUpgrade {
-    /// The spec.version of the QuorateCluster. Because of it, the same operation created again does not finalize the next upgrade.
+    /// Version to finalize, which must be the cluster's spec.version. It keeps a recreated operation from finalizing a later upgrade.
     #[schemars(length(min = 5, max = 64))]
     pub version: String,
 }
 
-/// The progress. It is also the operator's only record of it.
+/// Progress of the operation. The operator keeps no other record of it.
 #[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, PartialEq)]
 #[serde(rename_all = "camelCase")]
 pub struct QuorateOperationStatus {
     pub phase: OperationPhase,
-    /// Why it is in this phase, in one word.
+    /// Machine-readable reason for the phase.
     pub reason: String,
-    /// The reason in a sentence, and what helps.
+    /// Human-readable explanation of the reason, with the remedy.
     pub message: String,
-    /// What was there when it began, such as the UID of a pod.
+    /// State of the target when the operation started, such as a pod's UID. The operator uses it to detect completion.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub before: Option<String>,
-    /// When it began.
+    /// Time at which the operation started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub started_at: Option<Time>,
-    /// When it was completed or refused.
+    /// Time at which the operation completed or failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub finished_at: Option<Time>,
-    /// Complete or Failed, after its end.
+    /// Conditions of a finished operation: Complete or Failed.
     #[serde(default)]
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["type"]))]
     pub conditions: Vec<Condition>,

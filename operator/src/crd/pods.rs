@@ -1,4 +1,4 @@
-//! `spec.pods`: what is passed on to the pods unchanged.
+//! `spec.pods`: settings that are passed to the pods unchanged.
 
 use std::collections::BTreeMap;
 
@@ -13,9 +13,9 @@ use super::schema::rules;
 const OWN: [&str; 2] = ["POD_NAME", "TMPDIR"];
 /// Prefixes of the server's variables, which are its flags.
 pub(crate) const FLAGS: [&str; 2] = ["ETCD_", "QUORATE_"];
-/// Flags of the operator by how they begin. With these a member would found, find or become another cluster, or obey somebody else.
+/// Prefixes of reserved flags. These could make a member bootstrap or join another cluster, or accept another operator.
 const RESERVED_GROUPS: [&str; 3] = ["ADMIN_", "DISCOVERY_", "OWNER_"];
-/// Others: those that it sets, those that have a field of their own, and those that would make a member another one's or a cluster of its own.
+/// Other reserved flags: those that the operator sets, that have a spec field, or that change a member's identity.
 const RESERVED: [&str; 36] = [
     "ADVERTISE_CLIENT_URLS",
     "AUTO_TLS",
@@ -62,7 +62,7 @@ pub fn is_reserved(variable: &str) -> bool {
     OWN.contains(&variable) || flag.is_some_and(is_flag)
 }
 
-/// The same for the API server.
+/// The CEL equivalent of `is_reserved`.
 fn env_rules() -> serde_json::Value {
     let own = OWN.map(|name| format!("one.name != '{name}'")).join(" && ");
     let own = format!("self.all(one, {own})");
@@ -81,39 +81,39 @@ fn env_rules() -> serde_json::Value {
 #[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, PartialEq)]
 #[serde(rename_all = "camelCase", default)]
 pub struct PodsSpec {
-    /// Requests and limits of the server's container.
+    /// Resource requests and limits of the server container.
     pub resources: ResourcesSpec,
-    /// Variables of the server's environment. They set flags that the operator does not, as ETCD_AUTO_COMPACTION_RETENTION does.
+    /// Environment variables of the server, which can set its flags, such as ETCD_AUTO_COMPACTION_RETENTION. Variables for flags that the
+    /// operator manages are rejected.
     #[schemars(length(max = 64))]
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["name"]))]
     #[schemars(extend("x-kubernetes-validations" = env_rules()))]
     pub env: Vec<Variable>,
-    /// Labels that a node must have.
+    /// Node selector of the pods.
     #[schemars(extend("maxProperties" = 32))]
     pub node_selector: BTreeMap<String, String>,
-    /// Taints that are tolerated.
+    /// Tolerations of the pods.
     #[schemars(length(max = 32))]
     pub tolerations: Vec<Toleration>,
-    /// Where pods may and may not run, by nodes and by other pods. What it says of other pods is a wish only for a member whose volume is
-    /// bound to a node.
+    /// Node and inter-pod affinity. Required inter-pod rules become preferences if they keep a member from the node of its volume.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub affinity: Option<Affinity>,
-    /// How pods are spread. When absent they prefer nodes, and zones, without another member. A rule that forbids (DoNotSchedule) holds for
-    /// new members; one whose volume is bound to a node runs there all the same.
+    /// Topology spread constraints. DoNotSchedule applies to new members, but does not keep a member from the node of its volume. By
+    /// default, pods prefer nodes and zones without another member.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 8))]
     pub topology_spread_constraints: Option<Vec<TopologySpreadConstraint>>,
-    /// Labels and annotations besides the operator's own.
+    /// Additional labels and annotations of the pods.
     pub metadata: PodMetadata,
-    /// Priority class; none when absent.
+    /// PriorityClass of the pods. Unset by default.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub priority_class_name: Option<String>,
-    /// Runtime class; the node's default when absent.
+    /// RuntimeClass of the pods. Defaults to the node's runtime.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub runtime_class_name: Option<String>,
-    /// Seconds a member has to hand over leadership and flush before it is killed.
+    /// Seconds that a member has to transfer leadership and flush before it is killed. From 5 to 3600. Defaults to 60.
     #[schemars(extend("x-kubernetes-validations" = rules(&[("self >= 5 && self <= 3600", "pods.terminationGracePeriodSeconds must be from 5 to 3600")])))]
     pub termination_grace_period_seconds: i64,
 }
@@ -135,14 +135,14 @@ impl Default for PodsSpec {
     }
 }
 
-/// A variable of the server's environment.
+/// An environment variable of the server.
 #[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, PartialEq)]
 #[serde(rename_all = "camelCase")]
 pub struct Variable {
-    /// Its name.
+    /// Name of the variable.
     #[schemars(length(min = 1, max = 128))]
     pub name: String,
-    /// What it is set to.
+    /// Value of the variable. Defaults to the empty string.
     #[serde(default)]
     #[schemars(length(max = 4096))]
     pub value: String,
@@ -156,7 +156,7 @@ pub struct PodMetadata {
     #[schemars(extend("maxProperties" = 32))]
     #[schemars(extend("x-kubernetes-validations" = rules(&[("self.all(key, !key.startsWith('quorate.io/') && key != 'app.kubernetes.io/managed-by')", "pods.metadata.labels must not begin with quorate.io/ or be app.kubernetes.io/managed-by, which the operator sets")])))]
     pub labels: BTreeMap<String, String>,
-    /// Annotations.
+    /// Additional annotations. Changing one triggers a rolling restart.
     #[schemars(extend("maxProperties" = 32, "additionalProperties" = json!({"type": "string", "maxLength": 16384})))]
     #[schemars(extend("x-kubernetes-validations" = rules(&[("self.all(key, !key.startsWith('quorate.io/'))", "pods.metadata.annotations must not begin with quorate.io/, which the operator sets")])))]
     pub annotations: BTreeMap<String, String>,
@@ -204,10 +204,10 @@ fn limits_schema(_: &mut SchemaGenerator) -> Schema {
 #[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, PartialEq, Default)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ResourcesSpec {
-    /// What the scheduler sets aside.
+    /// Resources that the scheduler reserves for the container.
     #[schemars(schema_with = "requests_schema")]
     pub requests: BTreeMap<String, QuantityText>,
-    /// What the container may use at most.
+    /// Maximum resources that the container may use.
     #[schemars(schema_with = "limits_schema")]
     pub limits: BTreeMap<String, QuantityText>,
 }

@@ -6,26 +6,28 @@ use serde::{Deserialize, Serialize};
 use super::schema::rules;
 use crate::desired::Timers;
 
-/// Timing of the consensus protocol; timers are applied to running members, no restart.
+/// Raft settings. Timer changes apply without a restart.
 #[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, PartialEq)]
 #[schemars(extend("x-kubernetes-validations" = rules(&[("self.profile == 'Custom' ? has(self.heartbeatIntervalMilliseconds) && has(self.electionTimeoutMilliseconds) && self.electionTimeoutMilliseconds >= 5 * self.heartbeatIntervalMilliseconds : !has(self.heartbeatIntervalMilliseconds) && !has(self.electionTimeoutMilliseconds)", "profile Custom needs heartbeatIntervalMilliseconds and electionTimeoutMilliseconds, the election timeout at least 5 times the heartbeat; the other profiles (Auto, LowLatency, CrossZone, WAN) allow neither")])))]
 #[serde(rename_all = "camelCase", default)]
 pub struct RaftSpec {
-    /// Auto: one of the next three, by the round trips that the leader sees; it changes after ten minutes and at most once an hour.
-    /// LowLatency (100 ms / 1 s): one data centre. CrossZone (250 ms / 2.5 s): zones of a region. WAN (500 ms / 5 s):
-    /// regions. Custom: the two fields below.
+    /// Preset for the heartbeat interval and election timeout, applied without a restart. LowLatency (100 ms, 1 s) suits one data center,
+    /// CrossZone (250 ms, 2.5 s) one region, and WAN (500 ms, 5 s) several regions. Auto selects one of these from ten minutes of
+    /// round-trip times, at most once an hour. Custom uses heartbeatIntervalMilliseconds and electionTimeoutMilliseconds. Defaults to Auto.
     pub profile: RaftProfile,
-    /// Time between heartbeats of the leader, 10 to 5000; only with profile Custom.
+    /// Interval between the leader's heartbeats. From 10 to 5000. Required with the profile Custom, and forbidden otherwise.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 10, max = 5000))]
     pub heartbeat_interval_milliseconds: Option<i64>,
-    /// Silence after which a member calls an election, 50 to 50000; only with profile Custom.
+    /// Time without a leader after which a member starts an election. From 50 to 50000, and at least five heartbeat intervals. Required
+    /// with the profile Custom, and forbidden otherwise.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 50, max = 50000))]
     pub election_timeout_milliseconds: Option<i64>,
-    /// Whether a member asks the others before it raises the term, so that one that returns disturbs nobody.
+    /// Enables Raft pre-vote, which keeps a rejoining member from disrupting the leader. Defaults to true.
     pub pre_vote: bool,
-    /// Applied entries that stay in the log for members that were away; one that misses more comes back by a snapshot.
+    /// Number of applied log entries retained for lagging members. A member that needs entries no longer retained receives a snapshot. From
+    /// 100 to 1000000. Defaults to 10000.
     #[schemars(extend("x-kubernetes-validations" = rules(&[("self >= 100 && self <= 1000000", "raft.snapshotEntries must be from 100 to 1000000")])))]
     pub snapshot_entries: i64,
 }
@@ -54,7 +56,7 @@ pub enum RaftProfile {
 }
 
 impl RaftProfile {
-    /// The word of the API.
+    /// The name used in the API.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Auto => "Auto",
@@ -65,7 +67,7 @@ impl RaftProfile {
         }
     }
 
-    /// The pair that it names; `Auto` and `Custom` name none.
+    /// The profile's timers; `None` for `Auto` and `Custom`.
     pub fn timers(self) -> Option<Timers> {
         let (heartbeat_milliseconds, election_milliseconds) = match self {
             Self::LowLatency => (100, 1_000),

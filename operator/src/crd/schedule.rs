@@ -1,4 +1,4 @@
-//! `QuorateBackupSchedule`: backups at certain times, besides those that `spec.backup` of the cluster asks for.
+//! `QuorateBackupSchedule`: a backup schedule in addition to `spec.backup` of the cluster.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use kube::{CustomResource, KubeSchema};
@@ -9,7 +9,7 @@ use super::backup::{RetentionSpec, schedule_rules, time_zone};
 use super::destination::DestinationSpec;
 use super::verification::VerificationSpec;
 
-/// When a cluster is backed up, and where to.
+/// The cluster to back up, the schedule and the destination.
 #[derive(CustomResource, KubeSchema, Serialize, Deserialize, Clone, Debug, PartialEq)]
 #[kube(
     group = "quorate.io",
@@ -17,7 +17,7 @@ use super::verification::VerificationSpec;
     kind = "QuorateBackupSchedule",
     namespaced,
     cel,
-    doc = "Creates a QuorateBackup at certain times. The next one begins only after the one before is over.",
+    doc = "Creates QuorateBackups on a schedule. Each backup starts only after the previous one has finished.",
     derive = "PartialEq",
     shortname = "qbs",
     category = "quorate",
@@ -42,48 +42,49 @@ use super::verification::VerificationSpec;
 )]
 #[serde(rename_all = "camelCase")]
 pub struct QuorateBackupScheduleSpec {
-    /// Name of the QuorateCluster, which is in the same namespace.
+    /// Name of the QuorateCluster, in the same namespace.
     #[schemars(length(min = 1, max = 40))]
     pub cluster: String,
-    /// The times, in cron's five fields (minute, hour, day of the month, month, day of the week), such as 0 */6 * * *, or a macro such as @daily.
+    /// Backup schedule, as a five-field cron expression such as `0 */6 * * *` or a macro such as @daily.
     #[schemars(length(min = 1, max = 128))]
     #[schemars(extend("x-kubernetes-validations" = schedule_rules()))]
     pub schedule: String,
-    /// Time zone of the schedule, by its name in the IANA database such as Europe/Berlin.
+    /// IANA time zone of the schedule, such as Europe/Berlin. Defaults to Etc/UTC.
     #[serde(default = "time_zone")]
     #[schemars(length(min = 1, max = 64))]
     pub time_zone: String,
-    /// Whether no further backup begins.
+    /// Suspends the schedule, so that it starts no new backups. Defaults to false.
     #[serde(default)]
     pub suspend: bool,
-    /// Where they are stored; where spec.backup of the cluster says when absent.
+    /// Destination of the backups. Defaults to the cluster's spec.backup.destination.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub destination: Option<DestinationSpec>,
-    /// Where each backup is restored for verification. Defaults to spec.backup.verification of the cluster.
+    /// Verification of each backup by a test restore. Defaults to the cluster's spec.backup.verification.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub verification: Option<VerificationSpec>,
-    /// Which ones stay there.
+    /// Retention policy for all the cluster's backups in the destination. A backup is kept if either rule matches it. By default, all
+    /// backups are kept.
     #[serde(default)]
     pub retention: RetentionSpec,
-    /// Whether a snapshot in etcd's own format is stored beside each of them. It is not encrypted.
+    /// Also stores a snapshot in etcd's format. Cannot be combined with encryption. Defaults to false.
     #[serde(default)]
     pub etcd_snapshot: bool,
 }
 
-/// What the schedule has done.
+/// Observed state of the schedule.
 #[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, PartialEq, Default)]
 #[serde(rename_all = "camelCase", default)]
 pub struct QuorateBackupScheduleStatus {
-    /// Generation of the spec that this status speaks about.
+    /// Generation of the spec that this status reflects.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
-    /// The time of the schedule for which a backup was begun last.
+    /// Scheduled time of the most recently started backup.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_run_at: Option<Time>,
-    /// The next one; absent while it is suspended, or the cluster is hibernated.
+    /// Scheduled time of the next backup. Absent while the schedule is suspended or the cluster is hibernated.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub next_run_at: Option<Time>,
-    /// Ready: it is understood, its backups begin in time, and the last one did not fail.
+    /// Conditions of the schedule. Ready is true if the schedule is valid, no backup is overdue, and the last backup did not fail.
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["type"]))]
     pub conditions: Vec<Condition>,
 }

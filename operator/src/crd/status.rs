@@ -4,85 +4,88 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// What the operator last saw.
+/// Observed state of the cluster.
 #[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, PartialEq, Default)]
 #[serde(rename_all = "camelCase", default)]
 pub struct QuorateClusterStatus {
-    /// Generation of the spec that this status speaks about; -1 before the operator has seen the object.
+    /// Generation of the spec that this status reflects, or -1 before the first reconcile.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
-    /// Cluster id in 16 hex digits; a view of the operator's record.
+    /// Cluster ID, as 16 hex digits.
     #[serde(rename = "clusterID", skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 16))]
     pub cluster_id: Option<String>,
     /// Version that the leader runs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
-    /// Level of the features that all members may use. It rises when an upgrade is finalized, and falls only by a downgrade.
+    /// Feature level of the cluster, which determines the commands and formats in use. It rises when an upgrade is finalized, and only a
+    /// downgrade lowers it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub feature_level: Option<i64>,
-    /// The minor versions, such as 0.2, to which spec.version can be changed now.
+    /// Minor versions, such as 0.2, that spec.version can currently be changed to.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 8), inner(length(max = 40)))]
     pub versions: Vec<String>,
-    /// Version of the operator's pod renderer when the cluster was bootstrapped. It does not change with the spec.
+    /// Version of the operator's pod renderer, recorded when the cluster was bootstrapped or its record was rebuilt. It does not change
+    /// with the spec.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub template_epoch: Option<i64>,
-    /// Pods that exist.
+    /// Number of member pods.
     pub replicas: i32,
-    /// Members that are ready.
+    /// Number of ready members.
     pub ready_replicas: i32,
-    /// Members that vote.
+    /// Number of voting members.
     pub voters: i32,
-    /// Members that do not vote yet.
+    /// Number of learners.
     pub learners: i32,
     /// Name of the leader's pod.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub leader: Option<String>,
     /// Label selector of the pods, for the scale subresource.
     pub selector: String,
-    /// Votes needed and there.
+    /// Quorum size and remaining fault tolerance.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub quorum: Option<QuorumStatus>,
-    /// Timers in effect.
+    /// Raft timers in effect.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub raft: Option<RaftStatus>,
-    /// Sizes of the volumes.
+    /// Minimum volume sizes, and volume expansions in progress.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub storage: Option<StorageStatus>,
-    /// The one operation that is under way.
+    /// Membership change or member update in progress.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub operation: Option<OperationStatus>,
-    /// The oldest good backup that is still stored: from then on the cluster can be restored.
+    /// Oldest successful backup that is still stored.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub first_backup: Option<LastBackupStatus>,
-    /// The newest good backup, if spec.backup asks for backups.
+    /// Newest successful backup. Present only with spec.backup.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_backup: Option<LastBackupStatus>,
-    /// What would be lost with all disks while every change is sent to the backups, as spec.backup.continuous asks. That is at most what was
-    /// written in the last ten seconds while both numbers are 0; beyond, they are powers of two.
+    /// Lag of continuous backup: the writes that would be lost if all volumes were lost now.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub continuous_backup: Option<ContinuousBackupStatus>,
-    /// One entry a member, by name.
+    /// Status of each member.
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["name"]))]
     pub members: Vec<MemberStatus>,
-    /// Certificates and when they end.
+    /// Expiry and renewal times of the certificates.
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["name"]))]
     pub certificates: Vec<CertificateStatus>,
-    /// BackupHealthy if there is spec.backup, VariablesRecognized if there is spec.pods.env, and always these:
-    /// Ready, Reconciling and Stalled as kstatus reads them; Available, QuorumLost, Degraded, UpToDate,
-    /// CertificatesReady, StorageHealthy, ClusterIDConsistent, ProtectionReduced, Maintained, DeletionProtected and Paused of this kind.
+    /// Conditions of the cluster. Ready, Reconciling and Stalled follow the kstatus conventions. Available, QuorumLost, Degraded, UpToDate,
+    /// CertificatesReady, StorageHealthy, ClusterIDConsistent, ProtectionReduced, Maintained, DeletionProtected and Paused are also always
+    /// present. BackupHealthy is present with spec.backup, and VariablesRecognized with spec.pods.env.
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["type"]))]
     pub conditions: Vec<Condition>,
 }
 
-/// Votes needed for a decision, healthy voters, and how many more may fail.
+/// Quorum size and remaining fault tolerance.
 #[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, PartialEq, Default)]
 #[serde(rename_all = "camelCase")]
 pub struct QuorumStatus {
+    /// Number of voters that form a quorum.
     pub needed: i32,
+    /// Number of healthy voters.
     pub healthy: i32,
-    /// Negative when quorum is lost.
+    /// Number of further voters that may fail. Negative when the quorum is lost.
     pub margin: i32,
 }
 
@@ -90,27 +93,29 @@ pub struct QuorumStatus {
 #[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, PartialEq, Default)]
 #[serde(rename_all = "camelCase")]
 pub struct RaftStatus {
-    /// Of `Auto` the one that it has chosen.
+    /// Raft profile in effect. With Auto, the profile that the operator selected.
     pub profile: String,
+    /// Heartbeat interval of the leader.
     pub heartbeat_interval_milliseconds: i64,
+    /// Election timeout of the leader.
     pub election_timeout_milliseconds: i64,
-    /// Longest round trip from the leader to another member, rounded up to a power of two; absent while there is none.
+    /// Longest round-trip time from the leader to a peer, rounded up to a power of two. Absent if none was measured.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_peer_rtt_milliseconds: Option<i64>,
 }
 
-/// How small the sizes in `spec.storage` may become, and which volumes are still growing.
+/// Minimum volume sizes, and volume expansions in progress.
 #[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, PartialEq, Default)]
 #[serde(rename_all = "camelCase")]
 pub struct StorageStatus {
-    /// The largest size that a volume was asked for and has, or `spec.storage.size` where that is smaller.
+    /// Smallest allowed spec.storage.size: the largest requested size that a data volume has reached, or spec.storage.size if smaller.
     #[schemars(length(min = 1, max = 32))]
     pub min_capacity: String,
-    /// The same of the volumes of logs, for `spec.storage.walStorage.size`.
+    /// Smallest allowed spec.storage.walStorage.size, derived from the WAL volumes in the same way as minCapacity.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 32))]
     pub min_wal_capacity: Option<String>,
-    /// Volume claims that do not yet have the size that they were asked for.
+    /// Names of the PVCs that have not yet reached their requested size.
     pub resizing: Vec<String>,
 }
 
@@ -118,38 +123,39 @@ pub struct StorageStatus {
 #[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, PartialEq, Default)]
 #[serde(rename_all = "camelCase")]
 pub struct OperationStatus {
-    /// A ULID: it sorts by when the operation began.
+    /// ID of the operation, a ULID that sorts by start time.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 26))]
     pub id: Option<String>,
-    /// ScaleOut, ScaleIn, Replace, Recover or Update.
+    /// Type of the operation: ScaleOut, ScaleIn, Replace, Recover or Update.
     #[serde(rename = "type")]
     pub kind: String,
-    /// Pod of the member that is added, removed or updated.
+    /// Pod name of the member that is being added, removed or updated.
     pub target: String,
-    /// What is waited for or done next.
+    /// Current step of the operation.
     pub step: String,
+    /// Time at which the operation started.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub started_at: Option<Time>,
-    /// Until when it shall have come to its next stage. Over it the condition Stalled is true with reason OperationOverdue, and the
-    /// operation goes on being tried; a next stage has a deadline of its own.
+    /// Deadline of the current stage. After it, Stalled is true with the reason OperationOverdue, and the operator keeps retrying.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub deadline: Option<Time>,
-    /// Disks that a joining member began on; more than 1 when the disk of its pod was replaced before it was a member.
+    /// Number of data directories on which a joining member has started. Greater than 1 if its volume was replaced before it joined.
     #[serde(default)]
     pub attempt: i32,
+    /// Human-readable description of the current step.
     pub message: String,
 }
 
-/// A backup that was restored, and then had the hash of the cluster.
+/// A successful backup.
 #[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, PartialEq)]
 #[serde(rename_all = "camelCase")]
 pub struct LastBackupStatus {
-    /// Its name where it is stored, by which it is restored.
+    /// Name of the backup in the destination. To restore it, use this name in spec.bootstrap.backup.name.
     pub name: String,
-    /// When the cluster was in this state.
+    /// Time of the cluster state that the backup contains.
     pub time: Time,
-    /// The newest revision in it.
+    /// Latest revision in the backup.
     pub revision: i64,
 }
 
@@ -157,69 +163,75 @@ pub struct LastBackupStatus {
 #[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, PartialEq, Eq, Default)]
 #[serde(rename_all = "camelCase")]
 pub struct ContinuousBackupStatus {
-    /// How old the oldest of them is.
+    /// Age in seconds of the oldest change that is not stored yet, rounded up to a power of two. 0 means at most ten seconds.
     pub behind_seconds: i64,
-    /// How many revisions they have; absent while that is not known.
+    /// Number of revisions that are not stored yet, rounded up to a power of two. 0 while behindSeconds is 0, and absent if unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub behind_revisions: Option<i64>,
 }
 
-/// One member of the configuration, or one pod that wants to become one.
+/// A member of the Raft configuration, or a pod that is waiting to join.
 #[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, PartialEq, Default)]
 #[serde(rename_all = "camelCase")]
 pub struct MemberStatus {
     /// Name of the pod and of the member.
     pub name: String,
-    /// In 16 hex digits; absent before it is added.
+    /// Member ID, as 16 hex digits. Absent until the member is added.
     #[serde(rename = "memberID", default, skip_serializing_if = "Option::is_none")]
     pub member_id: Option<String>,
-    /// Leader, Follower, Candidate, Learner, or the phase of a member that does not take part.
+    /// Raft role (Leader, Follower, Candidate or Learner), or the phase of a member that is not taking part in Raft.
     pub role: String,
+    /// Whether the member is a voter.
     pub voter: bool,
+    /// Whether the member is ready.
     pub ready: bool,
+    /// Version of Quorate that the member runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
-    /// Entries behind the leader, rounded up to a power of two.
+    /// Number of entries by which the member lags the leader, rounded up to a power of two.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub applied_lag: Option<i64>,
-    /// Round trip from the leader, rounded up to a power of two; absent on the leader.
+    /// Round-trip time from the leader, rounded up to a power of two. Absent for the leader.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rtt_milliseconds: Option<i64>,
+    /// Database size (dbSize), including space that defragmentation can reclaim.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub db_size_bytes: Option<i64>,
+    /// Database size in use (dbSizeInUse), which counts toward the quota.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub db_in_use_bytes: Option<i64>,
-    /// Node that its pod was given.
+    /// Node on which the member's pod is scheduled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<String>,
-    /// Name of its volume claim.
+    /// Name of the member's data PVC.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pvc: Option<String>,
-    /// Name of the volume claim of its write-ahead log, where that has one of its own.
+    /// Name of the member's WAL PVC. Present only with spec.storage.walStorage.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub wal_pvc: Option<String>,
-    /// Capacity of its volume.
+    /// Capacity of the member's data volume.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub capacity: Option<String>,
-    /// Revision of the StatefulSet that its pod was made from.
+    /// StatefulSet revision from which the member's pod was created.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revision_hash: Option<String>,
-    /// The CA bundles that it has in force: the first 16 hex digits of the sha256 of two lines, the sha256 in hex of the file for peers
-    /// and that for clients (an empty line where there is none). Equal on members that trust the same.
+    /// Hash of the CA bundles that the member has loaded; equal on members that trust the same CAs. It is the first 16 hex digits of the
+    /// SHA-256 of two lines: the hex SHA-256 of the peer bundle, and that of the client bundle. A missing bundle gives an empty line.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ca_bundle_hash: Option<String>,
-    /// Why the member is not healthy.
+    /// Reason why the member is unhealthy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub message: Option<String>,
 }
 
-/// A certificate of the operator's making.
+/// A certificate issued by the operator.
 #[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, PartialEq)]
 #[serde(rename_all = "camelCase")]
 pub struct CertificateStatus {
     /// Name of the Secret.
     pub name: String,
+    /// Time at which the certificate expires.
     pub not_after: Time,
-    /// From when on the operator makes a new one.
+    /// Time from which the operator renews the certificate.
     pub renew_at: Time,
 }

@@ -1,4 +1,4 @@
-//! `spec.storage`: the volume of each member and what becomes of it.
+//! `spec.storage`: the volumes of each member, and their retention.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -20,7 +20,7 @@ pub(super) fn size_rules(field: &str) -> serde_json::Value {
     and_if_changed(rules, AT_LEAST_1MI, &hint)
 }
 
-/// One volume a member, or two.
+/// Each member's data volume, and an optional WAL volume.
 #[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, PartialEq)]
 #[schemars(extend("x-kubernetes-validations" = rules(&[
     ("has(self.storageClassName) == has(oldSelf.storageClassName) && (!has(self.storageClassName) || self.storageClassName == oldSelf.storageClassName)", "storage.storageClassName cannot be changed or set later: create a new cluster with the other class"),
@@ -29,26 +29,26 @@ pub(super) fn size_rules(field: &str) -> serde_json::Value {
 ])))]
 #[serde(rename_all = "camelCase")]
 pub struct StorageSpec {
-    /// Size of each volume. It may grow at any time, where the storage class allows that, and shrink to status.storage.minCapacity: a
-    /// growth that failed can be taken back.
+    /// Size of each member's data volume. Can be increased if the storage class allows expansion. To cancel a failed expansion, it can be
+    /// lowered as far as status.storage.minCapacity.
     #[serde(deserialize_with = "spelling::quantity")]
     #[schemars(with = "QuantityText")]
     #[schemars(extend("x-kubernetes-validations" = size_rules("storage.size")))]
     pub size: String,
-    /// Size up to which the operator enlarges the volume of a full disk, by half each time; it never does when absent.
+    /// Enables automatic expansion: a full data volume grows by 50% at a time, up to this size. Disabled by default.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "spelling::optional_quantity")]
     #[schemars(with = "Option<QuantityText>")]
     #[schemars(extend("x-kubernetes-validations" = size_rules("storage.maxSize")))]
     pub max_size: Option<String>,
-    /// Storage class; the cluster's default when absent.
+    /// StorageClass of the data volumes. Immutable. Defaults to the default StorageClass.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub storage_class_name: Option<String>,
-    /// A second volume for the write-ahead log of each member, so that its syncs do not wait for the data's disk; on the data's volume
-    /// when absent. It cannot be added or removed later.
+    /// A separate volume for each member's write-ahead log (WAL), so that WAL syncs do not compete with database I/O. Cannot be added or
+    /// removed later. By default, the WAL is on the data volume.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub wal_storage: Option<WalStorageSpec>,
-    /// What becomes of volumes that are no longer in use.
+    /// PVC retention policy for cluster deletion and scale-in.
     #[serde(default)]
     pub retention: StorageRetention,
 }
@@ -57,27 +57,26 @@ pub struct StorageSpec {
 #[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, PartialEq)]
 #[serde(rename_all = "camelCase")]
 pub struct WalStorageSpec {
-    /// Size of each volume. The log holds what the database has not yet on disk and raft.snapshotEntries entries, in segments of 64 MiB,
-    /// two more of them in reserve, and up to a sixteenth of the volume (4 GiB at most) for members that catch up. It may grow at any time,
-    /// and shrink to status.storage.minWalCapacity, as storage.size does.
+    /// Size of each WAL volume. It must hold all unflushed entries, raft.snapshotEntries entries, two spare segments of 64 MiB, and up to a
+    /// sixteenth of the volume (at most 4 GiB) for lagging members. Can be increased, or lowered as far as status.storage.minWalCapacity.
     #[serde(deserialize_with = "spelling::quantity")]
     #[schemars(with = "QuantityText")]
     #[schemars(extend("x-kubernetes-validations" = size_rules("storage.walStorage.size")))]
     pub size: String,
-    /// Storage class; the cluster's default when absent.
+    /// StorageClass of the WAL volumes. Immutable. Defaults to the default StorageClass.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub storage_class_name: Option<String>,
 }
 
-/// What becomes of volumes.
+/// PVC retention policy for cluster deletion and scale-in.
 #[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, PartialEq)]
 #[serde(rename_all = "camelCase", default)]
 pub struct StorageRetention {
-    /// When the QuorateCluster is deleted. Retain also keeps the operator's record and the certificate authorities, so that a new
-    /// QuorateCluster of the same name can adopt the disks.
+    /// Policy for PVCs when the QuorateCluster is deleted. Retain also keeps the operator's record and the CAs, so that a new
+    /// QuorateCluster with the same name can adopt the volumes. Defaults to Retain.
     pub when_deleted: VolumePolicy,
-    /// When the member was removed by scaling in.
+    /// Policy for the PVCs of members removed by a scale-in. Defaults to Delete.
     pub when_scaled: VolumePolicy,
 }
 
@@ -87,7 +86,7 @@ impl Default for StorageRetention {
     }
 }
 
-/// Keep the volume claim or delete it.
+/// Whether a PVC is retained or deleted.
 #[derive(JsonSchema, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum VolumePolicy {
     Retain,

@@ -1,19 +1,19 @@
-//! `spec.tls`: the planes of clients and peers, each with a certificate authority of its own.
+//! `spec.tls`: TLS for clients and peers, each with a separate CA.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::schema::rules;
 
-/// Encryption of both planes. The modes are fixed at creation: members that disagree on them cannot talk.
+/// TLS for clients and peers. The modes are immutable, because members with different modes cannot communicate.
 #[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, PartialEq, Default)]
 #[serde(rename_all = "camelCase", default)]
 pub struct TlsSpec {
-    /// What clients speak to.
+    /// TLS for client connections. Immutable.
     pub client: ClientTlsSpec,
-    /// What members speak among each other; always mutual when enabled.
+    /// TLS between members, which is always mutual when enabled. Immutable.
     pub peer: PeerTlsSpec,
-    /// DNS names and IP addresses by which clients from outside reach the members, such as that of a load balancer.
+    /// Additional DNS names and IP addresses for the server certificate, such as those of a load balancer. Changes apply without a restart.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 32), inner(length(min = 1, max = 253)))]
     #[schemars(extend("x-kubernetes-validations" = rules(&[("self.all(one, one.matches('^(([*][.])?[a-z0-9]([a-z0-9-]*[a-z0-9])?([.][a-z0-9]([a-z0-9-]*[a-z0-9])?)*|[0-9a-f]*:[0-9a-f]*:[0-9a-f:.]*)$'))", "tls.serverNames must hold DNS names in lower case, or IP addresses, such as etcd.example.org and 192.0.2.7")])))]
@@ -25,9 +25,10 @@ pub struct TlsSpec {
 #[schemars(extend("x-kubernetes-validations" = rules(&[("self == oldSelf", "tls.client cannot be changed after creation: create a new cluster with the other mode")])))]
 #[serde(rename_all = "camelCase", default)]
 pub struct ClientTlsSpec {
-    /// Operator: certificates made and renewed by the operator. Disabled: plain text.
+    /// Client TLS mode. Operator: the operator issues and renews the certificates, including a client certificate in the Secret
+    /// NAME-client-tls. Disabled: plaintext. Defaults to Operator.
     pub mode: TlsMode,
-    /// Whether a client has to show a certificate of the client authority; without effect when disabled.
+    /// Requires clients to present a certificate from the client CA (mTLS). Ignored if mode is Disabled. Defaults to true.
     pub require_client_certificates: bool,
 }
 
@@ -42,8 +43,8 @@ impl Default for ClientTlsSpec {
 #[schemars(extend("x-kubernetes-validations" = rules(&[("self == oldSelf", "tls.peer cannot be changed after creation: create a new cluster with the other mode")])))]
 #[serde(rename_all = "camelCase", default)]
 pub struct PeerTlsSpec {
-    /// Operator: mutual TLS with certificates made by the operator. Disabled needs the annotation
-    /// quorate.io/allow-plaintext-peers: "true", because anyone who reaches the port can then speak raft.
+    /// Peer TLS mode. Operator: mTLS with certificates issued by the operator. Disabled: plaintext, which requires the annotation
+    /// quorate.io/allow-plaintext-peers: "true", because anyone who can reach the peer port can then act as a member. Defaults to Operator.
     pub mode: TlsMode,
 }
 
@@ -53,7 +54,7 @@ impl Default for PeerTlsSpec {
     }
 }
 
-/// Who makes the certificates of a plane.
+/// The TLS mode of a plane.
 #[derive(JsonSchema, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum TlsMode {
     Operator,

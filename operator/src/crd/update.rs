@@ -1,26 +1,28 @@
-//! `spec.update`: how members are made anew when the spec asks for other pods.
+//! `spec.update`: rolling updates and version upgrades.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::schema::rules;
 
-/// One member after the other.
+/// Settings of rolling updates.
 #[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, PartialEq)]
 #[serde(rename_all = "camelCase", default)]
 pub struct UpdateSpec {
-    /// Seconds that a member has to serve after its update before the next one follows. What fails only then, as for want of memory, stops
-    /// the update at one member.
+    /// Seconds that an updated member must serve before the next one is updated. A failure in this period, such as an OOM kill, stops the
+    /// update at one member. From 0 to 3600. Defaults to 60.
     #[schemars(extend("x-kubernetes-validations" = rules(&[("self >= 0 && self <= 3600", "update.soakSeconds must be from 0 to 3600")])))]
     pub soak_seconds: i64,
-    /// Automatic: all members, one after the other. Canary: one member, and the others when this is Automatic. Manual: each member when a
-    /// QuorateOperation restarts it. Until then a pod that is made anew gets what ran before.
+    /// Rolling update strategy. Automatic updates all members, one at a time. Canary updates one member, and waits until you set Automatic.
+    /// Manual updates a member when a QuorateOperation restarts it. While an update is held back, lost pods are recreated with the previous
+    /// settings. Defaults to Automatic.
     pub strategy: UpdateStrategy,
-    /// Whether members stay as they are, whatever the spec asks for. The one whose turn it is has it, and one that does not run is still made
-    /// anew from the spec.
+    /// Pauses rolling updates. A member that is being updated finishes its update. Pods that are not running are still recreated from the
+    /// current spec. Defaults to false.
     pub paused: bool,
-    /// When the members begin to use the features of a new minor version. After that the previous version can take over only after a downgrade. Automatic:
-    /// when all members run it and have served for soakSeconds. Manual: when a QuorateOperation says finalizeUpgrade, or when this is Automatic.
+    /// Controls when the features of a new minor version are enabled, after which returning to the previous version requires a downgrade.
+    /// Automatic: when all members have served on the new version for soakSeconds. Manual: when a QuorateOperation requests
+    /// finalizeUpgrade. Defaults to Automatic.
     pub finalize: Finalize,
 }
 
@@ -30,7 +32,7 @@ impl Default for UpdateSpec {
     }
 }
 
-/// How many members an update takes by itself.
+/// A rolling update strategy.
 #[derive(JsonSchema, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum UpdateStrategy {
     Automatic,
@@ -38,7 +40,7 @@ pub enum UpdateStrategy {
     Manual,
 }
 
-/// Who decides that the previous version is not needed any more.
+/// Whether upgrades are finalized automatically or on request.
 #[derive(JsonSchema, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Finalize {
     Automatic,
