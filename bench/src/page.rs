@@ -342,6 +342,19 @@ mod tests {
     }
 
     #[test]
+    fn a_run_keeps_the_summary_before_the_first_section() {
+        let (new, _) = render(&[report()], "performance");
+        let (_, sections) = new.split_once("\n## ").unwrap();
+        let old = "# Performance\n\nA summary.\n\n## Requests\n\nOld results.\n";
+        let written = with_other_suites(&new, old);
+        assert_eq!(written, format!("# Performance\n\nA summary.\n\n## {sections}"));
+        assert_eq!(with_other_suites(&new, &written), written);
+        for unrelated in ["", "# Soak\n\nAnother page.\n\n## Results\n"] {
+            assert_eq!(with_other_suites(&new, unrelated), new);
+        }
+    }
+
+    #[test]
     fn runs_of_one_suite_are_one_section_with_the_rounds_of_all() {
         let mut later = report();
         later.measurements.truncate(2);
