@@ -145,18 +145,18 @@ const fn group(name: &'static str, about: &'static str, flags: &'static [Flag], 
 }
 
 const LEASE: &[Command] = &[
-    leaf("grant", "Grants a lease of so many seconds", "<ttl>", &[], Action::LeaseGrant),
+    leaf("grant", "Grants a lease with a TTL in seconds", "<ttl>", &[], Action::LeaseGrant),
     leaf("keep-alive", "Renews a lease until interrupted", "<leaseID>", lease::KEEP_ALIVE, Action::LeaseKeepAlive),
     leaf("list", "Lists every lease", "", &[], Action::LeaseList),
     leaf("revoke", "Revokes a lease and deletes its keys", "<leaseID>", &[], Action::LeaseRevoke),
-    leaf("timetolive", "Tells what is left of a lease", "<leaseID>", lease::TIME_TO_LIVE, Action::LeaseTimeToLive),
+    leaf("timetolive", "Prints a lease's remaining TTL", "<leaseID>", lease::TIME_TO_LIVE, Action::LeaseTimeToLive),
 ];
 
 const MEMBER: &[Command] = &[
     leaf("add", "Adds a member to the cluster", "<memberName> --peer-urls=<urls>", member::ADD, Action::MemberAdd),
     leaf("list", "Lists the members of the cluster", "", member::LIST, Action::MemberList),
-    leaf("promote", "Makes a learner a voter", "<memberID>", &[], Action::MemberPromote),
-    leaf("rebuild", "Replaces the data of the member at the endpoint by its leader's", "", &[], Action::MemberRebuild),
+    leaf("promote", "Promotes a learner to a voter", "<memberID>", &[], Action::MemberPromote),
+    leaf("rebuild", "Replaces a member's data with a snapshot from the leader", "", &[], Action::MemberRebuild),
     leaf("remove", "Removes a member from the cluster", "<memberID>", &[], Action::MemberRemove),
     leaf(
         "update",
@@ -175,35 +175,35 @@ const ENDPOINT: &[Command] = &[
         endpoint::HASH_KV,
         Action::EndpointHashKv,
     ),
-    leaf("health", "Asks each endpoint whether it can commit", "", &[], Action::EndpointHealth),
+    leaf("health", "Checks the health of each endpoint", "", &[], Action::EndpointHealth),
     leaf("status", "Prints the status of each endpoint", "", &[], Action::EndpointStatus),
 ];
 
 const ALARM: &[Command] = &[
-    leaf("disarm", "Ends every alarm", "", &[], Action::AlarmDisarm),
+    leaf("disarm", "Disarms all alarms", "", &[], Action::AlarmDisarm),
     leaf("list", "Lists every alarm", "", &[], Action::AlarmList),
 ];
 
 const DOWNGRADE: &[Command] = &[
-    leaf("cancel", "Stays with the present version", "", &[], Action::DowngradeCancel),
-    leaf("enable", "Lets members of an older version in", "<targetVersion>", &[], Action::DowngradeEnable),
-    leaf("validate", "Tells whether a downgrade is possible", "<targetVersion>", &[], Action::DowngradeValidate),
+    leaf("cancel", "Cancels a downgrade", "", &[], Action::DowngradeCancel),
+    leaf("enable", "Starts a downgrade", "<targetVersion>", &[], Action::DowngradeEnable),
+    leaf("validate", "Checks whether a downgrade is possible", "<targetVersion>", &[], Action::DowngradeValidate),
 ];
 
 const AUTH: &[Command] = &[
-    leaf("disable", "Lets everybody do everything", "", &[], Action::AuthDisable),
-    leaf("enable", "Asks everybody who they are", "", &[], Action::AuthEnable),
-    leaf("status", "Tells whether authentication is on", "", &[], Action::AuthStatus),
+    leaf("disable", "Disables authentication", "", &[], Action::AuthDisable),
+    leaf("enable", "Enables authentication", "", &[], Action::AuthEnable),
+    leaf("status", "Prints the authentication status", "", &[], Action::AuthStatus),
 ];
 
 const USER: &[Command] = &[
     leaf("add", "Adds a user", "<userName>[:password]", user::ADD, Action::UserAdd),
     leaf("delete", "Deletes a user", "<userName>", &[], Action::UserDelete),
     leaf("get", "Shows the roles of a user", "<userName>", user::GET, Action::UserGet),
-    leaf("grant-role", "Gives a role to a user", "<userName> <roleName>", &[], Action::UserGrantRole),
+    leaf("grant-role", "Grants a role to a user", "<userName> <roleName>", &[], Action::UserGrantRole),
     leaf("list", "Lists every user", "", &[], Action::UserList),
     leaf("passwd", "Changes the password of a user", "<userName>", user::PASSWD, Action::UserPasswd),
-    leaf("revoke-role", "Takes a role from a user", "<userName> <roleName>", &[], Action::UserRevokeRole),
+    leaf("revoke-role", "Revokes a role from a user", "<userName> <roleName>", &[], Action::UserRevokeRole),
 ];
 
 const ROLE: &[Command] = &[
@@ -220,7 +220,7 @@ const ROLE: &[Command] = &[
     leaf("list", "Lists every role", "", &[], Action::RoleList),
     leaf(
         "revoke-permission",
-        "Takes a permission from a role",
+        "Revokes a permission from a role",
         "<roleName> <key> [range_end]",
         role::PERMISSION,
         Action::RoleRevokePermission,
@@ -230,32 +230,29 @@ const ROLE: &[Command] = &[
 const CHECK: &[Command] = &[
     leaf(
         "datascale",
-        "Tells how much memory the first endpoint takes for many keys",
+        "Measures the first endpoint's memory use for many keys",
         "",
         check::DATASCALE,
         Action::CheckDatascale,
     ),
-    leaf("perf", "Writes for a minute and judges rate and latency", "", check::PERF, Action::CheckPerf),
+    leaf("perf", "Checks write throughput and latency for a minute", "", check::PERF, Action::CheckPerf),
 ];
 
 const SNAPSHOT: &[Command] = &[
     leaf(
         "restore",
-        "Makes a data directory of a snapshot",
+        "Restores a snapshot into a data directory",
         "<filename> --data-dir {output dir}",
         snapshot::RESTORE,
         Action::SnapshotRestore,
     ),
     leaf("save", "Saves the state of the endpoint to a file", "<filename>", &[], Action::SnapshotSave),
-    leaf("status", "Tells what is in a snapshot", "<filename>", &[], Action::SnapshotStatus),
+    leaf("status", "Prints the status of a snapshot file", "<filename>", &[], Action::SnapshotStatus),
 ];
 
 /// Every command at the top.
 pub const ALL: &[Command] = &[
-    key_value(
-        leaf("compaction", "Forgets revisions before one", "<revision>", compaction::FLAGS, Action::Compaction),
-        "",
-    ),
+    key_value(leaf("compaction", "Compacts the history", "<revision>", compaction::FLAGS, Action::Compaction), ""),
     key_value(
         leaf("del", "Deletes a key, or the keys in [key, range_end)", "<key> [range_end]", del::FLAGS, Action::Del),
         "",
@@ -264,7 +261,7 @@ pub const ALL: &[Command] = &[
         leaf("get", "Gets a key, or the keys in [key, range_end)", "<key> [range_end]", get::FLAGS, Action::Get),
         "",
     ),
-    key_value(group("lease", "Leases: keys that go when nobody renews them", &[], LEASE), ""),
+    key_value(group("lease", "Manages leases", &[], LEASE), ""),
     key_value(leaf("put", "Puts a key", "<key> [value]", put::FLAGS, Action::Put), put::DETAILS),
     key_value(leaf("txn", "Runs operations in one transaction", "", txn::FLAGS, Action::Txn), txn::DETAILS),
     key_value(
@@ -277,23 +274,23 @@ pub const ALL: &[Command] = &[
         ),
         watch::DETAILS,
     ),
-    group("alarm", "Alarms: what keeps the cluster from taking writes", &[], ALARM),
+    group("alarm", "Lists and disarms alarms", &[], ALARM),
     Command {
         details: backup::DETAILS,
-        ..group("backup", "Backups in a bucket or a folder", backup::FLAGS, backup::COMMANDS)
+        ..group("backup", "Manages backups in a bucket or directory", backup::FLAGS, backup::COMMANDS)
     },
-    leaf("defrag", "Gives free space of each endpoint back to the file system", "", defrag::FLAGS, Action::Defrag),
-    group("downgrade", "Goes back to an older version", &[], DOWNGRADE),
-    group("endpoint", "Asks each endpoint by itself", endpoint::FLAGS, ENDPOINT),
-    group("member", "Members of the cluster", &[], MEMBER),
-    Command { details: snapshot::DETAILS, ..group("snapshot", "Backups, in etcd's format", &[], SNAPSHOT) },
+    leaf("defrag", "Defragments each endpoint to free disk space", "", defrag::FLAGS, Action::Defrag),
+    group("downgrade", "Downgrades the cluster", &[], DOWNGRADE),
+    group("endpoint", "Queries individual endpoints", endpoint::FLAGS, ENDPOINT),
+    group("member", "Manages cluster membership", &[], MEMBER),
+    Command { details: snapshot::DETAILS, ..group("snapshot", "Manages snapshots in etcd's format", &[], SNAPSHOT) },
     leaf("hashkv", "Prints the hash of keys and values of a snapshot", "<filename>", hashkv::FLAGS, Action::HashKv),
     leaf("migrate", "Says how to change the version of a data directory", "", migrate::FLAGS, Action::Migrate),
-    leaf("move-leader", "Hands leadership over to another member", "<memberID>", &[], Action::MoveLeader),
+    leaf("move-leader", "Transfers leadership to another member", "<memberID>", &[], Action::MoveLeader),
     concurrency(
         leaf(
             "elect",
-            "Stands for election, or tells who leads",
+            "Campaigns in or observes a leader election",
             "<electionName> [proposal]",
             elect::FLAGS,
             Action::Elect,
@@ -305,9 +302,9 @@ pub const ALL: &[Command] = &[
         lock::DETAILS,
     ),
     authentication(group("auth", "Turns authentication on and off", &[], AUTH)),
-    authentication(group("role", "Roles: what may be read and written", &[], ROLE)),
-    authentication(group("user", "Users, their passwords and their roles", &[], USER)),
-    utility(group("check", "Loads the cluster and judges what comes of it", &[], CHECK)),
+    authentication(group("role", "Manages roles and their permissions", &[], ROLE)),
+    authentication(group("user", "Manages users", &[], USER)),
+    utility(group("check", "Runs load tests against the cluster", &[], CHECK)),
     utility(leaf("completion", "Prints a completion script for a shell", "bash|fish|zsh", &[], Action::Completion)),
     utility(Command {
         details: make_mirror::DETAILS,

@@ -134,8 +134,8 @@ fn completion_in_each_shell_offers_what_may_come_next() {
     let path = format!("{}:{}", program.parent().unwrap().display(), std::env::var("PATH").unwrap());
     for (shell, script, expected) in [
         (&["bash"][..], bash, "grant\n"),
-        (&["zsh", "-f"], zsh, "grant:Grants a lease of so many seconds\n"),
-        (&["fish", "--no-config"], fish, "grant\tGrants a lease of so many seconds\n"),
+        (&["zsh", "-f"], zsh, "grant:Grants a lease with a TTL in seconds\n"),
+        (&["fish", "--no-config"], fish, "grant\tGrants a lease with a TTL in seconds\n"),
     ] {
         let mut command = Command::new(shell[0]);
         command.args(&shell[1..]).args(["-c", script]).arg(program).env("PATH", &path);

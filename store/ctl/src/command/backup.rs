@@ -32,10 +32,9 @@ const ENCRYPTION_KEY_FILE: Flag =
 const INSTANCE_CREDENTIALS: Flag = flag(
     "instance-credentials",
     Kind::Bool(false),
-    "ask this machine's cloud for credentials if the environment has none",
+    "use the workload identity of this machine or pod if the environment has no credentials",
 );
-const PATIENCE: Flag =
-    flag("patience", Kind::Duration(180), "how long a request to the place that fails is tried again");
+const PATIENCE: Flag = flag("patience", Kind::Duration(180), "how long to retry a failing request to the destination");
 
 const TIMELINES: Flag =
     flag("timelines", Kind::Bool(false), "list the timelines and their recoverable windows instead");
@@ -44,10 +43,12 @@ const TIMELINES: Flag =
 pub const FLAGS: &[Flag] = &[ENCRYPTION_KEY_FILE, INSTANCE_CREDENTIALS, PATIENCE, report::REPORT];
 
 pub const DETAILS: &str = "\
-<url> is s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, az://CONTAINER/PREFIX or file:///FOLDER. The environment has the credentials: for S3
-AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION, and AWS_ENDPOINT_URL where the server is not Amazon's; for Google GOOGLE_SERVICE_ACCOUNT_KEY,
-and GOOGLE_BASE_URL for another server; for Azure AZURE_STORAGE_ACCOUNT and AZURE_STORAGE_ACCOUNT_KEY, and AZURE_STORAGE_ENDPOINT for another server.
-AWS_CA_BUNDLE is a file with the authority that has signed the certificate of any of these servers.";
+<url> is the destination: s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, az://CONTAINER/PREFIX or file:///DIRECTORY.
+Credentials come from the environment.
+S3: AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_REGION; AWS_ENDPOINT_URL for a custom endpoint.
+Google Cloud Storage: GOOGLE_SERVICE_ACCOUNT_KEY; GOOGLE_BASE_URL for a custom endpoint.
+Azure: AZURE_STORAGE_ACCOUNT and AZURE_STORAGE_ACCOUNT_KEY; AZURE_STORAGE_ENDPOINT for a custom endpoint.
+For all three, AWS_CA_BUNDLE names a PEM file with additional CA certificates.";
 
 /// The commands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -70,11 +71,11 @@ const fn action(action: Action) -> commands::Action {
 
 pub const COMMANDS: &[Command] = &[
     command(
-        leaf("create", "Makes a backup of the state of the endpoint", "<url>", create::FLAGS, action(Action::Create)),
+        leaf("create", "Creates an incremental backup", "<url>", create::FLAGS, action(Action::Create)),
         create::DETAILS,
     ),
     command(
-        leaf("follow", "Ships every change until interrupted", "<url>", follow::FLAGS, action(Action::Follow)),
+        leaf("follow", "Runs continuous backup until interrupted", "<url>", follow::FLAGS, action(Action::Follow)),
         follow::DETAILS,
     ),
     command(
@@ -83,15 +84,15 @@ pub const COMMANDS: &[Command] = &[
 error; with --timelines they are the output. The first timeline is the current one.",
     ),
     command(
-        leaf("prune", "Deletes backups that are not kept", "<url>", prune::FLAGS, action(Action::Prune)),
+        leaf("prune", "Deletes backups according to a retention policy", "<url>", prune::FLAGS, action(Action::Prune)),
         prune::DETAILS,
     ),
     command(
-        leaf("restore", "Makes a data directory of a backup", "<url> [backup]", restore::FLAGS, action(Action::Restore)),
+        leaf("restore", "Restores a backup into a data directory", "<url> [backup]", restore::FLAGS, action(Action::Restore)),
         restore::DETAILS,
     ),
     command(
-        leaf("verify", "Restores a backup to see whether it is good", "<url> [backup]", restore::VERIFY, action(Action::Verify)),
+        leaf("verify", "Verifies a backup with a test restore", "<url> [backup]", restore::VERIFY, action(Action::Verify)),
         "Restores the newest backup, or the named one, into a temporary directory, and replays the log after it up to the next backup or to its end.
 The result must have the hashes of keys, leases and users that the cluster reported. The command fails if anything is corrupt or missing, and
 prints up to which revision and time a restore is possible.",

@@ -21,13 +21,9 @@ use crate::go::quote::quote;
 use load::{Load, Puts};
 
 const LOAD: Flag = flag("load", Kind::Text("s"), "how much: s(mall), m(edium), l(arge) or xl(arge)");
-const PERF_PREFIX: Flag =
-    flag("prefix", Kind::Text("/etcdctl-check-perf/"), "what the keys begin with that are written, and deleted again");
-const DATASCALE_PREFIX: Flag = flag(
-    "prefix",
-    Kind::Text("/etcdctl-check-datascale/"),
-    "what the keys begin with that are written, and deleted again",
-);
+const PERF_PREFIX: Flag = flag("prefix", Kind::Text("/etcdctl-check-perf/"), "prefix of the temporary test keys");
+const DATASCALE_PREFIX: Flag =
+    flag("prefix", Kind::Text("/etcdctl-check-datascale/"), "prefix of the temporary test keys");
 const AUTO_COMPACT: Flag =
     flag("auto-compact", Kind::Bool(false), "compact the revisions of the check when it is done");
 const AUTO_DEFRAG: Flag = flag("auto-defrag", Kind::Bool(false), "defragment the endpoints when the check is done");

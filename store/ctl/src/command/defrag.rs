@@ -11,7 +11,7 @@ use crate::go::duration;
 const CLUSTER: Flag = flag("cluster", Kind::Bool(false), "defragment every member of the cluster");
 
 /// etcdutl's, for a member that is stopped.
-const DATA_DIR: Flag = flag("data-dir", Kind::Text(""), "refused: a member is defragmented while it runs");
+const DATA_DIR: Flag = flag("data-dir", Kind::Text(""), "not supported: members are defragmented online");
 
 pub const FLAGS: &[Flag] = &[CLUSTER, DATA_DIR];
 

@@ -21,10 +21,10 @@ use crate::settings::{COMMAND_TIMEOUT, LOCK_TIMEOUT};
 use crate::snapshot;
 
 pub const DETAILS: &str = "\
-save asks one endpoint for its state and writes it to a file, which etcdutl reads, too.
-status tells what is in such a file.
-restore makes the data directory of a member of a new cluster of it. It runs `quorate snapshot restore`, so the server's program must stand
-beside this one or in the PATH.";
+save writes the state of one endpoint to a file that etcdutl can also read.
+status describes such a file.
+restore creates a data directory from it, for a member of a new cluster. It runs `quorate snapshot restore`, so the server binary must be
+next to this one or in the PATH.";
 
 pub const RESTORE: &[Flag] = &[
     flag("data-dir", Kind::Text(""), "path to the output data directory (NAME.etcd if none given)"),
@@ -35,7 +35,7 @@ pub const RESTORE: &[Flag] = &[
     flag("initial-advertise-peer-urls", Kind::Text(""), "this member's peer URLs (default \"http://localhost:2380\")"),
     flag("skip-hash-check", Kind::Bool(false), "ignore the integrity hash (required if copied from a data directory)"),
     flag("bump-revision", Kind::Int(0), "how much to increase the latest revision after restore"),
-    flag("mark-compacted", Kind::Bool(false), "mark the latest revision as compacted (goes with --bump-revision)"),
+    flag("mark-compacted", Kind::Bool(false), "mark the latest revision as compacted (used with --bump-revision)"),
     flag("initial-memory-map-size", Kind::Int(0), "has no effect: nothing is mapped into memory"),
 ];
 

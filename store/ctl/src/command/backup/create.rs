@@ -24,27 +24,25 @@ use crate::flags::{Flag, Kind, flag};
 use crate::go::number::size;
 use crate::render::backup::{Made, with_deleted};
 
-const ETCD_SNAPSHOT: Flag = flag(
-    "etcd-snapshot",
-    Kind::Bool(false),
-    "store a snapshot in etcd's own format beside it, which etcdutl restores, too",
-);
+const ETCD_SNAPSHOT: Flag =
+    flag("etcd-snapshot", Kind::Bool(false), "also store a snapshot in etcd's format, which etcdutl can restore");
 const UNLESS_TAKEN: Flag = flag(
     "unless-taken",
     Kind::Bool(false),
-    "make none where only other clusters have backups, also if this one was restored from there",
+    "fail if the destination holds only other clusters' backups, even if this cluster was restored from them",
 );
 const TAKE_OVER: Flag =
-    flag("take-over", Kind::Text(""), "go on in the place of this cluster, which makes no more backups there");
+    flag("take-over", Kind::Text(""), "take over the destination from the named cluster, which must no longer use it");
 /// The operator puts here what the cluster's own backups are called in the place. So the place stays its own, also when all its disks were replaced.
 const ARCHIVE_VARIABLE: &str = "QUORATE_ARCHIVE";
 
 pub const FLAGS: &[Flag] = &[KEEP, KEEP_FOR, ETCD_SNAPSHOT, UNLESS_TAKEN, TAKE_OVER];
 
 pub const DETAILS: &str = "\
-Only what has changed since the last one is written. With --keep or --keep-for, backups that neither of them keeps are deleted afterwards,
-but never the last good one. A snapshot in etcd's format is written whole each time, is not encrypted, and goes with its backup.
-A place belongs to the cluster that has made the newest backup there. Another one is refused, unless it was restored from there and that one has stopped.";
+Uploads only the data that changed since the last backup. With --keep or --keep-for, it then deletes the backups that match neither flag,
+but never the newest intact one. A snapshot in etcd's format is neither incremental nor encrypted, and is deleted with its backup.
+A destination is owned by the cluster that took its newest backup. Another cluster is rejected, unless it was restored from that destination
+and the owner has stopped.";
 
 /// Makes a backup, and returns what is reported of it.
 pub async fn run(context: &Context) -> Result<String, Error> {

@@ -38,26 +38,26 @@ use crate::command::signals::Signals;
 use crate::flags::{Flag, Kind, flag};
 use status::Told;
 
-const INTERVAL: Flag =
-    flag("interval", Kind::Duration(2), "how long changes wait for others before they are written together");
+const INTERVAL: Flag = flag("interval", Kind::Duration(2), "how long to batch changes before uploading them");
 
 const STATUS_ADDRESS: Flag = flag(
     "status-address",
     Kind::Text(""),
-    "tell over HTTP how far the place is behind, at /status, /metrics and /readyz of this address, such as 127.0.0.1:2381",
+    "report the backup lag at /status, /metrics and /readyz on this HTTP address, such as 127.0.0.1:2381",
 );
 const SUPERVISED: Flag = flag(
     "supervised",
     Kind::Bool(false),
-    "for a supervisor, which gives new credentials: end when the place refuses them, and go on from all that may pass",
+    "exit when the destination rejects the credentials, so that a supervisor can restart with new ones; retry all transient errors",
 );
 
 pub const FLAGS: &[Flag] = &[INTERVAL, STATUS_ADDRESS, SUPERVISED];
 
 pub const DETAILS: &str = "\
-Run it all the time, beside a schedule of `backup create`: with both, `backup restore` goes to any time or revision, and what is lost with all disks is
-what was written in the last seconds. It begins with a backup where there is none to go on from, and makes another when changes were compacted before
-it had read them. Two at once do no harm. SIGTERM and SIGINT end it after what is written by then was shipped.";
+Uploads every change, which enables point-in-time recovery with `backup restore`. Run it continuously, in addition to a scheduled `backup create`.
+The RPO is normally a few seconds, and grows while the destination is slow or unavailable.
+It takes a backup if there is none to resume from, or if changes were compacted before it read them. Running two instances is safe.
+On SIGTERM or SIGINT, it uploads the pending changes and exits.";
 
 /// Largest size of the changes that are written together.
 const SEGMENT_BYTES_MAX: usize = 4 << 20;

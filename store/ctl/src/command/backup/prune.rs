@@ -15,13 +15,13 @@ use crate::go::duration;
 use crate::go::json::Object;
 use crate::render::backup::with_deleted;
 
-pub const KEEP: Flag = flag("keep", Kind::Int(0), "keep so many of the newest good backups");
-pub const KEEP_FOR: Flag = flag("keep-for", Kind::Text(""), "keep backups that are not older, as 7d, 12h or 1h30m");
+pub const KEEP: Flag = flag("keep", Kind::Int(0), "number of most recent intact backups to keep");
+pub const KEEP_FOR: Flag = flag("keep-for", Kind::Text(""), "keep backups up to this age, such as 7d, 12h or 1h30m");
 
 pub const FLAGS: &[Flag] = &[KEEP, KEEP_FOR];
 
 pub const DETAILS: &str =
-    "A backup stays when --keep or --keep-for says so. The last good one and the last verified one always stay.";
+    "Keeps the backups that match --keep or --keep-for, and always the newest intact and the newest verified one.";
 
 /// What the flags keep.
 pub fn retention(context: &Context) -> Result<Retention, Error> {

@@ -10,8 +10,7 @@ use crate::flags::{Flag, Kind, flag};
 use crate::go::json::{Object, string};
 use crate::{Error, client};
 
-pub const REPORT: Flag =
-    flag("report", Kind::Text(""), "write what came of it to this file, as JSON, also if it fails");
+pub const REPORT: Flag = flag("report", Kind::Text(""), "write the result to this file as JSON, even on failure");
 
 /// Kubernetes keeps 4096 bytes of all that is written.
 const MESSAGE_CHARS_MAX: usize = 900;

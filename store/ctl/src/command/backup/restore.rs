@@ -32,16 +32,16 @@ use crate::flags::{Flag, Kind, flag};
 use crate::go::json::{Object, string};
 
 pub const DETAILS: &str = "\
-Restores the newest state, including the changes that `backup follow` has stored; or the named backup as it is; or the state at a commit time or
+Restores the newest state, including the changes that `backup follow` has stored; or the named backup; or the state at a commit time or
 revision. The result is exactly what the cluster had at that point, with leases and users, or the command fails and lists what can be restored.
 It follows the current timeline and its ancestors; --timeline selects another one.
-It never writes over existing data. For a cluster of several members run it on each, while nobody makes backups or follows, or with the same
---to-revision.
-Revisions go on far above the old ones, and all old ones count as compacted, so that no client goes on with what it saw before; also none of a
-cluster that was restored from here before, if it has backups here.
-The restored cluster goes on with its backups here, if the one before it has stopped.
-With --etcd-snapshot <url> is that of a snapshot in etcd's own format, such as s3://BUCKET/PREFIX/snapshot.db.
-It runs `quorate snapshot restore`, so the server's program must stand beside this one or in the PATH.";
+Existing data is never overwritten. For a multi-member cluster, run it for each member, either with all backup commands stopped or with the
+same --to-revision.
+The revision is bumped and all earlier revisions count as compacted, which forces clients to resynchronize. The bump also exceeds the revisions
+of previously restored clusters that have backups in this destination.
+The restored cluster can back up to the same destination once the previous cluster has stopped.
+With --etcd-snapshot, <url> names a snapshot in etcd's format, such as s3://BUCKET/PREFIX/snapshot.db.
+It runs `quorate snapshot restore`, so the server binary must be next to this one or in the PATH.";
 
 const TO_TIME: Flag =
     flag("to-time", Kind::Text(""), "restore the state at this commit time, such as 2026-12-24T03:00:00Z");
@@ -57,25 +57,25 @@ const ALLOW_INCOMPLETE: Flag = flag(
 const BUMP_REVISION: Flag = flag(
     "bump-revision",
     Kind::Int(0),
-    "how much to increase the latest revision; 0 = not, nor mark it as compacted (default above all that stand there)",
+    "how much to increase the latest revision; 0 disables the bump and the compaction mark (default above all revisions in the destination)",
 );
 const MARK_COMPACTED: Flag =
-    flag("mark-compacted", Kind::Bool(true), "mark the latest revision as compacted (goes with --bump-revision)");
-const ETCD_SNAPSHOT: Flag = flag("etcd-snapshot", Kind::Bool(false), "<url> is that of a snapshot of etcd");
+    flag("mark-compacted", Kind::Bool(true), "mark the latest revision as compacted (used with --bump-revision)");
+const ETCD_SNAPSHOT: Flag = flag("etcd-snapshot", Kind::Bool(false), "treat <url> as a snapshot in etcd's format");
 const SKIP_HASH_CHECK: Flag = flag(
     "skip-hash-check",
     Kind::Bool(false),
-    "take a snapshot of etcd also without its checksum, as when it was copied from a data directory",
+    "accept an etcd snapshot without a checksum, such as a file copied from a data directory",
 );
 const ONCE: Flag = flag(
     "once",
     Kind::Bool(false),
-    "begin anew where a restore into this directory was cut off, and do nothing where this very member was restored",
+    "make the restore idempotent: restart an interrupted one, and do nothing if this member is already restored",
 );
 pub const SCRATCH_DIR: Flag = flag(
     "scratch-dir",
     Kind::Text(""),
-    "existing folder with room for the whole database (default that for temporary files)",
+    "existing directory with free space for the whole database (default the temporary directory)",
 );
 
 pub const FLAGS: &[Flag] = &[
