@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Carries out one line of docs/operations.md in the current folder, which is empty, and in a network of its own.
+# Runs one scenario of docs/operations.md in the current folder, which is empty, and in a network of its own.
 #
 #   carry-out.sh PAGE-BLOCK COMMANDS CLIENTS     files with the page's functions and with the line's commands; the program `longlived`
 #

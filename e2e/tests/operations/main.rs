@@ -1,5 +1,5 @@
-//! Keeps `docs/operations.md` true: each line of its table is carried out as written, on real processes, while etcd's own Go client holds
-//! watches, leases, locks and elections. QUORATE_LINES=word selects the lines with that word. With QUORATE_BIN=…/etcd they run on etcd, for
+//! Keeps `docs/operations.md` true: each tested scenario runs as written, on real processes, while etcd's own Go client holds
+//! watches, leases, locks and elections. QUORATE_LINES=word selects the scenarios with that word. With QUORATE_BIN=…/etcd they run on etcd, for
 //! which they must be true, too.
 #![allow(clippy::unwrap_used)] // clippy's allow-unwrap-in-tests does not reach files in tests/
 

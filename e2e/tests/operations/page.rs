@@ -1,12 +1,12 @@
-//! What of `docs/operations.md` is carried out: the lines of its table, and the functions that they use.
+//! Parses the tested scenarios of `docs/operations.md`, and the shell functions that they use.
 
 use std::fs;
 use std::path::Path;
 
-/// One line of the table.
+/// One scenario: a heading, numbered steps that each end in a command, and the client impact.
 #[derive(Debug)]
 pub struct Line {
-    /// Its place in the table, from 0.
+    /// Its position on the page, from 0.
     pub number: usize,
     pub what: String,
     pub commands: Vec<String>,
@@ -20,18 +20,20 @@ impl Line {
         self.notice.contains("is gone")
     }
 
-    fn read((number, row): (usize, &str)) -> Line {
-        let cells: Vec<&str> = row.trim_matches('|').split(" | ").map(str::trim).collect();
-        let [what, commands, notice] = cells[..] else { panic!("three cells, not {}: {row}", cells.len()) };
-        let command = |text: &str| {
-            let inside = text.strip_prefix('`').and_then(|text| text.strip_suffix('`'));
-            inside.unwrap_or_else(|| panic!("no command between backticks: {text}")).to_owned()
+    fn read((number, section): (usize, &str)) -> Line {
+        let lines = section.lines().take_while(|line| !line.starts_with('#'));
+        let lines: Vec<&str> = lines.filter(|line| !line.is_empty()).collect();
+        let [what, steps @ .., notice] = lines.as_slice() else { panic!("incomplete scenario: {section}") };
+        assert!(!steps.is_empty() && notice.starts_with("Client impact: "), "incomplete scenario: {section}");
+        let command = |step: &str| {
+            let inside = step.split_once(": `").and_then(|(_, rest)| rest.strip_suffix('`'));
+            inside.unwrap_or_else(|| panic!("the step does not end in a command: {step}")).to_owned()
         };
         Line {
             number,
-            what: what.to_owned(),
-            commands: commands.split("<br>").map(command).collect(),
-            notice: notice.to_owned(),
+            what: (*what).to_owned(),
+            commands: steps.iter().copied().map(command).collect(),
+            notice: (*notice).to_owned(),
         }
     }
 }
@@ -47,9 +49,8 @@ impl Page {
     pub fn read() -> Page {
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/operations.md");
         let text = fs::read_to_string(path).unwrap();
-        let rows = text.lines().skip_while(|line| !line.starts_with("|---")).skip(1);
-        let lines: Vec<Line> = rows.take_while(|line| line.starts_with('|')).enumerate().map(Line::read).collect();
-        assert!(lines.len() > 10, "the table has {} lines", lines.len());
+        let lines: Vec<Line> = text.split("\n### Scenario: ").skip(1).enumerate().map(Line::read).collect();
+        assert!(lines.len() > 10, "the page has {} scenarios", lines.len());
         let functions = text.split("```bash\n").nth(1).and_then(|rest| rest.split("```").next());
         Page { lines, functions: functions.expect("a block of functions").to_owned() }
     }
