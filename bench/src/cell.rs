@@ -181,7 +181,7 @@ impl Cell {
             parts.extend((self.value_bytes != usual.value_bytes).then(|| format!("values of {} B", self.value_bytes)));
         }
         let name = parts.join(", ");
-        if self.beside == Job::Nothing { name } else { format!("{name}, beside {}", self.beside.text()) }
+        if self.beside == Job::Nothing { name } else { format!("{name}, during {}", self.beside.text()) }
     }
 }
 
@@ -211,7 +211,7 @@ mod tests {
             (Cell { workload: Workload::Watch, clients: 1000, ..usual }, "watch, 1000 streams"),
             (
                 Cell { load: Load::Rate(500), keys: 1_000_000, value_bytes: 1024, beside: Job::Snapshot, ..usual },
-                "put, 500 a second, 1 GB, beside a snapshot",
+                "put, 500 a second, 1 GB, during a snapshot",
             ),
         ] {
             assert_eq!(cell.name(), name);

@@ -51,7 +51,7 @@ fn between(before: &[Measurement], after: &[Measurement]) -> Table {
 }
 
 fn table(cells: &[Cell], changes: impl Fn(&Cell, &Figure) -> Vec<f64>) -> Table {
-    let heading = ["workload", "figure", "change", "surely between", "verdict"];
+    let heading = ["workload", "metric", "change", "95 % CI", "verdict"];
     let mut rows = Vec::new();
     for cell in cells {
         for figure in &FIGURES {

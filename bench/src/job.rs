@@ -63,13 +63,13 @@ impl Job {
     pub fn text(self) -> &'static str {
         match self {
             Self::Nothing => "nothing",
-            Self::List => "a list of all",
+            Self::List => "a full list",
             Self::Snapshot => "a snapshot",
             Self::ContinuousBackup => "a continuous backup",
             Self::Defragmentation => "a defragmentation",
-            Self::LateWatcher => "a late watcher",
+            Self::LateWatcher => "a watch catch-up",
             Self::Compaction => "a compaction",
-            Self::Return => "a follower's return",
+            Self::Return => "a follower catch-up",
         }
     }
 

@@ -22,10 +22,10 @@ const MIB: f64 = 1_048_576.0;
 const FLOOR: &str = "\
 ### Baseline server
 
-The floor is a third server in the same rounds (`--floor`). It does only what any store must do that is made of Quorate's parts: it speaks HTTP/2 by the same
-library, syncs each batch of writes on a majority, and writes the three rows of a change to RocksDB. It has no elections, checks, metrics or leases, and
-looks up no single key. Its one thread also waits for the disk. So it shows what tuning could reach at best; a store that stays responsive
-beside a slow disk needs more threads, and takes more.";
+The baseline server (`--floor`, and `floor` in the table) runs in the same rounds. It does the minimum that a store built from Quorate's components must do:
+it serves HTTP/2 with the same library, syncs each write batch on a majority, and writes three RocksDB rows per change. It has no elections, validation,
+metrics, leases or point lookups, and its single thread blocks on the disk. It therefore shows the limit of tuning. A store that stays responsive on a slow
+disk needs more threads, and more CPU.";
 
 /// A column of figures.
 struct Column {
@@ -72,11 +72,11 @@ static WITH_JOB: [Column; 2] = [
         figure: |of| of.slowest_us.map_or_else(|| "-".into(), |slowest| format!("{:.3}", slowest / 1000.0)),
         ratio: |of| of.slowest,
     },
-    Column { heading: "that took s", figure: |of| seconds(of.job_seconds), ratio: |of| of.job },
+    Column { heading: "job s", figure: |of| seconds(of.job_seconds), ratio: |of| of.job },
 ];
 
 /// Where requests had to be sent again.
-static REFUSED: Column = Column { heading: "refused", figure: |of| format!("{:.0}", of.refused), ratio: |_| None };
+static REFUSED: Column = Column { heading: "rejected", figure: |of| format!("{:.0}", of.refused), ratio: |_| None };
 
 /// Three rows for each cell: the other server, Quorate, and Quorate's ratio to the other.
 pub fn results(summary: &[Summary]) -> Table {
@@ -114,9 +114,8 @@ pub fn floor(summary: &[Summary]) -> Option<Table> {
         let ratios = [row.ratio.cpu_per_operation, floor.of_other, floor.of_quorate].map(ratio);
         Some([row.cell.name()].into_iter().chain(each).chain(ratios).collect())
     };
-    let heading = format!(
-        "CPU for an operation|{other} µs|quorate µs|floor µs|quorate / {other}|floor / {other}|floor / quorate"
-    );
+    let heading =
+        format!("CPU per operation|{other} µs|quorate µs|floor µs|quorate / {other}|floor / {other}|floor / quorate");
     let rows: Vec<Vec<String>> = summary.iter().filter_map(line).collect();
     (!rows.is_empty()).then(|| Table { heading: heading.split('|').map(String::from).collect(), rows })
 }
@@ -141,7 +140,7 @@ pub fn disturbance(measurements: &[Measurement]) -> String {
         of.map_or_else(|| "unknown".into(), |Spread { median, min, max }| format!("{median:.1} ({min:.1}–{max:.1})"))
     };
     format!(
-        "Median (least–most) over all measurements: load average {}, cores taken by the loader {}, by other programs {}.",
+        "Median (min–max) over all measurements: load average {}, cores used by the load generator {}, by other processes {}.",
         text(|done| done.load_average),
         text(|done| done.loader_cores),
         text(|done| done.other_cores),
@@ -157,16 +156,16 @@ fn pictures(Report { title, versions, .. }: &Report, summary: &[Summary], stem: 
         let bar = |row: &Summary| Some(Bar { name: row.cell.name(), factor: factor(row)? });
         bars(format!("{stem}-{section}-{name}.svg"), &title, &summary.iter().filter_map(bar).collect::<Vec<_>>())
     };
-    let latency = picture("latency", format!("p99 latency: how many times shorter than {other}'s"), |row| {
+    let latency = picture("latency", format!("p99 latency: improvement factor over {other}"), |row| {
         row.ratio.p99.map(Spread::inverse)
     });
     if !is_calm {
         return latency.into_iter().collect();
     }
-    let cpu = picture("cpu", format!("CPU for an operation: how many times less than {other} takes"), |row| {
+    let cpu = picture("cpu", format!("CPU per operation: improvement factor over {other}"), |row| {
         row.ratio.cpu_per_operation.map(Spread::inverse)
     });
-    let throughput = picture("throughput", format!("Operations a second: how many times {other}'s"), |row| {
+    let throughput = picture("throughput", format!("Throughput: improvement factor over {other}"), |row| {
         // At a fixed rate both answer as many.
         row.ratio.operations_per_second.filter(|_| row.cell.load == Load::Closed)
     });
@@ -236,45 +235,76 @@ pub fn render(reports: &[Report], stem: &str) -> (String, Vec<Picture>) {
     }
     let url = "http://127.0.0.1:PORT";
     let shape = Shape { members: 1, ..Shape::default() };
-    let mut flags = member_flags("m1", "FOLDER", (url, url), &format!("m1={url}"));
+    let mut flags = member_flags("m1", "DIR", (url, url), &format!("m1={url}"));
     flags.extend(own_flags(Kind::Etcd, shape));
     let page = format!(
         "\
 # Performance
 
-`quorate-bench` writes this page; nobody edits it. `make bench` measures the most important rows again in ten minutes. The command below a table measures that one again,
-and with `--output docs/performance.md` replaces it here. With `--output FILE.json` it keeps all figures, of which `quorate-bench page FILE.json` does the same.
+`quorate-bench` generates the sections below, and preserves the text above them. `make bench` repeats the main rows in ten minutes. The command under a table
+repeats that table: add `--output docs/performance.md` to replace it, or `--output FILE.json` to keep the raw results for `quorate-bench page FILE.json`.
 
-Each ratio is Quorate's figure over the other server's in the same round: the median, with the least and the most in brackets. For op/s more is better, for
-all others less is. In the pictures the thin line goes from the least to the most; a bar is grey if Quorate was better in some rounds and worse in others.
-Servers, loader and other programs share the processors, so CPU per operation says more than throughput does. [Request costs](design/costs.md)
-says what Quorate does beyond the floor, which `--floor` measures.
+A ratio is Quorate's result divided by the other server's in the same round: the median, with the range in brackets. Higher is better for op/s, and lower for
+all other columns. In the charts, the thin line is the range, and a grey bar means that the rounds disagree on the winner. The servers share the cores with the
+load generator and other processes, so CPU per operation says more than throughput.
+[Request costs](design/costs.md) explains Quorate's cost above the baseline server (`--floor`).
 
 {sections}## {AFTER_RESULTS}
 
-- `quorate-bench run --quorate NEW --against OLD --workload put --clients 256` runs two builds in the same rounds, without etcd. For each figure it shows the change, its 95 % confidence
-  interval (`surely between`), and whether the new build is better, worse, or whether that is not clear. More `--rounds` make the interval narrower.
-- `quorate-bench compare BEFORE.json AFTER.json` does the same for the files of two runs beside etcd, by how the ratio to etcd changed.
+- `quorate-bench run --quorate NEW --against OLD --workload put --clients 256` runs two builds in the same rounds, without etcd. For each metric it shows the
+  change, its 95 % confidence interval, and whether the new build is better, worse or not clearly different. More `--rounds` narrow the interval.
+- `quorate-bench compare BEFORE.json AFTER.json` compares two saved runs by their ratios to etcd.
 
-## How it is measured
+## Method
 
-- Both servers run on this machine, on loopback, with `{flags}` and else the defaults of each. They take turns, and each is the first in every other round.
-- The costs of several members are added up. Each of several members of Quorate gets `--memory-budget-bytes={budget}`, since they share the machine's memory.
-- Each measurement has a new process with new data: {keys} keys of 16 B with random values of {value} B, where a row says nothing else, written in transactions of {txn}. From 250 MB on the data are
-  written once, and a round starts the server on them and waits until it has tidied up, unless the last one deleted keys or left many old revisions; from 5 GB on one server has all its rounds before the other, and from 20 GB on it is not restarted.
-  When all that was written is on the disk, the load begins, and after {warm_up} s of it the window.
-- Clients ask for random ones of these keys over at most {connections} connections, each when it has the answer to its last request. They use all members in turn, beginning with the leader. Every answer is checked. A request that is refused as one of too many, or as unavailable, is sent again after 10 ms.
-- `50 % load` is half of the rate that etcd answers to 256 clients. Then requests are sent when they are due, whether or not others were answered, and latency counts from that time.
-- `put` overwrites a key, and `txn-put` does it in a transaction; `get` is linearizable, and `get-serializable` is served by the member alone; `get-beside-lists` is `get` while one more client reads lists; `keep-alive` renews a lease on an open stream, and `keep-alive-many` {LEASES} leases in turn, each client {BATCH} at a time.
-- `list` reads {list} keys, `page` {page} with the number of all behind them, `page-pinned` the same at an earlier revision, `keys-only` all without their values, and `count` counts them (from some million keys on, Quorate's [index for counts](design/mvcc.md#counts) is still being built when the window begins); `1 GB` is a million keys of 1 KiB. `list-deleted` lists all keys after they were created and deleted {DELETIONS} times.
-- `churn` deletes 100 keys, creates 100 others and lists these in one transaction.
-- `watch` puts a key when the last event has come to all streams, `watch-one-stream` when it has come to all watches; an operation is an event, and its latency counts from the put.
-- `expiry` lets leases end within one second, each with a key; an operation is a lease, and its latency is the time from its end until a watcher hears that the key is deleted.
-- Beside heavy work the window lasts until that is done, and at least as long as the command says. `a late watcher` catches up with {late} revisions, `a compaction` removes a million at full speed (`physical`), and `a follower's return` lasts until one that missed all writes of the keys serves again.
-- `a continuous backup` is `quoratectl backup follow`, which writes every change into a folder on the same disk during the whole window, after a `backup create`. etcd has none, and is measured without.
-- CPU is the time of the servers' processes in `/proc/PID/stat`, which has steps of 10 ms, bytes written are `write_bytes` in `/proc/PID/io`, peak RSS is `VmHWM` since the process started, and `start s` is the time until a linearizable read is answered (without data, where they are written only then).
-- The bytes written include the zeros with which Quorate fills new segments of its log, 64 MiB at a time, until it has enough of them to recycle.
-- Where the page cache has large folios (seen with ext4 on Linux 6.18), `write_bytes` counts a whole folio of up to 2 MiB for a small write, although the disk gets only the blocks that changed.
+### Setup
+
+Both servers run on one machine, over loopback. They run one at a time, in alternating order, with their defaults and these flags:
+
+    {flags}
+
+- In multi-member clusters, costs are summed over the members. Each Quorate member gets `--memory-budget-bytes={budget}`, because they share the machine.
+- Each measurement starts a new process with new data. Unless a row says otherwise, that is {keys} keys of 16 B with random values of {value} B, loaded in
+  transactions of {txn}. `1 GB` is a million keys with values of 1 KiB.
+- Data sets of 250 MB or more are reused, unless the previous round deleted keys or left many old revisions. Each round restarts the server and waits for its
+  background work. From 5 GB, one server runs all its rounds before the other. From 20 GB, servers are not restarted.
+- The load starts when all data is on disk, and the measurement window starts after {warm_up} s of warm-up.
+- Clients request random keys in a closed loop, over at most {connections} connections. They are spread over all members, starting with the leader. Every response is
+  checked. A request rejected for overload or unavailability is retried after 10 ms.
+- `50 % load` is half of etcd's throughput with 256 clients. Fixed rates use an open loop: latency is measured from each request's scheduled time.
+
+### Workloads
+
+| Workload | Operation |
+| --- | --- |
+| `put`, `txn-put` | Overwrites a key, directly or in a transaction |
+| `get`, `get-serializable` | A linearizable or serializable read |
+| `get-beside-lists` | `get`, while another client reads lists |
+| `keep-alive` | Renews a lease on an open stream |
+| `keep-alive-many` | Renews {LEASES} leases in rotation, {BATCH} at a time per client |
+| `list` | Reads {list} keys |
+| `page`, `page-pinned` | Reads {page} keys and counts the remaining ones, at the current or an earlier revision |
+| `keys-only` | Lists all keys without values |
+| `count` | Counts all keys. With several million, Quorate's [count index](design/mvcc.md#counts) is still being built when the window starts |
+| `list-deleted` | Lists all keys after they were created and deleted {DELETIONS} times |
+| `churn` | Deletes 100 keys, creates 100 others and lists them, in one transaction |
+| `watch`, `watch-one-stream` | Delivers one event, timed from its put. The next put follows when all streams or watches have received it |
+| `expiry` | Expires a lease with one key, timed from its deadline until a watcher sees the delete. All leases expire within one second |
+
+With a background job, the window lasts until the job finishes (`job s`), and at least as long as the command specifies.
+
+- A watch catch-up reads {late} revisions.
+- A compaction removes a million revisions at full speed (`physical`).
+- A follower catch-up lasts until a member that missed the whole data set is serving again.
+- A continuous backup runs `quoratectl backup follow` to a directory on the same disk for the whole window, after a `backup create`. etcd runs without one.
+
+### Metrics
+
+- CPU time comes from `/proc/PID/stat`, which has a resolution of 10 ms. Peak RSS is `VmHWM` since the process started.
+- `start s` is the time until the first linearizable read succeeds. If the round loads its data after the start, this is for an empty database.
+- Bytes written are `write_bytes` in `/proc/PID/io`. They include zero-filling Quorate's new 64 MiB WAL segments, until it has enough to recycle.
+- With large folios in the page cache (seen with ext4 on Linux 6.18), `write_bytes` counts up to 2 MiB for a small write, although the disk receives only the
+  blocks that changed.
 ",
         flags = flags.join(" "),
         keys = KEYS,
@@ -317,8 +347,7 @@ mod tests {
             done.job_seconds = Some(if done.server == Kind::Etcd { 8.0 } else { 2.0 });
         }
         let table = results(&summarize(&measurements));
-        for (heading, expected) in
-            [("slowest ms", ["0.400", "0.400", "1.00×"]), ("that took s", ["8.00", "2.00", "0.25×"])]
+        for (heading, expected) in [("slowest ms", ["0.400", "0.400", "1.00×"]), ("job s", ["8.00", "2.00", "0.25×"])]
         {
             let column = table.heading.iter().position(|found| found == heading).unwrap();
             let shown: Vec<&str> = table.rows.iter().map(|row| row[column].as_str()).collect();
@@ -376,7 +405,7 @@ mod tests {
             "{page}"
         );
         assert!(
-            page.contains("| refused |") && !render(&[report()], "performance").0.contains("| refused |"),
+            page.contains("| rejected |") && !render(&[report()], "performance").0.contains("| rejected |"),
             "{page}"
         );
     }
@@ -397,7 +426,7 @@ mod tests {
     fn other_load_is_told() {
         let told = disturbance(&three_rounds());
         assert!(told.contains("load average 3.0 (3.0–3.0)"), "{told}");
-        assert!(told.contains("by other programs 2.0 (1.0–3.0)"), "{told}");
+        assert!(told.contains("by other processes 2.0 (1.0–3.0)"), "{told}");
     }
 
     #[test]

@@ -7,7 +7,7 @@ use crate::suite::{CHOSEN, Suite};
 /// What each section of a page begins with.
 const SECTION: &str = "\n## ";
 /// The first section behind the results.
-pub const AFTER_RESULTS: &str = "Two builds";
+pub const AFTER_RESULTS: &str = "Comparing two builds";
 
 /// A new page, with the results of those suites that only the old one has. Together they take hours, so they are measured one at a time.
 ///

@@ -38,7 +38,7 @@ impl Suite {
     pub fn title(self) -> &'static str {
         match self {
             Self::Quick | Self::Full => "Requests",
-            Self::Contention => "Writers beside heavy work",
+            Self::Contention => "Writes during heavy work",
             Self::Large => "Large databases",
         }
     }

@@ -41,7 +41,7 @@ pub struct Report {
 /// Each figure that has a limit, with what each server had.
 pub fn bounds(soaked: &[Soaked]) -> Table {
     let all: Vec<Vec<Verdict>> = soaked.iter().map(judge).collect();
-    let heading = ["figure", "limit"].into_iter().chain(soaked.iter().map(|soaked| soaked.server.name()));
+    let heading = ["metric", "limit"].into_iter().chain(soaked.iter().map(|soaked| soaked.server.name()));
     let row = |(place, verdict): (usize, &Verdict)| {
         let found = all.iter().map(|verdicts| {
             let verdict = &verdicts[place];
@@ -73,46 +73,47 @@ pub fn render(report: &Report) -> String {
     };
     let (found, finding) = if *rate_was_found {
         let finding = format!(
-            "- What etcd answers at most was found first, in {} s: {CLIENTS} clients that never rest sent such requests, with the same compactions. The last {} s
+            "- etcd's peak throughput was measured first, in {} s: {CLIENTS} clients sent the same requests in a closed loop, with the same compactions. The last {} s
   counted, in which the history had its full size and was compacted.\n",
             (warm_up + window).as_secs(),
             window.as_secs(),
         );
-        (format!("{PART_OF_MOST} % of what {MEMBERS} members of etcd answer at most"), finding)
+        (format!("{PART_OF_MOST} % of the peak throughput of {MEMBERS} etcd members"), finding)
     } else {
         ("as given".into(), String::new())
     };
     format!(
         "\
-# Under load for long
+# Soak test
 
-`quorate-bench` writes this page; nobody edits it. `make soak PAGE=docs/soak.md` writes it again.
+`quorate-bench` generates this page. To regenerate it, run `make soak PAGE=docs/soak.md`.
 
-{versions}, {date}, on {processor} with {cores} cores, {file_system}: {MEMBERS} members of Quorate, and after them {MEMBERS} of etcd, {times} with {rate} requests a
-second ({found}). Loader and members share the processors.
+{versions}, {date}, on {processor} with {cores} cores, {file_system}: {MEMBERS} members of Quorate, then {MEMBERS} of etcd, {times} with {rate} requests a
+second ({found}). The load generator and the members share the cores.
 
 {bounds}
 
-A `!` marks what is above its limit. The limits are Quorate's; etcd's figures are there to compare.
+A `!` marks a result above its limit. The limits apply to Quorate; etcd's results are for comparison.
 
-## What was run
+## Workload
 
 `{command}`
 
-- Of {REQUESTS} requests {UPDATES} write an object if its revision is still the known one, {TURNOVER} create or delete one, {EVENTS} record an event, {READS} read an object and {LISTS} list a kind in
+- Of every {REQUESTS} requests, {UPDATES} update an object with compare-and-swap, {TURNOVER} create or delete one, {EVENTS} record an event, {READS} read an object and {LISTS} list a kind in
   pages of {PAGE}. There are {OBJECTS} objects of {OBJECT_BYTES} B and {KINDS} kinds.
-- {WATCHERS} watchers, one for each member and prefix, compare every event with what was acknowledged. At the end the whole state is compared.
-- Events live for {ttl} s. Every {compact:.0} s what was old at the last compaction is compacted; every {defragment:.0} s one member after the other is defragmented.
-- Requests are sent when they are due, whether or not others were answered, and latency counts from then.
-- The load begins {warm_up} s earlier on each server. In this warm-up the history of old revisions grows to its full size, which it then has before each
-  compaction. The first sixth begins after it.
+- {WATCHERS} watchers, one for each member and prefix, compare every event with the acknowledged writes. At the end the whole state is compared.
+- Events live for {ttl} s. Every {compact:.0} s the history from before the previous compaction is compacted; every {defragment:.0} s the members are defragmented one at a time.
+- The load is an open loop: latency is measured from each request's scheduled time.
+- The load starts {warm_up} s earlier on each server. During this warm-up, the history grows to the size that it reaches before each
+  compaction. The first sixth of the run starts after the warm-up.
 {finding}\
-- The members run with `{quorate_flags}` (Quorate) and `{etcd_flags}` (etcd), and else the defaults of each.
+- The members run with `{quorate_flags}` (Quorate) and `{etcd_flags}` (etcd), and otherwise with their defaults.
 
 ## Minute by minute
 
-The first row of each server is its warm-up, whose latencies are compared with nothing. Memory, disk and rows that a compaction gave up and that are still there: of the member that has most. Late heartbeats and CPU: of all members. Bytes written: by one member for each write.
-Stolen: the part of the processors' time in which the host of a virtual machine ran something else. Latency rises with it, whatever the server does.
+The first row of each server is its warm-up, whose latencies are not evaluated. RSS, disk and rows to sweep (compacted but not yet deleted) are the maximum
+over the members. Late heartbeats and CPU are summed over the members. Bytes written are per member and write.
+`stolen %` is the virtual machine's CPU steal time, which raises the latency of either server.
 
 {minutes}
 ",
@@ -145,7 +146,7 @@ mod tests {
     #[test]
     fn what_is_above_its_limit_is_marked() {
         let table = bounds(&both());
-        assert_eq!(table.heading, ["figure", "limit", "quorate", "etcd"]);
+        assert_eq!(table.heading, ["metric", "limit", "quorate", "etcd"]);
         assert_eq!(table.rows[3][1..], ["1.20", "1.20", "2 !"]);
     }
 
@@ -178,8 +179,8 @@ mod tests {
             "for 3600 and 1200 s",
             "| elections | 0 | 0 | 0 |",
             "Every 300 s",
-            "begins 600 s earlier",
-            "found first, in 660 s: 256 clients",
+            "starts 600 s earlier",
+            "measured first, in 660 s: 256 clients",
             "| warm-up | etcd |",
             &report.command,
         ] {
