@@ -44,21 +44,21 @@ spec:
     name: v1alpha1
     schema:
       openAPIV3Schema:
-        description: A backup of a QuorateCluster. It is complete when it was restored and has the hash of the cluster. Deleting this object leaves what is stored.
+        description: A backup of a QuorateCluster, verified by a test restore by default. Deleting this object does not delete the stored backup.
         properties:
           spec:
-            description: What is backed up, and where to.
+            description: The cluster to back up, and the destination. Immutable.
             properties:
               cluster:
-                description: Name of the QuorateCluster, which is in the same namespace.
+                description: Name of the QuorateCluster, in the same namespace.
                 maxLength: 40
                 minLength: 1
                 type: string
               destination:
-                description: Where it is stored; where spec.backup of the cluster says when absent.
+                description: Destination of the backup. Defaults to the cluster's spec.backup.destination.
                 properties:
                   azure:
-                    description: A container of Azure Blob Storage.
+                    description: An Azure Blob Storage container.
                     properties:
                       account:
                         description: Name of the storage account.
@@ -66,7 +66,7 @@ spec:
                         minLength: 3
                         type: string
                       caSecret:
-                        description: Name of a Secret whose key `ca.crt` has the authority that signed the server's certificate, if it is a private one.
+                        description: Name of a Secret whose entry `ca.crt` holds a private CA for the endpoint. By default, only the system's CAs are trusted.
                         maxLength: 253
                         minLength: 1
                         type: string
@@ -79,7 +79,7 @@ spec:
                         - message: the name of a bucket holds letters, digits, '.', '_' and '-' only
                           rule: self.matches('^[A-Za-z0-9][A-Za-z0-9._-]*$')
                       endpoint:
-                        description: URL of the account's blobs, if they are not in Azure's public cloud.
+                        description: Blob service URL of the storage account. Defaults to its URL in Azure's public cloud.
                         maxLength: 512
                         minLength: 1
                         type: string
@@ -87,7 +87,7 @@ spec:
                         - message: azure.endpoint must be the URL of the account's blobs, such as https://main.blob.core.chinacloudapi.cn
                           rule: self.matches('^https?://[^/]+(/[^/]+)?/?$')
                       prefix:
-                        description: What the names of all objects begin with, such as team/main.
+                        description: Prefix of all object names, such as team/main. Defaults to no prefix.
                         maxLength: 512
                         minLength: 1
                         type: string
@@ -100,23 +100,23 @@ spec:
                     type: object
                   credentialsSecret:
                     description: |-
-                      Name of a Secret whose keys are the variables with the credentials, such as AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. When absent,
-                      the pods use what their service account or their node may do.
+                      Name of a Secret whose keys become environment variables, such as AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. By default, the pods
+                      use the workload identity of their service account or node.
                     maxLength: 253
                     minLength: 1
                     type: string
                   encryptionKeySecret:
                     description: |-
-                      Name of a Secret whose key `key` encrypts the backups: 64 hexadecimal digits. Without them nobody can restore the backups, so keep a
-                      copy outside of Kubernetes.
+                      Name of a Secret whose entry `key` holds the encryption key, as 64 hex digits. Backups cannot be restored without this key, so keep
+                      a copy outside Kubernetes. By default, backups are not encrypted.
                     maxLength: 253
                     minLength: 1
                     type: string
                   gcs:
-                    description: A bucket of Google Cloud Storage.
+                    description: A Google Cloud Storage bucket.
                     properties:
                       bucket:
-                        description: Its name.
+                        description: Name of the bucket.
                         maxLength: 222
                         minLength: 1
                         type: string
@@ -124,12 +124,12 @@ spec:
                         - message: the name of a bucket holds letters, digits, '.', '_' and '-' only
                           rule: self.matches('^[A-Za-z0-9][A-Za-z0-9._-]*$')
                       caSecret:
-                        description: Name of a Secret whose key `ca.crt` has the authority that signed the server's certificate, if it is a private one.
+                        description: Name of a Secret whose entry `ca.crt` holds a private CA for the endpoint. By default, only the system's CAs are trusted.
                         maxLength: 253
                         minLength: 1
                         type: string
                       endpoint:
-                        description: URL of the server, if it is not Google's.
+                        description: URL of a compatible server. Defaults to Google Cloud Storage.
                         maxLength: 512
                         minLength: 1
                         type: string
@@ -137,7 +137,7 @@ spec:
                         - message: gcs.endpoint must be the URL of a server, such as http://fake-gcs-server.test.svc:4443
                           rule: self.matches('^https?://[^/]+/?$')
                       prefix:
-                        description: What the names of all objects begin with, such as team/main.
+                        description: Prefix of all object names, such as team/main. Defaults to no prefix.
                         maxLength: 512
                         minLength: 1
                         type: string
@@ -156,7 +156,7 @@ spec:
                         requests:
                           cpu: 100m
                           memory: 256Mi
-                    description: The pods that make, verify and restore backups.
+                    description: Settings of the pods that create, verify and restore backups. The image, tolerations and node selector are those of the members.
                     properties:
                       annotations:
                         additionalProperties:
@@ -235,7 +235,7 @@ spec:
                           maxLength: 512
                           type: string
                         default: {}
-                        description: Labels besides the operator's own, such as azure.workload.identity/use.
+                        description: Additional pod labels, such as azure.workload.identity/use.
                         maxProperties: 32
                         type: object
                         x-kubernetes-validations:
@@ -248,11 +248,11 @@ spec:
                           requests:
                             cpu: 100m
                             memory: 256Mi
-                        description: Requests and limits of the container.
+                        description: Resource requests and limits. Defaults to requests of 100m CPU and 256Mi of memory, with a memory limit of 1Gi.
                         properties:
                           limits:
                             default: {}
-                            description: What the container may use at most.
+                            description: Maximum resources that the container may use.
                             maxProperties: 8
                             properties:
                               cpu:
@@ -283,7 +283,7 @@ spec:
                             x-kubernetes-preserve-unknown-fields: true
                           requests:
                             default: {}
-                            description: What the scheduler sets aside.
+                            description: Resources that the scheduler reserves for the container.
                             maxProperties: 8
                             properties:
                               cpu:
@@ -320,10 +320,10 @@ spec:
                         type: string
                     type: object
                   s3:
-                    description: A bucket of Amazon S3, or of another server with the same protocol.
+                    description: An Amazon S3 or S3-compatible bucket.
                     properties:
                       bucket:
-                        description: Its name.
+                        description: Name of the bucket.
                         maxLength: 222
                         minLength: 1
                         type: string
@@ -331,12 +331,12 @@ spec:
                         - message: the name of a bucket holds letters, digits, '.', '_' and '-' only
                           rule: self.matches('^[A-Za-z0-9][A-Za-z0-9._-]*$')
                       caSecret:
-                        description: Name of a Secret whose key `ca.crt` has the authority that signed the server's certificate, if it is a private one.
+                        description: Name of a Secret whose entry `ca.crt` holds a private CA for the endpoint. By default, only the system's CAs are trusted.
                         maxLength: 253
                         minLength: 1
                         type: string
                       endpoint:
-                        description: URL of the server, if it is not Amazon's.
+                        description: URL of an S3-compatible server. Defaults to Amazon S3.
                         maxLength: 512
                         minLength: 1
                         type: string
@@ -344,7 +344,7 @@ spec:
                         - message: s3.endpoint must be the URL of a server, such as https://minio.storage.svc:9000
                           rule: self.matches('^https?://[^/]+/?$')
                       prefix:
-                        description: What the names of all objects begin with, such as team/main.
+                        description: Prefix of all object names, such as team/main. Defaults to no prefix.
                         maxLength: 512
                         minLength: 1
                         type: string
@@ -360,10 +360,10 @@ spec:
                     - bucket
                     type: object
                   volumeClaim:
-                    description: A volume claim that exists.
+                    description: An existing PVC in the cluster's namespace.
                     properties:
                       name:
-                        description: Its name.
+                        description: Name of the PVC.
                         maxLength: 253
                         minLength: 1
                         type: string
@@ -376,21 +376,21 @@ spec:
                   rule: '[has(self.s3), has(self.gcs), has(self.azure), has(self.volumeClaim)].exists_one(one, one)'
               etcdSnapshot:
                 default: false
-                description: Whether a snapshot in etcd's own format is stored beside it. It is not encrypted.
+                description: Also stores a snapshot in etcd's format. Cannot be combined with encryption. Defaults to false.
                 type: boolean
               retention:
                 default: {}
-                description: Which earlier backups stay after it was made; all when absent.
+                description: Retention policy applied to the cluster's earlier backups in the destination. By default, all backups are kept.
                 properties:
                   keepDays:
-                    description: For how many days they stay.
+                    description: Number of days to keep each backup. From 1 to 36500.
                     format: int64
                     type: integer
                     x-kubernetes-validations:
                     - message: retention.keepDays must be from 1 to 36500
                       rule: self >= 1 && self <= 36500
                   keepLast:
-                    description: How many of the newest good ones stay.
+                    description: Number of most recent successful backups to keep. From 1 to 10000.
                     format: int64
                     type: integer
                     x-kubernetes-validations:
@@ -398,16 +398,16 @@ spec:
                       rule: self >= 1 && self <= 10000
                 type: object
               schedule:
-                description: 'Set by the operator: the QuorateBackupSchedule that it was made for, or spec.backup for the schedule of the cluster.'
+                description: Name of the QuorateBackupSchedule that created the backup, or spec.backup for the cluster's own schedule. Set by the operator.
                 maxLength: 40
                 minLength: 1
                 type: string
               scheduledAt:
-                description: 'Set by the operator: the time of the schedule, or that at which a missed one was made up for.'
+                description: Scheduled time of the backup, or the time at which a missed run was caught up. Set by the operator.
                 format: date-time
                 type: string
               verification:
-                description: Where the backup is restored for verification. Defaults to the setting of its schedule, or else of the cluster.
+                description: Verification of the backup by a test restore. Defaults to the setting of its schedule, or else of the cluster.
                 properties:
                   emptyDir:
                     description: Restores on the ephemeral storage of the node. This is the default.
@@ -452,18 +452,18 @@ spec:
             - cluster
             type: object
           status:
-            description: What came of a backup. It is also the operator's only record of it.
+            description: Progress and result of the backup. The operator keeps no other record of them.
             properties:
               archive:
-                description: 'The cluster as the backups know it: its id, and what tells it from others with the same id.'
+                description: Name of the cluster's archive in the destination. It distinguishes clusters that have the same cluster ID.
                 type: string
               bytes:
-                description: Size of its rows.
+                description: Size of the backed-up rows, in bytes.
                 format: int64
                 type: integer
               conditions:
                 default: []
-                description: Complete, Failed or Deleted, after its end. Before that, PodBlocked while its pod cannot run.
+                description: 'Conditions of the backup: PodBlocked while its pod cannot run, and Complete, Failed or Deleted once it has finished.'
                 items:
                   description: Condition contains details for one aspect of the current state of this API Resource.
                   properties:
@@ -499,29 +499,29 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               finishedAt:
-                description: When it was complete, or had failed.
+                description: Time at which the backup completed or failed.
                 format: date-time
                 type: string
               hash:
-                description: HashKV of the cluster at that revision, which the restored one had, too.
+                description: HashKV of the cluster at the backup's revision. Verification compares the restored data with it.
                 format: int64
                 type: integer
               keys:
-                description: Keys in it.
+                description: Number of keys in the backup.
                 format: int64
                 type: integer
               message:
                 default: ''
-                description: The reason in a sentence, and what helps.
+                description: Human-readable explanation of the reason, with the remedy.
                 type: string
               name:
-                description: Its name there, by which it is restored.
+                description: Name of the backup in the destination. To restore it, use this name in spec.bootstrap.backup.name.
                 type: string
               phase:
                 default: Waiting
                 description: |-
-                  How far a backup is. While it is Running, a member sends its state to the destination; while it is Verifying, this is restored. It is
-                  Deleted when a later backup was made whose retention did not keep it, or when it is missing from the destination.
+                  Phase of the backup. Running: the data is being uploaded. Verifying: a test restore is in progress. Deleted: the backup was removed by
+                  retention, or is missing from the destination.
                 enum:
                 - Waiting
                 - Running
@@ -531,26 +531,26 @@ spec:
                 - Deleted
                 type: string
               place:
-                description: Where it is stored.
+                description: Destination in which the backup is stored.
                 type: string
               reason:
                 default: ''
-                description: Why it is in this phase, in one word.
+                description: Machine-readable reason for the phase.
                 type: string
               restoreSeconds:
-                description: How long it took to restore it.
+                description: Duration of the test restore, in seconds.
                 format: int64
                 type: integer
               revision:
-                description: The newest revision in it.
+                description: Latest revision in the backup.
                 format: int64
                 type: integer
               startedAt:
-                description: Time is a wrapper around time.Time which supports correct marshaling to YAML and JSON.  Wrappers are provided for many of the factory methods that the time package offers.
+                description: Time at which the backup started.
                 format: date-time
                 type: string
               time:
-                description: When the cluster was in this state.
+                description: Time of the cluster state that the backup contains.
                 format: date-time
                 type: string
             type: object

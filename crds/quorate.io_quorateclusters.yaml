@@ -50,33 +50,33 @@ spec:
     name: v1alpha1
     schema:
       openAPIV3Schema:
-        description: A replicated key-value store that speaks etcd's protocol, run and repaired by the operator.
+        description: An etcd-compatible replicated key-value store, managed by the Quorate operator.
         properties:
           spec:
-            description: What a Quorate cluster shall be.
+            description: Desired state of the cluster.
             properties:
               backup:
-                description: Where backups are stored, and when they are made; none are when absent.
+                description: Scheduled and continuous backups. Disabled by default.
                 properties:
                   beforeHibernation:
                     default: false
-                    description: Whether a cluster that is to be hibernated serves until there is a backup.
+                    description: Delays hibernation until a backup has succeeded. Defaults to false.
                     type: boolean
                   beforeUpdate:
                     default: false
-                    description: Whether members are updated to another version only after a backup.
+                    description: Delays a version change until a backup has succeeded. Defaults to false.
                     type: boolean
                   continuous:
                     default: true
                     description: |-
-                      Whether every change in between is stored within ten seconds, too: no more than those are lost with all disks, and a restore goes to any
-                      moment. It begins after the first backup, in a pod of its own.
+                      Enables continuous backup and point-in-time recovery, starting after the first backup. The RPO is normally ten seconds, and grows if
+                      the destination is slow or unavailable; status.continuousBackup.behindSeconds shows the current lag. Defaults to true.
                     type: boolean
                   destination:
-                    description: Where they are stored.
+                    description: 'Destination of the backups: exactly one of s3, gcs, azure and volumeClaim. Each cluster needs a separate prefix or PVC.'
                     properties:
                       azure:
-                        description: A container of Azure Blob Storage.
+                        description: An Azure Blob Storage container.
                         properties:
                           account:
                             description: Name of the storage account.
@@ -84,7 +84,7 @@ spec:
                             minLength: 3
                             type: string
                           caSecret:
-                            description: Name of a Secret whose key `ca.crt` has the authority that signed the server's certificate, if it is a private one.
+                            description: Name of a Secret whose entry `ca.crt` holds a private CA for the endpoint. By default, only the system's CAs are trusted.
                             maxLength: 253
                             minLength: 1
                             type: string
@@ -97,7 +97,7 @@ spec:
                             - message: the name of a bucket holds letters, digits, '.', '_' and '-' only
                               rule: self.matches('^[A-Za-z0-9][A-Za-z0-9._-]*$')
                           endpoint:
-                            description: URL of the account's blobs, if they are not in Azure's public cloud.
+                            description: Blob service URL of the storage account. Defaults to its URL in Azure's public cloud.
                             maxLength: 512
                             minLength: 1
                             type: string
@@ -105,7 +105,7 @@ spec:
                             - message: azure.endpoint must be the URL of the account's blobs, such as https://main.blob.core.chinacloudapi.cn
                               rule: self.matches('^https?://[^/]+(/[^/]+)?/?$')
                           prefix:
-                            description: What the names of all objects begin with, such as team/main.
+                            description: Prefix of all object names, such as team/main. Defaults to no prefix.
                             maxLength: 512
                             minLength: 1
                             type: string
@@ -118,23 +118,23 @@ spec:
                         type: object
                       credentialsSecret:
                         description: |-
-                          Name of a Secret whose keys are the variables with the credentials, such as AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. When absent,
-                          the pods use what their service account or their node may do.
+                          Name of a Secret whose keys become environment variables, such as AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. By default, the pods
+                          use the workload identity of their service account or node.
                         maxLength: 253
                         minLength: 1
                         type: string
                       encryptionKeySecret:
                         description: |-
-                          Name of a Secret whose key `key` encrypts the backups: 64 hexadecimal digits. Without them nobody can restore the backups, so keep a
-                          copy outside of Kubernetes.
+                          Name of a Secret whose entry `key` holds the encryption key, as 64 hex digits. Backups cannot be restored without this key, so keep
+                          a copy outside Kubernetes. By default, backups are not encrypted.
                         maxLength: 253
                         minLength: 1
                         type: string
                       gcs:
-                        description: A bucket of Google Cloud Storage.
+                        description: A Google Cloud Storage bucket.
                         properties:
                           bucket:
-                            description: Its name.
+                            description: Name of the bucket.
                             maxLength: 222
                             minLength: 1
                             type: string
@@ -142,12 +142,12 @@ spec:
                             - message: the name of a bucket holds letters, digits, '.', '_' and '-' only
                               rule: self.matches('^[A-Za-z0-9][A-Za-z0-9._-]*$')
                           caSecret:
-                            description: Name of a Secret whose key `ca.crt` has the authority that signed the server's certificate, if it is a private one.
+                            description: Name of a Secret whose entry `ca.crt` holds a private CA for the endpoint. By default, only the system's CAs are trusted.
                             maxLength: 253
                             minLength: 1
                             type: string
                           endpoint:
-                            description: URL of the server, if it is not Google's.
+                            description: URL of a compatible server. Defaults to Google Cloud Storage.
                             maxLength: 512
                             minLength: 1
                             type: string
@@ -155,7 +155,7 @@ spec:
                             - message: gcs.endpoint must be the URL of a server, such as http://fake-gcs-server.test.svc:4443
                               rule: self.matches('^https?://[^/]+/?$')
                           prefix:
-                            description: What the names of all objects begin with, such as team/main.
+                            description: Prefix of all object names, such as team/main. Defaults to no prefix.
                             maxLength: 512
                             minLength: 1
                             type: string
@@ -174,7 +174,7 @@ spec:
                             requests:
                               cpu: 100m
                               memory: 256Mi
-                        description: The pods that make, verify and restore backups.
+                        description: Settings of the pods that create, verify and restore backups. The image, tolerations and node selector are those of the members.
                         properties:
                           annotations:
                             additionalProperties:
@@ -253,7 +253,7 @@ spec:
                               maxLength: 512
                               type: string
                             default: {}
-                            description: Labels besides the operator's own, such as azure.workload.identity/use.
+                            description: Additional pod labels, such as azure.workload.identity/use.
                             maxProperties: 32
                             type: object
                             x-kubernetes-validations:
@@ -266,11 +266,11 @@ spec:
                               requests:
                                 cpu: 100m
                                 memory: 256Mi
-                            description: Requests and limits of the container.
+                            description: Resource requests and limits. Defaults to requests of 100m CPU and 256Mi of memory, with a memory limit of 1Gi.
                             properties:
                               limits:
                                 default: {}
-                                description: What the container may use at most.
+                                description: Maximum resources that the container may use.
                                 maxProperties: 8
                                 properties:
                                   cpu:
@@ -301,7 +301,7 @@ spec:
                                 x-kubernetes-preserve-unknown-fields: true
                               requests:
                                 default: {}
-                                description: What the scheduler sets aside.
+                                description: Resources that the scheduler reserves for the container.
                                 maxProperties: 8
                                 properties:
                                   cpu:
@@ -338,10 +338,10 @@ spec:
                             type: string
                         type: object
                       s3:
-                        description: A bucket of Amazon S3, or of another server with the same protocol.
+                        description: An Amazon S3 or S3-compatible bucket.
                         properties:
                           bucket:
-                            description: Its name.
+                            description: Name of the bucket.
                             maxLength: 222
                             minLength: 1
                             type: string
@@ -349,12 +349,12 @@ spec:
                             - message: the name of a bucket holds letters, digits, '.', '_' and '-' only
                               rule: self.matches('^[A-Za-z0-9][A-Za-z0-9._-]*$')
                           caSecret:
-                            description: Name of a Secret whose key `ca.crt` has the authority that signed the server's certificate, if it is a private one.
+                            description: Name of a Secret whose entry `ca.crt` holds a private CA for the endpoint. By default, only the system's CAs are trusted.
                             maxLength: 253
                             minLength: 1
                             type: string
                           endpoint:
-                            description: URL of the server, if it is not Amazon's.
+                            description: URL of an S3-compatible server. Defaults to Amazon S3.
                             maxLength: 512
                             minLength: 1
                             type: string
@@ -362,7 +362,7 @@ spec:
                             - message: s3.endpoint must be the URL of a server, such as https://minio.storage.svc:9000
                               rule: self.matches('^https?://[^/]+/?$')
                           prefix:
-                            description: What the names of all objects begin with, such as team/main.
+                            description: Prefix of all object names, such as team/main. Defaults to no prefix.
                             maxLength: 512
                             minLength: 1
                             type: string
@@ -378,10 +378,10 @@ spec:
                         - bucket
                         type: object
                       volumeClaim:
-                        description: A volume claim that exists.
+                        description: An existing PVC in the cluster's namespace.
                         properties:
                           name:
-                            description: Its name.
+                            description: Name of the PVC.
                             maxLength: 253
                             minLength: 1
                             type: string
@@ -394,21 +394,23 @@ spec:
                       rule: '[has(self.s3), has(self.gcs), has(self.azure), has(self.volumeClaim)].exists_one(one, one)'
                   etcdSnapshot:
                     default: false
-                    description: Whether a snapshot in etcd's own format is stored beside each of them. It is not encrypted.
+                    description: Also stores a snapshot in etcd's format. Cannot be combined with encryption. Defaults to false.
                     type: boolean
                   retention:
                     default: {}
-                    description: Which ones stay.
+                    description: |-
+                      Retention policy. A backup is kept if either rule matches it. The newest successful and the newest verified backup are always kept.
+                      By default, all backups are kept.
                     properties:
                       keepDays:
-                        description: For how many days they stay.
+                        description: Number of days to keep each backup. From 1 to 36500.
                         format: int64
                         type: integer
                         x-kubernetes-validations:
                         - message: retention.keepDays must be from 1 to 36500
                           rule: self >= 1 && self <= 36500
                       keepLast:
-                        description: How many of the newest good ones stay.
+                        description: Number of most recent successful backups to keep. From 1 to 10000.
                         format: int64
                         type: integer
                         x-kubernetes-validations:
@@ -417,8 +419,8 @@ spec:
                     type: object
                   schedule:
                     description: |-
-                      When they are made, in cron's five fields (minute, hour, day of the month, month, day of the week), such as 0 */6 * * *, or as a macro such as @daily; only when
-                      somebody creates a QuorateBackup if absent.
+                      Backup schedule, as a five-field cron expression such as `0 */6 * * *` or a macro such as @daily. By default, no backups are
+                      scheduled.
                     maxLength: 128
                     minLength: 1
                     type: string
@@ -427,12 +429,12 @@ spec:
                       rule: self.matches('^ *(@(yearly|annually|monthly|weekly|daily|midnight|hourly)|[0-9A-Za-z*?,/-]+( +[0-9A-Za-z*?,/-]+){4}) *$')
                   timeZone:
                     default: Etc/UTC
-                    description: Time zone of the schedule, by its name in the IANA database such as Europe/Berlin.
+                    description: IANA time zone of the schedule, such as Europe/Berlin. Defaults to Etc/UTC.
                     maxLength: 64
                     minLength: 1
                     type: string
                   verification:
-                    description: Where each backup is restored for verification. Defaults to an emptyDir.
+                    description: Verification of each backup by a test restore. By default, backups are restored into an emptyDir.
                     properties:
                       emptyDir:
                         description: Restores on the ephemeral storage of the node. This is the default.
@@ -480,19 +482,21 @@ spec:
                 - message: 'backup.etcdSnapshot cannot go with backup.destination.encryptionKeySecret: etcd''s tools read no encrypted snapshot'
                   rule: '!self.etcdSnapshot || !has(self.destination.encryptionKeySecret)'
               bootstrap:
-                description: What the cluster begins with; it begins empty when absent.
+                description: |-
+                  Restores a new cluster from exactly one of backup and etcdSnapshot. Ignored after bootstrap, and never overwrites existing data. By
+                  default, the cluster starts empty.
                 properties:
                   backup:
-                    description: A backup of a Quorate cluster.
+                    description: Restores a Quorate backup. Set at most one of name, time and revision. By default, the newest state is restored.
                     properties:
                       allowIncomplete:
                         description: Restores the last state before missing or corrupt objects, instead of failing. Defaults to false.
                         type: boolean
                       destination:
-                        description: Where it is stored; where spec.backup of this cluster says when absent.
+                        description: Destination that holds the backups. Defaults to spec.backup.destination.
                         properties:
                           azure:
-                            description: A container of Azure Blob Storage.
+                            description: An Azure Blob Storage container.
                             properties:
                               account:
                                 description: Name of the storage account.
@@ -500,7 +504,7 @@ spec:
                                 minLength: 3
                                 type: string
                               caSecret:
-                                description: Name of a Secret whose key `ca.crt` has the authority that signed the server's certificate, if it is a private one.
+                                description: Name of a Secret whose entry `ca.crt` holds a private CA for the endpoint. By default, only the system's CAs are trusted.
                                 maxLength: 253
                                 minLength: 1
                                 type: string
@@ -513,7 +517,7 @@ spec:
                                 - message: the name of a bucket holds letters, digits, '.', '_' and '-' only
                                   rule: self.matches('^[A-Za-z0-9][A-Za-z0-9._-]*$')
                               endpoint:
-                                description: URL of the account's blobs, if they are not in Azure's public cloud.
+                                description: Blob service URL of the storage account. Defaults to its URL in Azure's public cloud.
                                 maxLength: 512
                                 minLength: 1
                                 type: string
@@ -521,7 +525,7 @@ spec:
                                 - message: azure.endpoint must be the URL of the account's blobs, such as https://main.blob.core.chinacloudapi.cn
                                   rule: self.matches('^https?://[^/]+(/[^/]+)?/?$')
                               prefix:
-                                description: What the names of all objects begin with, such as team/main.
+                                description: Prefix of all object names, such as team/main. Defaults to no prefix.
                                 maxLength: 512
                                 minLength: 1
                                 type: string
@@ -534,23 +538,23 @@ spec:
                             type: object
                           credentialsSecret:
                             description: |-
-                              Name of a Secret whose keys are the variables with the credentials, such as AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. When absent,
-                              the pods use what their service account or their node may do.
+                              Name of a Secret whose keys become environment variables, such as AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. By default, the pods
+                              use the workload identity of their service account or node.
                             maxLength: 253
                             minLength: 1
                             type: string
                           encryptionKeySecret:
                             description: |-
-                              Name of a Secret whose key `key` encrypts the backups: 64 hexadecimal digits. Without them nobody can restore the backups, so keep a
-                              copy outside of Kubernetes.
+                              Name of a Secret whose entry `key` holds the encryption key, as 64 hex digits. Backups cannot be restored without this key, so keep
+                              a copy outside Kubernetes. By default, backups are not encrypted.
                             maxLength: 253
                             minLength: 1
                             type: string
                           gcs:
-                            description: A bucket of Google Cloud Storage.
+                            description: A Google Cloud Storage bucket.
                             properties:
                               bucket:
-                                description: Its name.
+                                description: Name of the bucket.
                                 maxLength: 222
                                 minLength: 1
                                 type: string
@@ -558,12 +562,12 @@ spec:
                                 - message: the name of a bucket holds letters, digits, '.', '_' and '-' only
                                   rule: self.matches('^[A-Za-z0-9][A-Za-z0-9._-]*$')
                               caSecret:
-                                description: Name of a Secret whose key `ca.crt` has the authority that signed the server's certificate, if it is a private one.
+                                description: Name of a Secret whose entry `ca.crt` holds a private CA for the endpoint. By default, only the system's CAs are trusted.
                                 maxLength: 253
                                 minLength: 1
                                 type: string
                               endpoint:
-                                description: URL of the server, if it is not Google's.
+                                description: URL of a compatible server. Defaults to Google Cloud Storage.
                                 maxLength: 512
                                 minLength: 1
                                 type: string
@@ -571,7 +575,7 @@ spec:
                                 - message: gcs.endpoint must be the URL of a server, such as http://fake-gcs-server.test.svc:4443
                                   rule: self.matches('^https?://[^/]+/?$')
                               prefix:
-                                description: What the names of all objects begin with, such as team/main.
+                                description: Prefix of all object names, such as team/main. Defaults to no prefix.
                                 maxLength: 512
                                 minLength: 1
                                 type: string
@@ -590,7 +594,7 @@ spec:
                                 requests:
                                   cpu: 100m
                                   memory: 256Mi
-                            description: The pods that make, verify and restore backups.
+                            description: Settings of the pods that create, verify and restore backups. The image, tolerations and node selector are those of the members.
                             properties:
                               annotations:
                                 additionalProperties:
@@ -669,7 +673,7 @@ spec:
                                   maxLength: 512
                                   type: string
                                 default: {}
-                                description: Labels besides the operator's own, such as azure.workload.identity/use.
+                                description: Additional pod labels, such as azure.workload.identity/use.
                                 maxProperties: 32
                                 type: object
                                 x-kubernetes-validations:
@@ -682,11 +686,11 @@ spec:
                                   requests:
                                     cpu: 100m
                                     memory: 256Mi
-                                description: Requests and limits of the container.
+                                description: Resource requests and limits. Defaults to requests of 100m CPU and 256Mi of memory, with a memory limit of 1Gi.
                                 properties:
                                   limits:
                                     default: {}
-                                    description: What the container may use at most.
+                                    description: Maximum resources that the container may use.
                                     maxProperties: 8
                                     properties:
                                       cpu:
@@ -717,7 +721,7 @@ spec:
                                     x-kubernetes-preserve-unknown-fields: true
                                   requests:
                                     default: {}
-                                    description: What the scheduler sets aside.
+                                    description: Resources that the scheduler reserves for the container.
                                     maxProperties: 8
                                     properties:
                                       cpu:
@@ -754,10 +758,10 @@ spec:
                                 type: string
                             type: object
                           s3:
-                            description: A bucket of Amazon S3, or of another server with the same protocol.
+                            description: An Amazon S3 or S3-compatible bucket.
                             properties:
                               bucket:
-                                description: Its name.
+                                description: Name of the bucket.
                                 maxLength: 222
                                 minLength: 1
                                 type: string
@@ -765,12 +769,12 @@ spec:
                                 - message: the name of a bucket holds letters, digits, '.', '_' and '-' only
                                   rule: self.matches('^[A-Za-z0-9][A-Za-z0-9._-]*$')
                               caSecret:
-                                description: Name of a Secret whose key `ca.crt` has the authority that signed the server's certificate, if it is a private one.
+                                description: Name of a Secret whose entry `ca.crt` holds a private CA for the endpoint. By default, only the system's CAs are trusted.
                                 maxLength: 253
                                 minLength: 1
                                 type: string
                               endpoint:
-                                description: URL of the server, if it is not Amazon's.
+                                description: URL of an S3-compatible server. Defaults to Amazon S3.
                                 maxLength: 512
                                 minLength: 1
                                 type: string
@@ -778,7 +782,7 @@ spec:
                                 - message: s3.endpoint must be the URL of a server, such as https://minio.storage.svc:9000
                                   rule: self.matches('^https?://[^/]+/?$')
                               prefix:
-                                description: What the names of all objects begin with, such as team/main.
+                                description: Prefix of all object names, such as team/main. Defaults to no prefix.
                                 maxLength: 512
                                 minLength: 1
                                 type: string
@@ -794,10 +798,10 @@ spec:
                             - bucket
                             type: object
                           volumeClaim:
-                            description: A volume claim that exists.
+                            description: An existing PVC in the cluster's namespace.
                             properties:
                               name:
-                                description: Its name.
+                                description: Name of the PVC.
                                 maxLength: 253
                                 minLength: 1
                                 type: string
@@ -809,7 +813,7 @@ spec:
                         - message: destination must hold exactly one of s3, gcs, azure and volumeClaim
                           rule: '[has(self.s3), has(self.gcs), has(self.azure), has(self.volumeClaim)].exists_one(one, one)'
                       name:
-                        description: Its name there. That is not the name of its QuorateBackup, which has it in status.name.
+                        description: Name of the backup in the destination, such as 20261224T020000Z-r91. This is a QuorateBackup's status.name, not its metadata.name.
                         maxLength: 64
                         minLength: 1
                         type: string
@@ -817,14 +821,14 @@ spec:
                         - message: bootstrap.backup.name must be the name under which it is stored, such as 20261224T020000Z-r91, and not that of its QuorateBackup; kubectl get qb shows both
                           rule: self.matches('^[0-9]{8}T[0-9]{6}Z-r[0-9]+$')
                       revision:
-                        description: What there was at this revision.
+                        description: Target revision. Restores the state just before the next revision was committed.
                         format: int64
                         type: integer
                         x-kubernetes-validations:
                         - message: bootstrap.backup.revision must be 1 or more
                           rule: self >= 1
                       time:
-                        description: What there was at this time.
+                        description: Target time for point-in-time recovery, in RFC 3339 format.
                         format: date-time
                         type: string
                       timeline:
@@ -838,13 +842,13 @@ spec:
                     - message: bootstrap.backup must hold at most one of name, time and revision
                       rule: '[has(self.name), has(self.time), has(self.revision)].exists_one(one, one) || !(has(self.name) || has(self.time) || has(self.revision))'
                   etcdSnapshot:
-                    description: A snapshot that `etcdctl snapshot save` has written, also of an etcd.
+                    description: Restores a file written by `etcdctl snapshot save`, from etcd or Quorate.
                     properties:
                       destination:
-                        description: The bucket, container or claim that it is in; that of spec.backup when absent.
+                        description: Bucket, container or PVC that holds the snapshot. Defaults to spec.backup.destination.
                         properties:
                           azure:
-                            description: A container of Azure Blob Storage.
+                            description: An Azure Blob Storage container.
                             properties:
                               account:
                                 description: Name of the storage account.
@@ -852,7 +856,7 @@ spec:
                                 minLength: 3
                                 type: string
                               caSecret:
-                                description: Name of a Secret whose key `ca.crt` has the authority that signed the server's certificate, if it is a private one.
+                                description: Name of a Secret whose entry `ca.crt` holds a private CA for the endpoint. By default, only the system's CAs are trusted.
                                 maxLength: 253
                                 minLength: 1
                                 type: string
@@ -865,7 +869,7 @@ spec:
                                 - message: the name of a bucket holds letters, digits, '.', '_' and '-' only
                                   rule: self.matches('^[A-Za-z0-9][A-Za-z0-9._-]*$')
                               endpoint:
-                                description: URL of the account's blobs, if they are not in Azure's public cloud.
+                                description: Blob service URL of the storage account. Defaults to its URL in Azure's public cloud.
                                 maxLength: 512
                                 minLength: 1
                                 type: string
@@ -873,7 +877,7 @@ spec:
                                 - message: azure.endpoint must be the URL of the account's blobs, such as https://main.blob.core.chinacloudapi.cn
                                   rule: self.matches('^https?://[^/]+(/[^/]+)?/?$')
                               prefix:
-                                description: What the names of all objects begin with, such as team/main.
+                                description: Prefix of all object names, such as team/main. Defaults to no prefix.
                                 maxLength: 512
                                 minLength: 1
                                 type: string
@@ -886,23 +890,23 @@ spec:
                             type: object
                           credentialsSecret:
                             description: |-
-                              Name of a Secret whose keys are the variables with the credentials, such as AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. When absent,
-                              the pods use what their service account or their node may do.
+                              Name of a Secret whose keys become environment variables, such as AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. By default, the pods
+                              use the workload identity of their service account or node.
                             maxLength: 253
                             minLength: 1
                             type: string
                           encryptionKeySecret:
                             description: |-
-                              Name of a Secret whose key `key` encrypts the backups: 64 hexadecimal digits. Without them nobody can restore the backups, so keep a
-                              copy outside of Kubernetes.
+                              Name of a Secret whose entry `key` holds the encryption key, as 64 hex digits. Backups cannot be restored without this key, so keep
+                              a copy outside Kubernetes. By default, backups are not encrypted.
                             maxLength: 253
                             minLength: 1
                             type: string
                           gcs:
-                            description: A bucket of Google Cloud Storage.
+                            description: A Google Cloud Storage bucket.
                             properties:
                               bucket:
-                                description: Its name.
+                                description: Name of the bucket.
                                 maxLength: 222
                                 minLength: 1
                                 type: string
@@ -910,12 +914,12 @@ spec:
                                 - message: the name of a bucket holds letters, digits, '.', '_' and '-' only
                                   rule: self.matches('^[A-Za-z0-9][A-Za-z0-9._-]*$')
                               caSecret:
-                                description: Name of a Secret whose key `ca.crt` has the authority that signed the server's certificate, if it is a private one.
+                                description: Name of a Secret whose entry `ca.crt` holds a private CA for the endpoint. By default, only the system's CAs are trusted.
                                 maxLength: 253
                                 minLength: 1
                                 type: string
                               endpoint:
-                                description: URL of the server, if it is not Google's.
+                                description: URL of a compatible server. Defaults to Google Cloud Storage.
                                 maxLength: 512
                                 minLength: 1
                                 type: string
@@ -923,7 +927,7 @@ spec:
                                 - message: gcs.endpoint must be the URL of a server, such as http://fake-gcs-server.test.svc:4443
                                   rule: self.matches('^https?://[^/]+/?$')
                               prefix:
-                                description: What the names of all objects begin with, such as team/main.
+                                description: Prefix of all object names, such as team/main. Defaults to no prefix.
                                 maxLength: 512
                                 minLength: 1
                                 type: string
@@ -942,7 +946,7 @@ spec:
                                 requests:
                                   cpu: 100m
                                   memory: 256Mi
-                            description: The pods that make, verify and restore backups.
+                            description: Settings of the pods that create, verify and restore backups. The image, tolerations and node selector are those of the members.
                             properties:
                               annotations:
                                 additionalProperties:
@@ -1021,7 +1025,7 @@ spec:
                                   maxLength: 512
                                   type: string
                                 default: {}
-                                description: Labels besides the operator's own, such as azure.workload.identity/use.
+                                description: Additional pod labels, such as azure.workload.identity/use.
                                 maxProperties: 32
                                 type: object
                                 x-kubernetes-validations:
@@ -1034,11 +1038,11 @@ spec:
                                   requests:
                                     cpu: 100m
                                     memory: 256Mi
-                                description: Requests and limits of the container.
+                                description: Resource requests and limits. Defaults to requests of 100m CPU and 256Mi of memory, with a memory limit of 1Gi.
                                 properties:
                                   limits:
                                     default: {}
-                                    description: What the container may use at most.
+                                    description: Maximum resources that the container may use.
                                     maxProperties: 8
                                     properties:
                                       cpu:
@@ -1069,7 +1073,7 @@ spec:
                                     x-kubernetes-preserve-unknown-fields: true
                                   requests:
                                     default: {}
-                                    description: What the scheduler sets aside.
+                                    description: Resources that the scheduler reserves for the container.
                                     maxProperties: 8
                                     properties:
                                       cpu:
@@ -1106,10 +1110,10 @@ spec:
                                 type: string
                             type: object
                           s3:
-                            description: A bucket of Amazon S3, or of another server with the same protocol.
+                            description: An Amazon S3 or S3-compatible bucket.
                             properties:
                               bucket:
-                                description: Its name.
+                                description: Name of the bucket.
                                 maxLength: 222
                                 minLength: 1
                                 type: string
@@ -1117,12 +1121,12 @@ spec:
                                 - message: the name of a bucket holds letters, digits, '.', '_' and '-' only
                                   rule: self.matches('^[A-Za-z0-9][A-Za-z0-9._-]*$')
                               caSecret:
-                                description: Name of a Secret whose key `ca.crt` has the authority that signed the server's certificate, if it is a private one.
+                                description: Name of a Secret whose entry `ca.crt` holds a private CA for the endpoint. By default, only the system's CAs are trusted.
                                 maxLength: 253
                                 minLength: 1
                                 type: string
                               endpoint:
-                                description: URL of the server, if it is not Amazon's.
+                                description: URL of an S3-compatible server. Defaults to Amazon S3.
                                 maxLength: 512
                                 minLength: 1
                                 type: string
@@ -1130,7 +1134,7 @@ spec:
                                 - message: s3.endpoint must be the URL of a server, such as https://minio.storage.svc:9000
                                   rule: self.matches('^https?://[^/]+/?$')
                               prefix:
-                                description: What the names of all objects begin with, such as team/main.
+                                description: Prefix of all object names, such as team/main. Defaults to no prefix.
                                 maxLength: 512
                                 minLength: 1
                                 type: string
@@ -1146,10 +1150,10 @@ spec:
                             - bucket
                             type: object
                           volumeClaim:
-                            description: A volume claim that exists.
+                            description: An existing PVC in the cluster's namespace.
                             properties:
                               name:
-                                description: Its name.
+                                description: Name of the PVC.
                                 maxLength: 253
                                 minLength: 1
                                 type: string
@@ -1161,7 +1165,7 @@ spec:
                         - message: destination must hold exactly one of s3, gcs, azure and volumeClaim
                           rule: '[has(self.s3), has(self.gcs), has(self.azure), has(self.volumeClaim)].exists_one(one, one)'
                       path:
-                        description: Its path there, behind the prefix, such as etcd/snapshot.db.
+                        description: Path of the snapshot under the destination's prefix, such as etcd/snapshot.db.
                         maxLength: 512
                         minLength: 1
                         type: string
@@ -1177,21 +1181,23 @@ spec:
                   rule: has(self.backup) != has(self.etcdSnapshot)
               deletionProtection:
                 default: false
-                description: Whether the API server refuses to delete this object, as long as this is true. The condition DeletionProtected says whether it does.
+                description: |-
+                  Makes the API server reject deletion of the QuorateCluster. The condition DeletionProtected shows whether the protection is
+                  enforced. Defaults to false.
                 type: boolean
               hibernated:
                 default: false
-                description: Whether the cluster has no pods and serves nobody. Its volumes stay, and it serves again with all its data when this is false.
+                description: Stops all pods and keeps their volumes. The cluster resumes with all its data when this is set to false. Defaults to false.
                 type: boolean
               image:
                 default:
                   pullPolicy: IfNotPresent
                   pullSecrets: []
                   repository: quorate
-                description: Where the server's image comes from.
+                description: Container image of the members.
                 properties:
                   digest:
-                    description: Digest that the image must have; any image with the tag when absent.
+                    description: 'Digest that pins the image, as sha256: and 64 hex digits. It must belong to spec.version. By default, the tag selects the image.'
                     maxLength: 71
                     minLength: 71
                     type: string
@@ -1200,7 +1206,7 @@ spec:
                       rule: self.matches('^sha256:[0-9a-f]{64}$')
                   pullPolicy:
                     default: IfNotPresent
-                    description: When the kubelet pulls it.
+                    description: Image pull policy. Defaults to IfNotPresent.
                     enum:
                     - Always
                     - IfNotPresent
@@ -1219,7 +1225,7 @@ spec:
                     type: array
                   repository:
                     default: quorate
-                    description: Repository without a tag.
+                    description: Image repository, without a tag or digest. The tag is spec.version. Defaults to quorate.
                     maxLength: 255
                     minLength: 1
                     type: string
@@ -1232,11 +1238,11 @@ spec:
                   maxRequestBytes: 1572864
                   maxTxnOps: 128
                   quotaBytes: 8Gi
-                description: What one request and the whole store may hold.
+                description: Storage quota and request limits. Changes apply without a restart.
                 properties:
                   maxRequestBytes:
                     default: 1572864
-                    description: Size of the largest request, in bytes or as a quantity such as 10Mi.
+                    description: Maximum size of a request, in bytes or as a quantity such as 10Mi. From 64Ki to 64Mi. Defaults to 1572864 (1.5 MiB).
                     maxLength: 32
                     x-kubernetes-int-or-string: true
                     x-kubernetes-validations:
@@ -1244,7 +1250,7 @@ spec:
                       rule: isQuantity(string(self)) && quantity(string(self)).compareTo(quantity('64Ki')) >= 0 && quantity(string(self)).compareTo(quantity('64Mi')) <= 0
                   maxTxnOps:
                     default: 128
-                    description: Most operations in one transaction.
+                    description: Maximum number of operations in a transaction. From 1 to 10000. Defaults to 128.
                     format: int64
                     type: integer
                     x-kubernetes-validations:
@@ -1252,7 +1258,9 @@ spec:
                       rule: self >= 1 && self <= 10000
                   quotaBytes:
                     default: 8Gi
-                    description: Size of the store at which writes are refused with NOSPACE.
+                    description: |-
+                      Storage quota for keys, values and uncompacted history. At the quota, the cluster raises NOSPACE and rejects writes. From 16Mi to
+                      100Gi. Defaults to 8Gi.
                     maxLength: 32
                     x-kubernetes-int-or-string: true
                     x-kubernetes-validations:
@@ -1263,20 +1271,24 @@ spec:
                 default:
                   compactWhenFull: false
                   windows: []
-                description: What is done to healthy members, and when.
+                description: Defragmentation, history compaction and maintenance windows.
                 properties:
                   compactWhenFull:
                     default: false
                     description: |-
-                      Whether the history is given up when the data has reached limits.quotaBytes, so that writes go on. Whoever watches or reads from an
-                      earlier revision is refused then, and has to begin anew.
+                      Compacts the entire history when the data reaches limits.quotaBytes, so that writes can resume. Clients that watch or read an
+                      earlier revision must then resynchronize. Defaults to false.
                     type: boolean
                   defragmentation:
-                    description: Defragments one member at a time, the leader last, while all members serve; no member is defragmented when absent.
+                    description: |-
+                      Enables automatic defragmentation: one member at a time, the leader last, and only while all members are serving. Disabled by
+                      default.
                     properties:
                       minReclaimable:
                         default: 200Mi
-                        description: 'What a member must be able to give back: its dbSize less its dbSizeInUse, as `etcdctl endpoint status` shows them.'
+                        description: |-
+                          Reclaimable space (dbSize minus dbSizeInUse in `etcdctl endpoint status`) at which a member is defragmented. From 1Mi to 100Gi.
+                          Defaults to 200Mi.
                         maxLength: 32
                         x-kubernetes-int-or-string: true
                         x-kubernetes-validations:
@@ -1285,20 +1297,22 @@ spec:
                     type: object
                   windows:
                     default: []
-                    description: Times in which it may begin; any time when there are none. What has begun is finished.
+                    description: |-
+                      Windows in which defragmentation may start. A running defragmentation finishes after its window closes. Repairs and updates ignore
+                      windows. Defaults to any time.
                     items:
-                      description: A time in which maintenance may begin.
+                      description: A recurring maintenance window.
                       properties:
                         durationSeconds:
                           default: 3600
-                          description: How long it is open, in seconds.
+                          description: Length of the window, in seconds. From 60 to 86400. Defaults to 3600.
                           format: int64
                           type: integer
                           x-kubernetes-validations:
                           - message: maintenance.windows.durationSeconds must be from 60 to 86400
                             rule: self >= 60 && self <= 86400
                         schedule:
-                          description: When it opens, in cron's five fields (minute, hour, day of the month, month, day of the week), such as 0 2 * * SUN, or a macro such as @weekly.
+                          description: Start of the window, as a five-field cron expression such as `0 2 * * SUN` or a macro such as @weekly.
                           maxLength: 128
                           minLength: 1
                           type: string
@@ -1307,7 +1321,7 @@ spec:
                             rule: self.matches('^ *(@(yearly|annually|monthly|weekly|daily|midnight|hourly)|[0-9A-Za-z*?,/-]+( +[0-9A-Za-z*?,/-]+){4}) *$')
                         timeZone:
                           default: Etc/UTC
-                          description: Time zone of the schedule, by its name in the IANA database such as Europe/Berlin.
+                          description: IANA time zone of the schedule, such as Europe/Berlin. Defaults to Etc/UTC.
                           maxLength: 64
                           minLength: 1
                           type: string
@@ -1329,12 +1343,10 @@ spec:
                     requests: {}
                   terminationGracePeriodSeconds: 60
                   tolerations: []
-                description: What is passed on to the pods.
+                description: Settings of the members' pods. Changing them starts a rolling update.
                 properties:
                   affinity:
-                    description: |-
-                      Where pods may and may not run, by nodes and by other pods. What it says of other pods is a wish only for a member whose volume is
-                      bound to a node.
+                    description: Node and inter-pod affinity. Required inter-pod rules become preferences if they keep a member from the node of its volume.
                     properties:
                       nodeAffinity:
                         description: Describes node affinity scheduling rules for the pod.
@@ -1946,18 +1958,20 @@ spec:
                     type: object
                   env:
                     default: []
-                    description: Variables of the server's environment. They set flags that the operator does not, as ETCD_AUTO_COMPACTION_RETENTION does.
+                    description: |-
+                      Environment variables of the server, which can set its flags, such as ETCD_AUTO_COMPACTION_RETENTION. Variables for flags that the
+                      operator manages are rejected.
                     items:
-                      description: A variable of the server's environment.
+                      description: An environment variable of the server.
                       properties:
                         name:
-                          description: Its name.
+                          description: Name of the variable.
                           maxLength: 128
                           minLength: 1
                           type: string
                         value:
                           default: ''
-                          description: What it is set to.
+                          description: Value of the variable. Defaults to the empty string.
                           maxLength: 4096
                           type: string
                       required:
@@ -1977,14 +1991,14 @@ spec:
                     default:
                       annotations: {}
                       labels: {}
-                    description: Labels and annotations besides the operator's own.
+                    description: Additional labels and annotations of the pods.
                     properties:
                       annotations:
                         additionalProperties:
                           maxLength: 16384
                           type: string
                         default: {}
-                        description: Annotations.
+                        description: Additional annotations. Changing one triggers a rolling restart.
                         maxProperties: 32
                         type: object
                         x-kubernetes-validations:
@@ -2007,11 +2021,11 @@ spec:
                       maxLength: 512
                       type: string
                     default: {}
-                    description: Labels that a node must have.
+                    description: Node selector of the pods.
                     maxProperties: 32
                     type: object
                   priorityClassName:
-                    description: Priority class; none when absent.
+                    description: PriorityClass of the pods. Unset by default.
                     maxLength: 253
                     minLength: 1
                     type: string
@@ -2019,11 +2033,11 @@ spec:
                     default:
                       limits: {}
                       requests: {}
-                    description: Requests and limits of the server's container.
+                    description: Resource requests and limits of the server container.
                     properties:
                       limits:
                         default: {}
-                        description: What the container may use at most.
+                        description: Maximum resources that the container may use.
                         maxProperties: 8
                         properties:
                           cpu:
@@ -2054,7 +2068,7 @@ spec:
                         x-kubernetes-preserve-unknown-fields: true
                       requests:
                         default: {}
-                        description: What the scheduler sets aside.
+                        description: Resources that the scheduler reserves for the container.
                         maxProperties: 8
                         properties:
                           cpu:
@@ -2085,13 +2099,13 @@ spec:
                         x-kubernetes-preserve-unknown-fields: true
                     type: object
                   runtimeClassName:
-                    description: Runtime class; the node's default when absent.
+                    description: RuntimeClass of the pods. Defaults to the node's runtime.
                     maxLength: 253
                     minLength: 1
                     type: string
                   terminationGracePeriodSeconds:
                     default: 60
-                    description: Seconds a member has to hand over leadership and flush before it is killed.
+                    description: Seconds that a member has to transfer leadership and flush before it is killed. From 5 to 3600. Defaults to 60.
                     format: int64
                     type: integer
                     x-kubernetes-validations:
@@ -2099,7 +2113,7 @@ spec:
                       rule: self >= 5 && self <= 3600
                   tolerations:
                     default: []
-                    description: Taints that are tolerated.
+                    description: Tolerations of the pods.
                     items:
                       description: The pod this Toleration is attached to tolerates any taint that matches the triple <key,value,effect> using the matching operator <operator>.
                       properties:
@@ -2128,8 +2142,8 @@ spec:
                     type: array
                   topologySpreadConstraints:
                     description: |-
-                      How pods are spread. When absent they prefer nodes, and zones, without another member. A rule that forbids (DoNotSchedule) holds for
-                      new members; one whose volume is bound to a node runs there all the same.
+                      Topology spread constraints. DoNotSchedule applies to new members, but does not keep a member from the node of its volume. By
+                      default, pods prefer nodes and zones without another member.
                     items:
                       description: TopologySpreadConstraint specifies how to spread matching pods among the given topology.
                       properties:
@@ -2230,30 +2244,32 @@ spec:
                   preVote: true
                   profile: Auto
                   snapshotEntries: 10000
-                description: Timing of the consensus protocol.
+                description: Raft timers and log retention.
                 properties:
                   electionTimeoutMilliseconds:
-                    description: Silence after which a member calls an election, 50 to 50000; only with profile Custom.
+                    description: |-
+                      Time without a leader after which a member starts an election. From 50 to 50000, and at least five heartbeat intervals. Required
+                      with the profile Custom, and forbidden otherwise.
                     format: int64
                     maximum: 50000.0
                     minimum: 50.0
                     type: integer
                   heartbeatIntervalMilliseconds:
-                    description: Time between heartbeats of the leader, 10 to 5000; only with profile Custom.
+                    description: Interval between the leader's heartbeats. From 10 to 5000. Required with the profile Custom, and forbidden otherwise.
                     format: int64
                     maximum: 5000.0
                     minimum: 10.0
                     type: integer
                   preVote:
                     default: true
-                    description: Whether a member asks the others before it raises the term, so that one that returns disturbs nobody.
+                    description: Enables Raft pre-vote, which keeps a rejoining member from disrupting the leader. Defaults to true.
                     type: boolean
                   profile:
                     default: Auto
                     description: |-
-                      Auto: one of the next three, by the round trips that the leader sees; it changes after ten minutes and at most once an hour.
-                      LowLatency (100 ms / 1 s): one data centre. CrossZone (250 ms / 2.5 s): zones of a region. WAN (500 ms / 5 s):
-                      regions. Custom: the two fields below.
+                      Preset for the heartbeat interval and election timeout, applied without a restart. LowLatency (100 ms, 1 s) suits one data center,
+                      CrossZone (250 ms, 2.5 s) one region, and WAN (500 ms, 5 s) several regions. Auto selects one of these from ten minutes of
+                      round-trip times, at most once an hour. Custom uses heartbeatIntervalMilliseconds and electionTimeoutMilliseconds. Defaults to Auto.
                     enum:
                     - Auto
                     - LowLatency
@@ -2263,7 +2279,9 @@ spec:
                     type: string
                   snapshotEntries:
                     default: 10000
-                    description: Applied entries that stay in the log for members that were away; one that misses more comes back by a snapshot.
+                    description: |-
+                      Number of applied log entries retained for lagging members. A member that needs entries no longer retained receives a snapshot. From
+                      100 to 1000000. Defaults to 10000.
                     format: int64
                     type: integer
                     x-kubernetes-validations:
@@ -2275,12 +2293,12 @@ spec:
                   rule: 'self.profile == ''Custom'' ? has(self.heartbeatIntervalMilliseconds) && has(self.electionTimeoutMilliseconds) && self.electionTimeoutMilliseconds >= 5 * self.heartbeatIntervalMilliseconds : !has(self.heartbeatIntervalMilliseconds) && !has(self.electionTimeoutMilliseconds)'
               repair:
                 default: {}
-                description: What is done for members that do not return by themselves.
+                description: Automatic replacement of members whose node was deleted.
                 properties:
                   lostNodeSeconds:
                     description: |-
-                      Seconds after which a member is replaced whose volume is bound to a node that was deleted from Kubernetes; never when absent. All
-                      others have to hold all data then. A node that is silent and not deleted is waited for in any case.
+                      Seconds to wait before replacing a member whose volume is bound to a deleted Node. The other members must be an up-to-date quorum. A
+                      node that is only unreachable never triggers a replacement. From 10 to 604800. Disabled by default.
                     format: int64
                     type: integer
                     x-kubernetes-validations:
@@ -2289,17 +2307,17 @@ spec:
                 type: object
               replicas:
                 default: 3
-                description: 'Voting members: 1, 3, 5, 7 or 9.'
+                description: 'Number of voting members: 1, 3, 5, 7 or 9. Defaults to 3.'
                 format: int32
                 type: integer
                 x-kubernetes-validations:
                 - message: 'replicas must be 1, 3, 5, 7 or 9: an even number adds no fault tolerance, and more members only slow down writes. To stop all pods, set hibernated: true'
                   rule: self in [1, 3, 5, 7, 9]
               storage:
-                description: The volume of each member.
+                description: Persistent volumes of the members.
                 properties:
                   maxSize:
-                    description: Size up to which the operator enlarges the volume of a full disk, by half each time; it never does when absent.
+                    description: 'Enables automatic expansion: a full data volume grows by 50% at a time, up to this size. Disabled by default.'
                     maxLength: 32
                     x-kubernetes-int-or-string: true
                     x-kubernetes-validations:
@@ -2312,20 +2330,20 @@ spec:
                     default:
                       whenDeleted: Retain
                       whenScaled: Delete
-                    description: What becomes of volumes that are no longer in use.
+                    description: PVC retention policy for cluster deletion and scale-in.
                     properties:
                       whenDeleted:
                         default: Retain
                         description: |-
-                          When the QuorateCluster is deleted. Retain also keeps the operator's record and the certificate authorities, so that a new
-                          QuorateCluster of the same name can adopt the disks.
+                          Policy for PVCs when the QuorateCluster is deleted. Retain also keeps the operator's record and the CAs, so that a new
+                          QuorateCluster with the same name can adopt the volumes. Defaults to Retain.
                         enum:
                         - Retain
                         - Delete
                         type: string
                       whenScaled:
                         default: Delete
-                        description: When the member was removed by scaling in.
+                        description: Policy for the PVCs of members removed by a scale-in. Defaults to Delete.
                         enum:
                         - Retain
                         - Delete
@@ -2333,8 +2351,8 @@ spec:
                     type: object
                   size:
                     description: |-
-                      Size of each volume. It may grow at any time, where the storage class allows that, and shrink to status.storage.minCapacity: a
-                      growth that failed can be taken back.
+                      Size of each member's data volume. Can be increased if the storage class allows expansion. To cancel a failed expansion, it can be
+                      lowered as far as status.storage.minCapacity.
                     maxLength: 32
                     x-kubernetes-int-or-string: true
                     x-kubernetes-validations:
@@ -2344,20 +2362,19 @@ spec:
                       optionalOldSelf: true
                       rule: '!isQuantity(string(self)) || quantity(string(self)).compareTo(quantity(''1Mi'')) >= 0 || oldSelf == optional.of(self)'
                   storageClassName:
-                    description: Storage class; the cluster's default when absent.
+                    description: StorageClass of the data volumes. Immutable. Defaults to the default StorageClass.
                     maxLength: 253
                     minLength: 1
                     type: string
                   walStorage:
                     description: |-
-                      A second volume for the write-ahead log of each member, so that its syncs do not wait for the data's disk; on the data's volume
-                      when absent. It cannot be added or removed later.
+                      A separate volume for each member's write-ahead log (WAL), so that WAL syncs do not compete with database I/O. Cannot be added or
+                      removed later. By default, the WAL is on the data volume.
                     properties:
                       size:
                         description: |-
-                          Size of each volume. The log holds what the database has not yet on disk and raft.snapshotEntries entries, in segments of 64 MiB,
-                          two more of them in reserve, and up to a sixteenth of the volume (4 GiB at most) for members that catch up. It may grow at any time,
-                          and shrink to status.storage.minWalCapacity, as storage.size does.
+                          Size of each WAL volume. It must hold all unflushed entries, raft.snapshotEntries entries, two spare segments of 64 MiB, and up to a
+                          sixteenth of the volume (at most 4 GiB) for lagging members. Can be increased, or lowered as far as status.storage.minWalCapacity.
                         maxLength: 32
                         x-kubernetes-int-or-string: true
                         x-kubernetes-validations:
@@ -2367,7 +2384,7 @@ spec:
                           optionalOldSelf: true
                           rule: '!isQuantity(string(self)) || quantity(string(self)).compareTo(quantity(''1Mi'')) >= 0 || oldSelf == optional.of(self)'
                       storageClassName:
-                        description: Storage class; the cluster's default when absent.
+                        description: StorageClass of the WAL volumes. Immutable. Defaults to the default StorageClass.
                         maxLength: 253
                         minLength: 1
                         type: string
@@ -2391,24 +2408,26 @@ spec:
                     requireClientCertificates: true
                   peer:
                     mode: Operator
-                description: Encryption and certificates of clients and peers.
+                description: TLS for client and peer connections. Defaults to mTLS for both, with certificates issued by the operator.
                 properties:
                   client:
                     default:
                       mode: Operator
                       requireClientCertificates: true
-                    description: What clients speak to.
+                    description: TLS for client connections. Immutable.
                     properties:
                       mode:
                         default: Operator
-                        description: 'Operator: certificates made and renewed by the operator. Disabled: plain text.'
+                        description: |-
+                          Client TLS mode. Operator: the operator issues and renews the certificates, including a client certificate in the Secret
+                          NAME-client-tls. Disabled: plaintext. Defaults to Operator.
                         enum:
                         - Operator
                         - Disabled
                         type: string
                       requireClientCertificates:
                         default: true
-                        description: Whether a client has to show a certificate of the client authority; without effect when disabled.
+                        description: Requires clients to present a certificate from the client CA (mTLS). Ignored if mode is Disabled. Defaults to true.
                         type: boolean
                     type: object
                     x-kubernetes-validations:
@@ -2417,13 +2436,13 @@ spec:
                   peer:
                     default:
                       mode: Operator
-                    description: What members speak among each other; always mutual when enabled.
+                    description: TLS between members, which is always mutual when enabled. Immutable.
                     properties:
                       mode:
                         default: Operator
                         description: |-
-                          Operator: mutual TLS with certificates made by the operator. Disabled needs the annotation
-                          quorate.io/allow-plaintext-peers: "true", because anyone who reaches the port can then speak raft.
+                          Peer TLS mode. Operator: mTLS with certificates issued by the operator. Disabled: plaintext, which requires the annotation
+                          quorate.io/allow-plaintext-peers: "true", because anyone who can reach the peer port can then act as a member. Defaults to Operator.
                         enum:
                         - Operator
                         - Disabled
@@ -2433,7 +2452,7 @@ spec:
                     - message: 'tls.peer cannot be changed after creation: create a new cluster with the other mode'
                       rule: self == oldSelf
                   serverNames:
-                    description: DNS names and IP addresses by which clients from outside reach the members, such as that of a load balancer.
+                    description: Additional DNS names and IP addresses for the server certificate, such as those of a load balancer. Changes apply without a restart.
                     items:
                       maxLength: 253
                       minLength: 1
@@ -2450,13 +2469,14 @@ spec:
                   paused: false
                   soakSeconds: 60
                   strategy: Automatic
-                description: How members are updated.
+                description: Settings of rolling updates and version upgrades.
                 properties:
                   finalize:
                     default: Automatic
                     description: |-
-                      When the members begin to use the features of a new minor version. After that the previous version can take over only after a downgrade. Automatic:
-                      when all members run it and have served for soakSeconds. Manual: when a QuorateOperation says finalizeUpgrade, or when this is Automatic.
+                      Controls when the features of a new minor version are enabled, after which returning to the previous version requires a downgrade.
+                      Automatic: when all members have served on the new version for soakSeconds. Manual: when a QuorateOperation requests
+                      finalizeUpgrade. Defaults to Automatic.
                     enum:
                     - Automatic
                     - Manual
@@ -2464,14 +2484,14 @@ spec:
                   paused:
                     default: false
                     description: |-
-                      Whether members stay as they are, whatever the spec asks for. The one whose turn it is has it, and one that does not run is still made
-                      anew from the spec.
+                      Pauses rolling updates. A member that is being updated finishes its update. Pods that are not running are still recreated from the
+                      current spec. Defaults to false.
                     type: boolean
                   soakSeconds:
                     default: 60
                     description: |-
-                      Seconds that a member has to serve after its update before the next one follows. What fails only then, as for want of memory, stops
-                      the update at one member.
+                      Seconds that an updated member must serve before the next one is updated. A failure in this period, such as an OOM kill, stops the
+                      update at one member. From 0 to 3600. Defaults to 60.
                     format: int64
                     type: integer
                     x-kubernetes-validations:
@@ -2480,8 +2500,9 @@ spec:
                   strategy:
                     default: Automatic
                     description: |-
-                      Automatic: all members, one after the other. Canary: one member, and the others when this is Automatic. Manual: each member when a
-                      QuorateOperation restarts it. Until then a pod that is made anew gets what ran before.
+                      Rolling update strategy. Automatic updates all members, one at a time. Canary updates one member, and waits until you set Automatic.
+                      Manual updates a member when a QuorateOperation restarts it. While an update is held back, lost pods are recreated with the previous
+                      settings. Defaults to Automatic.
                     enum:
                     - Automatic
                     - Canary
@@ -2489,7 +2510,9 @@ spec:
                     type: string
                 type: object
               version:
-                description: Version of Quorate (not of etcd), a semantic version without a leading v; the tag of the image.
+                description: |-
+                  Version of Quorate (not of etcd), as a semantic version without a leading v. Also the image tag. Changing it starts a rolling
+                  update; status.versions lists the allowed minor versions.
                 maxLength: 64
                 minLength: 5
                 type: string
@@ -2506,23 +2529,23 @@ spec:
           status:
             default:
               observedGeneration: -1
-            description: What the operator last saw.
+            description: Observed state of the cluster.
             properties:
               certificates:
                 default: []
-                description: Certificates and when they end.
+                description: Expiry and renewal times of the certificates.
                 items:
-                  description: A certificate of the operator's making.
+                  description: A certificate issued by the operator.
                   properties:
                     name:
                       description: Name of the Secret.
                       type: string
                     notAfter:
-                      description: Time is a wrapper around time.Time which supports correct marshaling to YAML and JSON.  Wrappers are provided for many of the factory methods that the time package offers.
+                      description: Time at which the certificate expires.
                       format: date-time
                       type: string
                     renewAt:
-                      description: From when on the operator makes a new one.
+                      description: Time from which the operator renews the certificate.
                       format: date-time
                       type: string
                   required:
@@ -2535,15 +2558,15 @@ spec:
                 - name
                 x-kubernetes-list-type: map
               clusterID:
-                description: Cluster id in 16 hex digits; a view of the operator's record.
+                description: Cluster ID, as 16 hex digits.
                 maxLength: 16
                 type: string
               conditions:
                 default: []
                 description: |-
-                  BackupHealthy if there is spec.backup, VariablesRecognized if there is spec.pods.env, and always these:
-                  Ready, Reconciling and Stalled as kstatus reads them; Available, QuorumLost, Degraded, UpToDate,
-                  CertificatesReady, StorageHealthy, ClusterIDConsistent, ProtectionReduced, Maintained, DeletionProtected and Paused of this kind.
+                  Conditions of the cluster. Ready, Reconciling and Stalled follow the kstatus conventions. Available, QuorumLost, Degraded, UpToDate,
+                  CertificatesReady, StorageHealthy, ClusterIDConsistent, ProtectionReduced, Maintained, DeletionProtected and Paused are also always
+                  present. BackupHealthy is present with spec.backup, and VariablesRecognized with spec.pods.env.
                 items:
                   description: Condition contains details for one aspect of the current state of this API Resource.
                   properties:
@@ -2579,37 +2602,37 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               continuousBackup:
-                description: |-
-                  What would be lost with all disks while every change is sent to the backups, as spec.backup.continuous asks. That is at most what was
-                  written in the last ten seconds while both numbers are 0; beyond, they are powers of two.
+                description: 'Lag of continuous backup: the writes that would be lost if all volumes were lost now.'
                 properties:
                   behindRevisions:
-                    description: How many revisions they have; absent while that is not known.
+                    description: Number of revisions that are not stored yet, rounded up to a power of two. 0 while behindSeconds is 0, and absent if unknown.
                     format: int64
                     type: integer
                   behindSeconds:
-                    description: How old the oldest of them is.
+                    description: Age in seconds of the oldest change that is not stored yet, rounded up to a power of two. 0 means at most ten seconds.
                     format: int64
                     type: integer
                 required:
                 - behindSeconds
                 type: object
               featureLevel:
-                description: Level of the features that all members may use. It rises when an upgrade is finalized, and falls only by a downgrade.
+                description: |-
+                  Feature level of the cluster, which determines the commands and formats in use. It rises when an upgrade is finalized, and only a
+                  downgrade lowers it.
                 format: int64
                 type: integer
               firstBackup:
-                description: 'The oldest good backup that is still stored: from then on the cluster can be restored.'
+                description: Oldest successful backup that is still stored.
                 properties:
                   name:
-                    description: Its name where it is stored, by which it is restored.
+                    description: Name of the backup in the destination. To restore it, use this name in spec.bootstrap.backup.name.
                     type: string
                   revision:
-                    description: The newest revision in it.
+                    description: Latest revision in the backup.
                     format: int64
                     type: integer
                   time:
-                    description: When the cluster was in this state.
+                    description: Time of the cluster state that the backup contains.
                     format: date-time
                     type: string
                 required:
@@ -2618,17 +2641,17 @@ spec:
                 - time
                 type: object
               lastBackup:
-                description: The newest good backup, if spec.backup asks for backups.
+                description: Newest successful backup. Present only with spec.backup.
                 properties:
                   name:
-                    description: Its name where it is stored, by which it is restored.
+                    description: Name of the backup in the destination. To restore it, use this name in spec.bootstrap.backup.name.
                     type: string
                   revision:
-                    description: The newest revision in it.
+                    description: Latest revision in the backup.
                     format: int64
                     type: integer
                   time:
-                    description: When the cluster was in this state.
+                    description: Time of the cluster state that the backup contains.
                     format: date-time
                     type: string
                 required:
@@ -2641,66 +2664,71 @@ spec:
                 type: string
               learners:
                 default: 0
-                description: Members that do not vote yet.
+                description: Number of learners.
                 format: int32
                 type: integer
               members:
                 default: []
-                description: One entry a member, by name.
+                description: Status of each member.
                 items:
-                  description: One member of the configuration, or one pod that wants to become one.
+                  description: A member of the Raft configuration, or a pod that is waiting to join.
                   properties:
                     appliedLag:
-                      description: Entries behind the leader, rounded up to a power of two.
+                      description: Number of entries by which the member lags the leader, rounded up to a power of two.
                       format: int64
                       type: integer
                     caBundleHash:
                       description: |-
-                        The CA bundles that it has in force: the first 16 hex digits of the sha256 of two lines, the sha256 in hex of the file for peers
-                        and that for clients (an empty line where there is none). Equal on members that trust the same.
+                        Hash of the CA bundles that the member has loaded; equal on members that trust the same CAs. It is the first 16 hex digits of the
+                        SHA-256 of two lines: the hex SHA-256 of the peer bundle, and that of the client bundle. A missing bundle gives an empty line.
                       type: string
                     capacity:
-                      description: Capacity of its volume.
+                      description: Capacity of the member's data volume.
                       type: string
                     dbInUseBytes:
+                      description: Database size in use (dbSizeInUse), which counts toward the quota.
                       format: int64
                       type: integer
                     dbSizeBytes:
+                      description: Database size (dbSize), including space that defragmentation can reclaim.
                       format: int64
                       type: integer
                     memberID:
-                      description: In 16 hex digits; absent before it is added.
+                      description: Member ID, as 16 hex digits. Absent until the member is added.
                       type: string
                     message:
-                      description: Why the member is not healthy.
+                      description: Reason why the member is unhealthy.
                       type: string
                     name:
                       description: Name of the pod and of the member.
                       type: string
                     node:
-                      description: Node that its pod was given.
+                      description: Node on which the member's pod is scheduled.
                       type: string
                     pvc:
-                      description: Name of its volume claim.
+                      description: Name of the member's data PVC.
                       type: string
                     ready:
+                      description: Whether the member is ready.
                       type: boolean
                     revisionHash:
-                      description: Revision of the StatefulSet that its pod was made from.
+                      description: StatefulSet revision from which the member's pod was created.
                       type: string
                     role:
-                      description: Leader, Follower, Candidate, Learner, or the phase of a member that does not take part.
+                      description: Raft role (Leader, Follower, Candidate or Learner), or the phase of a member that is not taking part in Raft.
                       type: string
                     rttMilliseconds:
-                      description: Round trip from the leader, rounded up to a power of two; absent on the leader.
+                      description: Round-trip time from the leader, rounded up to a power of two. Absent for the leader.
                       format: int64
                       type: integer
                     version:
+                      description: Version of Quorate that the member runs.
                       type: string
                     voter:
+                      description: Whether the member is a voter.
                       type: boolean
                     walPvc:
-                      description: Name of the volume claim of its write-ahead log, where that has one of its own.
+                      description: Name of the member's WAL PVC. Present only with spec.storage.walStorage.
                       type: string
                   required:
                   - name
@@ -2713,41 +2741,40 @@ spec:
                 - name
                 x-kubernetes-list-type: map
               observedGeneration:
-                description: Generation of the spec that this status speaks about; -1 before the operator has seen the object.
+                description: Generation of the spec that this status reflects, or -1 before the first reconcile.
                 format: int64
                 type: integer
               operation:
-                description: The one operation that is under way.
+                description: Membership change or member update in progress.
                 properties:
                   attempt:
                     default: 0
-                    description: Disks that a joining member began on; more than 1 when the disk of its pod was replaced before it was a member.
+                    description: Number of data directories on which a joining member has started. Greater than 1 if its volume was replaced before it joined.
                     format: int32
                     type: integer
                   deadline:
-                    description: |-
-                      Until when it shall have come to its next stage. Over it the condition Stalled is true with reason OperationOverdue, and the
-                      operation goes on being tried; a next stage has a deadline of its own.
+                    description: Deadline of the current stage. After it, Stalled is true with the reason OperationOverdue, and the operator keeps retrying.
                     format: date-time
                     type: string
                   id:
-                    description: 'A ULID: it sorts by when the operation began.'
+                    description: ID of the operation, a ULID that sorts by start time.
                     maxLength: 26
                     type: string
                   message:
+                    description: Human-readable description of the current step.
                     type: string
                   startedAt:
-                    description: Time is a wrapper around time.Time which supports correct marshaling to YAML and JSON.  Wrappers are provided for many of the factory methods that the time package offers.
+                    description: Time at which the operation started.
                     format: date-time
                     type: string
                   step:
-                    description: What is waited for or done next.
+                    description: Current step of the operation.
                     type: string
                   target:
-                    description: Pod of the member that is added, removed or updated.
+                    description: Pod name of the member that is being added, removed or updated.
                     type: string
                   type:
-                    description: ScaleOut, ScaleIn, Replace, Recover or Update.
+                    description: 'Type of the operation: ScaleOut, ScaleIn, Replace, Recover or Update.'
                     type: string
                 required:
                 - message
@@ -2756,16 +2783,18 @@ spec:
                 - type
                 type: object
               quorum:
-                description: Votes needed and there.
+                description: Quorum size and remaining fault tolerance.
                 properties:
                   healthy:
+                    description: Number of healthy voters.
                     format: int32
                     type: integer
                   margin:
-                    description: Negative when quorum is lost.
+                    description: Number of further voters that may fail. Negative when the quorum is lost.
                     format: int32
                     type: integer
                   needed:
+                    description: Number of voters that form a quorum.
                     format: int32
                     type: integer
                 required:
@@ -2774,20 +2803,22 @@ spec:
                 - needed
                 type: object
               raft:
-                description: Timers in effect.
+                description: Raft timers in effect.
                 properties:
                   electionTimeoutMilliseconds:
+                    description: Election timeout of the leader.
                     format: int64
                     type: integer
                   heartbeatIntervalMilliseconds:
+                    description: Heartbeat interval of the leader.
                     format: int64
                     type: integer
                   maxPeerRttMilliseconds:
-                    description: Longest round trip from the leader to another member, rounded up to a power of two; absent while there is none.
+                    description: Longest round-trip time from the leader to a peer, rounded up to a power of two. Absent if none was measured.
                     format: int64
                     type: integer
                   profile:
-                    description: Of `Auto` the one that it has chosen.
+                    description: Raft profile in effect. With Auto, the profile that the operator selected.
                     type: string
                 required:
                 - electionTimeoutMilliseconds
@@ -2796,12 +2827,12 @@ spec:
                 type: object
               readyReplicas:
                 default: 0
-                description: Members that are ready.
+                description: Number of ready members.
                 format: int32
                 type: integer
               replicas:
                 default: 0
-                description: Pods that exist.
+                description: Number of member pods.
                 format: int32
                 type: integer
               selector:
@@ -2809,20 +2840,20 @@ spec:
                 description: Label selector of the pods, for the scale subresource.
                 type: string
               storage:
-                description: Sizes of the volumes.
+                description: Minimum volume sizes, and volume expansions in progress.
                 properties:
                   minCapacity:
-                    description: The largest size that a volume was asked for and has, or `spec.storage.size` where that is smaller.
+                    description: 'Smallest allowed spec.storage.size: the largest requested size that a data volume has reached, or spec.storage.size if smaller.'
                     maxLength: 32
                     minLength: 1
                     type: string
                   minWalCapacity:
-                    description: The same of the volumes of logs, for `spec.storage.walStorage.size`.
+                    description: Smallest allowed spec.storage.walStorage.size, derived from the WAL volumes in the same way as minCapacity.
                     maxLength: 32
                     minLength: 1
                     type: string
                   resizing:
-                    description: Volume claims that do not yet have the size that they were asked for.
+                    description: Names of the PVCs that have not yet reached their requested size.
                     items:
                       type: string
                     type: array
@@ -2831,14 +2862,16 @@ spec:
                 - resizing
                 type: object
               templateEpoch:
-                description: Version of the operator's pod renderer when the cluster was bootstrapped. It does not change with the spec.
+                description: |-
+                  Version of the operator's pod renderer, recorded when the cluster was bootstrapped or its record was rebuilt. It does not change
+                  with the spec.
                 format: int64
                 type: integer
               version:
                 description: Version that the leader runs.
                 type: string
               versions:
-                description: The minor versions, such as 0.2, to which spec.version can be changed now.
+                description: Minor versions, such as 0.2, that spec.version can currently be changed to.
                 items:
                   maxLength: 40
                   type: string
@@ -2846,7 +2879,7 @@ spec:
                 type: array
               voters:
                 default: 0
-                description: Members that vote.
+                description: Number of voting members.
                 format: int32
                 type: integer
             type: object

@@ -34,21 +34,21 @@ spec:
     name: v1alpha1
     schema:
       openAPIV3Schema:
-        description: Something that the operator does to a QuorateCluster once, or refuses where it would cost the quorum.
+        description: A one-off action on a QuorateCluster. The operator rejects an action that would lose the quorum.
         properties:
           spec:
-            description: The task, and the cluster.
+            description: The target cluster, and exactly one action. Immutable.
             properties:
               cluster:
-                description: Name of the QuorateCluster, which is in the same namespace.
+                description: Name of the QuorateCluster, in the same namespace.
                 maxLength: 40
                 minLength: 1
                 type: string
               compact:
-                description: Compacts the history. Clients that watch or read from an earlier revision are refused then, and must start again.
+                description: Compacts the history. Clients that watch or read an earlier revision must then resynchronize.
                 properties:
                   revision:
-                    description: The history before this revision is deleted; before the newest revision when absent.
+                    description: Revision before which the history is discarded. Defaults to the current revision.
                     format: int64
                     type: integer
                 type: object
@@ -56,16 +56,18 @@ spec:
                 description: Defragments one member at a time, the leader last.
                 properties:
                   member:
-                    description: Its pod, such as main-1; all members when absent.
+                    description: Pod name of the member, such as main-1. Defaults to all members.
                     maxLength: 63
                     minLength: 1
                     type: string
                 type: object
               fence:
-                description: 'Takes a member out of service until this object is deleted, or the others need it for a quorum: its process runs, its disk stays, and it takes part in nothing.'
+                description: |-
+                  Takes a member out of Raft and client service, keeping its pod and volumes. The member rejoins when the QuorateOperation is deleted,
+                  or when the cluster needs it for a quorum.
                 properties:
                   member:
-                    description: Its pod, such as main-1.
+                    description: Pod name of the member, such as main-1.
                     maxLength: 63
                     minLength: 1
                     type: string
@@ -73,10 +75,10 @@ spec:
                 - member
                 type: object
               finalizeUpgrade:
-                description: Lets the members use the features of their minor version. After that the previous version can take over only after a downgrade.
+                description: Finalizes an upgrade by enabling the features of the new minor version. Returning to the previous version then requires a downgrade.
                 properties:
                   version:
-                    description: The spec.version of the QuorateCluster. Because of it, the same operation created again does not finalize the next upgrade.
+                    description: Version to finalize, which must be the cluster's spec.version. It keeps a recreated operation from finalizing a later upgrade.
                     maxLength: 64
                     minLength: 5
                     type: string
@@ -84,29 +86,31 @@ spec:
                 - version
                 type: object
               moveLeader:
-                description: Hands leadership to another member.
+                description: Transfers leadership to another member.
                 properties:
                   to:
-                    description: Pod of the new leader, such as main-2; any member that can lead when absent.
+                    description: Pod name of the new leader, such as main-2. Defaults to any eligible member.
                     maxLength: 63
                     minLength: 1
                     type: string
                 type: object
               recoverQuorum:
-                description: Makes a new cluster of the member with the newest log when a majority of the members is lost for ever. What only they have acknowledged is lost.
+                description: |-
+                  Recovers from the permanent loss of a majority, by forming a new cluster from the survivor with the newest log. Acknowledged writes
+                  that no survivor received are lost.
                 properties:
                   lost:
-                    description: All members whose disks are gone. With each of them you confirm that its disk will not come back.
+                    description: All members whose volumes are lost. Listing a member confirms that its volume will never return.
                     items:
-                      description: A certain member, and not the next one in its place.
+                      description: A member, identified by its pod and member ID.
                       properties:
                         member:
-                          description: Its pod, such as main-1.
+                          description: Pod name of the member, such as main-1.
                           maxLength: 63
                           minLength: 1
                           type: string
                         memberID:
-                          description: Its id in status.members of the QuorateCluster. So the same operation created again does nothing to the member that came after it.
+                          description: Member ID from the cluster's status.members, as 16 hex digits. It keeps a recreated operation from affecting a replacement member.
                           maxLength: 16
                           minLength: 16
                           type: string
@@ -124,15 +128,15 @@ spec:
                 - lost
                 type: object
               replaceMember:
-                description: Removes a member with its volumes. A new one takes its place and receives the data from the others.
+                description: Removes a member, deletes its volumes, and adds a new member that receives the data from the leader.
                 properties:
                   member:
-                    description: Its pod, such as main-1.
+                    description: Pod name of the member, such as main-1.
                     maxLength: 63
                     minLength: 1
                     type: string
                   memberID:
-                    description: Its id in status.members of the QuorateCluster. So the same operation created again does nothing to the member that came after it.
+                    description: Member ID from the cluster's status.members, as 16 hex digits. It keeps a recreated operation from affecting a replacement member.
                     maxLength: 16
                     minLength: 16
                     type: string
@@ -144,10 +148,10 @@ spec:
                 - memberID
                 type: object
               restart:
-                description: Moves the clients and the leadership of a member to the others, and then replaces its pod; its disk stays.
+                description: 'Restarts a member: drains its clients, transfers leadership, and replaces its pod. The volumes are kept.'
                 properties:
                   member:
-                    description: Its pod, such as main-1.
+                    description: Pod name of the member, such as main-1.
                     maxLength: 63
                     minLength: 1
                     type: string
@@ -155,7 +159,9 @@ spec:
                 - member
                 type: object
               ttlSecondsAfterFinished:
-                description: Seconds that it is kept after its end; for ever when absent. Do not set this if a GitOps tool creates it, which would create it again.
+                description: |-
+                  Seconds after which a finished QuorateOperation is deleted. Do not set this with GitOps tools, which would recreate and rerun the
+                  operation. By default, it is kept until the cluster is deleted.
                 format: int64
                 type: integer
                 x-kubernetes-validations:
@@ -165,14 +171,14 @@ spec:
             - cluster
             type: object
           status:
-            description: The progress. It is also the operator's only record of it.
+            description: Progress of the operation. The operator keeps no other record of it.
             properties:
               before:
-                description: What was there when it began, such as the UID of a pod.
+                description: State of the target when the operation started, such as a pod's UID. The operator uses it to detect completion.
                 type: string
               conditions:
                 default: []
-                description: Complete or Failed, after its end.
+                description: 'Conditions of a finished operation: Complete or Failed.'
                 items:
                   description: Condition contains details for one aspect of the current state of this API Resource.
                   properties:
@@ -208,11 +214,11 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               finishedAt:
-                description: When it was completed or refused.
+                description: Time at which the operation completed or failed.
                 format: date-time
                 type: string
               message:
-                description: The reason in a sentence, and what helps.
+                description: Human-readable explanation of the reason, with the remedy.
                 type: string
               phase:
                 description: The phase of an operation.
@@ -223,10 +229,10 @@ spec:
                 - Failed
                 type: string
               reason:
-                description: Why it is in this phase, in one word.
+                description: Machine-readable reason for the phase.
                 type: string
               startedAt:
-                description: When it began.
+                description: Time at which the operation started.
                 format: date-time
                 type: string
             required:

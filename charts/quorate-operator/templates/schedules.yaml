@@ -46,21 +46,21 @@ spec:
     name: v1alpha1
     schema:
       openAPIV3Schema:
-        description: Creates a QuorateBackup at certain times. The next one begins only after the one before is over.
+        description: Creates QuorateBackups on a schedule. Each backup starts only after the previous one has finished.
         properties:
           spec:
-            description: When a cluster is backed up, and where to.
+            description: The cluster to back up, the schedule and the destination.
             properties:
               cluster:
-                description: Name of the QuorateCluster, which is in the same namespace.
+                description: Name of the QuorateCluster, in the same namespace.
                 maxLength: 40
                 minLength: 1
                 type: string
               destination:
-                description: Where they are stored; where spec.backup of the cluster says when absent.
+                description: Destination of the backups. Defaults to the cluster's spec.backup.destination.
                 properties:
                   azure:
-                    description: A container of Azure Blob Storage.
+                    description: An Azure Blob Storage container.
                     properties:
                       account:
                         description: Name of the storage account.
@@ -68,7 +68,7 @@ spec:
                         minLength: 3
                         type: string
                       caSecret:
-                        description: Name of a Secret whose key `ca.crt` has the authority that signed the server's certificate, if it is a private one.
+                        description: Name of a Secret whose entry `ca.crt` holds a private CA for the endpoint. By default, only the system's CAs are trusted.
                         maxLength: 253
                         minLength: 1
                         type: string
@@ -81,7 +81,7 @@ spec:
                         - message: the name of a bucket holds letters, digits, '.', '_' and '-' only
                           rule: self.matches('^[A-Za-z0-9][A-Za-z0-9._-]*$')
                       endpoint:
-                        description: URL of the account's blobs, if they are not in Azure's public cloud.
+                        description: Blob service URL of the storage account. Defaults to its URL in Azure's public cloud.
                         maxLength: 512
                         minLength: 1
                         type: string
@@ -89,7 +89,7 @@ spec:
                         - message: azure.endpoint must be the URL of the account's blobs, such as https://main.blob.core.chinacloudapi.cn
                           rule: self.matches('^https?://[^/]+(/[^/]+)?/?$')
                       prefix:
-                        description: What the names of all objects begin with, such as team/main.
+                        description: Prefix of all object names, such as team/main. Defaults to no prefix.
                         maxLength: 512
                         minLength: 1
                         type: string
@@ -102,23 +102,23 @@ spec:
                     type: object
                   credentialsSecret:
                     description: |-
-                      Name of a Secret whose keys are the variables with the credentials, such as AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. When absent,
-                      the pods use what their service account or their node may do.
+                      Name of a Secret whose keys become environment variables, such as AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. By default, the pods
+                      use the workload identity of their service account or node.
                     maxLength: 253
                     minLength: 1
                     type: string
                   encryptionKeySecret:
                     description: |-
-                      Name of a Secret whose key `key` encrypts the backups: 64 hexadecimal digits. Without them nobody can restore the backups, so keep a
-                      copy outside of Kubernetes.
+                      Name of a Secret whose entry `key` holds the encryption key, as 64 hex digits. Backups cannot be restored without this key, so keep
+                      a copy outside Kubernetes. By default, backups are not encrypted.
                     maxLength: 253
                     minLength: 1
                     type: string
                   gcs:
-                    description: A bucket of Google Cloud Storage.
+                    description: A Google Cloud Storage bucket.
                     properties:
                       bucket:
-                        description: Its name.
+                        description: Name of the bucket.
                         maxLength: 222
                         minLength: 1
                         type: string
@@ -126,12 +126,12 @@ spec:
                         - message: the name of a bucket holds letters, digits, '.', '_' and '-' only
                           rule: self.matches('^[A-Za-z0-9][A-Za-z0-9._-]*$')
                       caSecret:
-                        description: Name of a Secret whose key `ca.crt` has the authority that signed the server's certificate, if it is a private one.
+                        description: Name of a Secret whose entry `ca.crt` holds a private CA for the endpoint. By default, only the system's CAs are trusted.
                         maxLength: 253
                         minLength: 1
                         type: string
                       endpoint:
-                        description: URL of the server, if it is not Google's.
+                        description: URL of a compatible server. Defaults to Google Cloud Storage.
                         maxLength: 512
                         minLength: 1
                         type: string
@@ -139,7 +139,7 @@ spec:
                         - message: gcs.endpoint must be the URL of a server, such as http://fake-gcs-server.test.svc:4443
                           rule: self.matches('^https?://[^/]+/?$')
                       prefix:
-                        description: What the names of all objects begin with, such as team/main.
+                        description: Prefix of all object names, such as team/main. Defaults to no prefix.
                         maxLength: 512
                         minLength: 1
                         type: string
@@ -158,7 +158,7 @@ spec:
                         requests:
                           cpu: 100m
                           memory: 256Mi
-                    description: The pods that make, verify and restore backups.
+                    description: Settings of the pods that create, verify and restore backups. The image, tolerations and node selector are those of the members.
                     properties:
                       annotations:
                         additionalProperties:
@@ -237,7 +237,7 @@ spec:
                           maxLength: 512
                           type: string
                         default: {}
-                        description: Labels besides the operator's own, such as azure.workload.identity/use.
+                        description: Additional pod labels, such as azure.workload.identity/use.
                         maxProperties: 32
                         type: object
                         x-kubernetes-validations:
@@ -250,11 +250,11 @@ spec:
                           requests:
                             cpu: 100m
                             memory: 256Mi
-                        description: Requests and limits of the container.
+                        description: Resource requests and limits. Defaults to requests of 100m CPU and 256Mi of memory, with a memory limit of 1Gi.
                         properties:
                           limits:
                             default: {}
-                            description: What the container may use at most.
+                            description: Maximum resources that the container may use.
                             maxProperties: 8
                             properties:
                               cpu:
@@ -285,7 +285,7 @@ spec:
                             x-kubernetes-preserve-unknown-fields: true
                           requests:
                             default: {}
-                            description: What the scheduler sets aside.
+                            description: Resources that the scheduler reserves for the container.
                             maxProperties: 8
                             properties:
                               cpu:
@@ -322,10 +322,10 @@ spec:
                         type: string
                     type: object
                   s3:
-                    description: A bucket of Amazon S3, or of another server with the same protocol.
+                    description: An Amazon S3 or S3-compatible bucket.
                     properties:
                       bucket:
-                        description: Its name.
+                        description: Name of the bucket.
                         maxLength: 222
                         minLength: 1
                         type: string
@@ -333,12 +333,12 @@ spec:
                         - message: the name of a bucket holds letters, digits, '.', '_' and '-' only
                           rule: self.matches('^[A-Za-z0-9][A-Za-z0-9._-]*$')
                       caSecret:
-                        description: Name of a Secret whose key `ca.crt` has the authority that signed the server's certificate, if it is a private one.
+                        description: Name of a Secret whose entry `ca.crt` holds a private CA for the endpoint. By default, only the system's CAs are trusted.
                         maxLength: 253
                         minLength: 1
                         type: string
                       endpoint:
-                        description: URL of the server, if it is not Amazon's.
+                        description: URL of an S3-compatible server. Defaults to Amazon S3.
                         maxLength: 512
                         minLength: 1
                         type: string
@@ -346,7 +346,7 @@ spec:
                         - message: s3.endpoint must be the URL of a server, such as https://minio.storage.svc:9000
                           rule: self.matches('^https?://[^/]+/?$')
                       prefix:
-                        description: What the names of all objects begin with, such as team/main.
+                        description: Prefix of all object names, such as team/main. Defaults to no prefix.
                         maxLength: 512
                         minLength: 1
                         type: string
@@ -362,10 +362,10 @@ spec:
                     - bucket
                     type: object
                   volumeClaim:
-                    description: A volume claim that exists.
+                    description: An existing PVC in the cluster's namespace.
                     properties:
                       name:
-                        description: Its name.
+                        description: Name of the PVC.
                         maxLength: 253
                         minLength: 1
                         type: string
@@ -378,21 +378,23 @@ spec:
                   rule: '[has(self.s3), has(self.gcs), has(self.azure), has(self.volumeClaim)].exists_one(one, one)'
               etcdSnapshot:
                 default: false
-                description: Whether a snapshot in etcd's own format is stored beside each of them. It is not encrypted.
+                description: Also stores a snapshot in etcd's format. Cannot be combined with encryption. Defaults to false.
                 type: boolean
               retention:
                 default: {}
-                description: Which ones stay there.
+                description: |-
+                  Retention policy for all the cluster's backups in the destination. A backup is kept if either rule matches it. By default, all
+                  backups are kept.
                 properties:
                   keepDays:
-                    description: For how many days they stay.
+                    description: Number of days to keep each backup. From 1 to 36500.
                     format: int64
                     type: integer
                     x-kubernetes-validations:
                     - message: retention.keepDays must be from 1 to 36500
                       rule: self >= 1 && self <= 36500
                   keepLast:
-                    description: How many of the newest good ones stay.
+                    description: Number of most recent successful backups to keep. From 1 to 10000.
                     format: int64
                     type: integer
                     x-kubernetes-validations:
@@ -400,7 +402,7 @@ spec:
                       rule: self >= 1 && self <= 10000
                 type: object
               schedule:
-                description: The times, in cron's five fields (minute, hour, day of the month, month, day of the week), such as 0 */6 * * *, or a macro such as @daily.
+                description: Backup schedule, as a five-field cron expression such as `0 */6 * * *` or a macro such as @daily.
                 maxLength: 128
                 minLength: 1
                 type: string
@@ -409,16 +411,16 @@ spec:
                   rule: self.matches('^ *(@(yearly|annually|monthly|weekly|daily|midnight|hourly)|[0-9A-Za-z*?,/-]+( +[0-9A-Za-z*?,/-]+){4}) *$')
               suspend:
                 default: false
-                description: Whether no further backup begins.
+                description: Suspends the schedule, so that it starts no new backups. Defaults to false.
                 type: boolean
               timeZone:
                 default: Etc/UTC
-                description: Time zone of the schedule, by its name in the IANA database such as Europe/Berlin.
+                description: IANA time zone of the schedule, such as Europe/Berlin. Defaults to Etc/UTC.
                 maxLength: 64
                 minLength: 1
                 type: string
               verification:
-                description: Where each backup is restored for verification. Defaults to spec.backup.verification of the cluster.
+                description: Verification of each backup by a test restore. Defaults to the cluster's spec.backup.verification.
                 properties:
                   emptyDir:
                     description: Restores on the ephemeral storage of the node. This is the default.
@@ -464,11 +466,11 @@ spec:
             - schedule
             type: object
           status:
-            description: What the schedule has done.
+            description: Observed state of the schedule.
             properties:
               conditions:
                 default: []
-                description: 'Ready: it is understood, its backups begin in time, and the last one did not fail.'
+                description: Conditions of the schedule. Ready is true if the schedule is valid, no backup is overdue, and the last backup did not fail.
                 items:
                   description: Condition contains details for one aspect of the current state of this API Resource.
                   properties:
@@ -504,15 +506,15 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               lastRunAt:
-                description: The time of the schedule for which a backup was begun last.
+                description: Scheduled time of the most recently started backup.
                 format: date-time
                 type: string
               nextRunAt:
-                description: The next one; absent while it is suspended, or the cluster is hibernated.
+                description: Scheduled time of the next backup. Absent while the schedule is suspended or the cluster is hibernated.
                 format: date-time
                 type: string
               observedGeneration:
-                description: Generation of the spec that this status speaks about.
+                description: Generation of the spec that this status reflects.
                 format: int64
                 type: integer
             type: object
