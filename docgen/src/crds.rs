@@ -6,16 +6,8 @@ use serde_json::Value;
 use crate::markdown::{Page, code, inline};
 
 /// Fields with a Kubernetes type, whose own fields the Kubernetes API reference describes.
-const KUBERNETES_FIELDS: [&str; 8] = [
-    "affinity",
-    "conditions",
-    "env",
-    "envFrom",
-    "nodeAffinity",
-    "securityContext",
-    "tolerations",
-    "topologySpreadConstraints",
-];
+const KUBERNETES_FIELDS: [&str; 6] =
+    ["affinity", "conditions", "env", "resources", "tolerations", "topologySpreadConstraints"];
 
 pub(crate) fn page() -> Page {
     let mut page = Page::new("Custom resources", "operator/src/crd");
@@ -48,7 +40,10 @@ fn collect(prefix: &str, object: &Value, rows: &mut Vec<[String; 4]>) {
             None => String::new(),
         };
         rows.push([format!("`{prefix}{name}`"), type_name(field), default, text(&field["description"]).to_owned()]);
-        if !KUBERNETES_FIELDS.contains(&name.as_str()) {
+        if field["properties"]["s3"].is_object() && prefix != "backup." {
+            let description = "The same fields as `backup.destination` of a [QuorateCluster](#quoratecluster-spec).";
+            rows.push([format!("`{prefix}{name}.*`"), String::new(), String::new(), description.to_owned()]);
+        } else if !KUBERNETES_FIELDS.contains(&name.as_str()) {
             collect(&format!("{prefix}{name}."), field, rows);
             collect(&format!("{prefix}{name}[]."), &field["items"], rows);
         }
