@@ -105,7 +105,7 @@ sections:
     CopiedDisk: A member runs on a copy of its volume, which may lack acknowledged writes. Put the original PVC back, or follow the message.
     DefinitionOutdated: The `QuorateCluster` CRD is older than the operator. Apply the CRDs of the operator's release.
     DirectoryRefused: A member rejects its data directory. The message and the pod's log give the cause.
-    DiskFull: Full volumes prevent all writes. Raise `spec.storage.size` or `spec.storage.walStorage.size`.
+    DiskFull: Full volumes prevent all writes, or a full volume has not grown within three minutes. Raise its size, or run the command in the message.
     DiskInUse: A joining pod's volume holds the data of a member that is not in the cluster. Retain the PersistentVolume, then delete the PVC and the pod.
     DisksLost: Too many voters have lost their volumes for the quorum to return. Create a `QuorateOperation` with `recoverQuorum`, or restore a backup.
     DisksOfAnotherCluster: An earlier `QuorateCluster` of this name left its volumes or its record. Set the annotation `quorate.io/adopt` to the cluster ID to adopt the volumes, or choose another name.
@@ -446,6 +446,6 @@ other: [
   Pod, QuorateCluster, Secret, StatefulSet,
   # Values and message fragments of Kubernetes
   Claim, ContainerCreating, ContainerStatusUnknown, ControllerResizeInProgress, DeadlineExceeded, FailedAttachVolume, FailedMapVolume, FailedMount,
-  FileSystemResizePending, ImagePull, In, Infeasible, Insufficient, Lost, NodeResizeInProgress, NodeResizePending, Opaque, Pending, PodScheduled,
-  ReplicaFailure, ResizeError, Resizing, Succeeded, Unknown,
+  FileSystemResizePending, ImagePull, In, Infeasible, Insufficient, Lost, NodeResizeInProgress, NodeResizePending, Opaque, Pending, PodInitializing, PodScheduled,
+  ReplicaFailure, ResizeError, Resizing, Succeeded, Unknown, Warning,
   ]

@@ -60,7 +60,7 @@ fn of_backups(desired: &Desired, made: &[BackupSeen], now: Timestamp) -> Option<
     let (first, last) = (good.first().cloned(), good.pop());
     let newest = match &last {
         Some(last) => format!("the newest good backup is {}", last.name),
-        None => "this cluster has made no good backup there yet".to_owned(),
+        None => "the destination has no successful backup of this cluster yet".to_owned(),
     };
     let ended = own.iter().filter(|one| one.status.phase.is_over()).max_by_key(|one| one.finished_at());
     let failed = ended.filter(|one| one.status.phase == BackupPhase::Failed);
@@ -71,7 +71,10 @@ fn of_backups(desired: &Desired, made: &[BackupSeen], now: Timestamp) -> Option<
     } else if let Some(lost) = ended.filter(|one| one.is_missing()) {
         Some((inventory::MISSING, inventory::message(lost)))
     } else if let Some(failed) = failed {
-        Some((failed.status.reason.as_str(), format!("{} failed: {}", failed.name, failed.status.message)))
+        Some((
+            failed.status.reason.as_str(),
+            format!("{} failed (create a QuorateBackup to retry now): {}", failed.name, failed.status.message),
+        ))
     } else if let Some(why) = schedule::late(desired, made, now) {
         Some(("RunLate", why))
     } else {
@@ -124,7 +127,7 @@ mod tests {
         let mut stuck = waits.clone();
         stuck.status.message = "its pod does not run: no Secret".to_owned();
         for (made, day, reason, message) in [
-            (vec![], 1, "NoBackup", "this cluster has made no good backup there yet"),
+            (vec![], 1, "NoBackup", "the destination has no successful backup of this cluster yet"),
             (vec![backup("begun")], 1, "NoBackup", "begun is not complete yet"),
             (vec![stuck.clone()], 2, "NoBackup", "waits is not complete yet: its pod does not run: no Secret"),
             (vec![good.clone(), stuck], 3, "RunLate", "waits until waits is over: its pod does not run: no Secret"),

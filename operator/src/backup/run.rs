@@ -16,7 +16,7 @@ use super::{Act, BackupSeen, Backups, Cluster, JobSeen, JobState, inventory, kep
 
 /// A backup that is not complete after this time is given up, whatever was tried again meanwhile.
 const LIFE_MAX: SignedDuration = SignedDuration::from_hours(24);
-const SENDS: &str = "a member sends its state";
+const SENDS: &str = "copying the data from a member";
 const QUORUM: &str = "no member can be read from: the backup begins when a quorum of them serves";
 const SLEEPS: &str = "the cluster is hibernated: the backup begins when it is woken";
 /// What a message begins with that passes by itself.
@@ -291,7 +291,8 @@ impl Run<'_> {
         {
             return inventory::mark(lost, self.now);
         }
-        let message = format!("{} holds {} keys at revision {}, and is restored", made.name, made.keys, made.revision);
+        let message =
+            format!("{} holds {} keys at revision {}, and is being verified", made.name, made.keys, made.revision);
         tell(self.backup, BackupPhase::Verifying, "Restoring", message, self.now, |status| {
             status.name = Some(made.name);
             status.archive = Some(made.cluster);

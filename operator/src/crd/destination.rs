@@ -257,6 +257,6 @@ fn bucket_rules() -> serde_json::Value {
 fn prefix_rules() -> serde_json::Value {
     rules(&[(
         "self.matches('^/?[A-Za-z0-9._=-]+(/[A-Za-z0-9._=-]+)*/?$')",
-        "prefix must be parts of letters, digits, '.', '_', '=' and '-' with '/' between them, such as team/main",
+        "prefix must be parts of letters, digits, '.', '_', '=' and '-' with '/' between them, such as team/main; omit it for the whole bucket",
     )])
 }

@@ -72,7 +72,7 @@ fn env_rules() -> serde_json::Value {
         (own.as_str(), "pods.env must not hold POD_NAME or TMPDIR, which the operator sets"),
         (
             flags.as_str(),
-            "pods.env must not hold variables of flags that belong to the operator: names, folders, URLs, certificates, timers and limits, and whatever makes another cluster of a member, such as ETCD_INITIAL_CLUSTER, ETCD_FORCE_NEW_CLUSTER and ETCD_CONFIG_FILE",
+            "pods.env must not hold variables of flags that belong to the operator: names, directories, URLs, certificates and bootstrap (such as ETCD_INITIAL_CLUSTER, ETCD_FORCE_NEW_CLUSTER and ETCD_CONFIG_FILE). Use spec.limits instead of ETCD_QUOTA_BACKEND_BYTES and the other limits, and spec.raft for timers",
         ),
     ])
 }

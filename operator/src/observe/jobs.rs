@@ -43,14 +43,31 @@ pub async fn jobs(client: &Client, desired: &Desired) -> Result<BTreeMap<String,
             } else if let Some(pod) = own.iter().max_by_key(|pod| pod.creation_timestamp())
                 && trouble.contains("ephemeral volume controller")
             {
-                // Only an event says why the PVC is rejected, for example by a quota.
-                let about = format!("involvedObject.uid={},reason=FailedBinding", pod.uid().unwrap_or_default());
-                *trouble = format!("{trouble} {}", refusal(trouble::events(client, desired, &about).await?));
+                *trouble = unbound(client, desired, pod).await?;
             }
         }
         all.insert(job.name_any(), one);
     }
     Ok(all)
+}
+
+/// Why the ephemeral PVC of a pod is not bound. The scheduler does not update its first message, that the PVC is missing.
+async fn unbound(client: &Client, desired: &Desired, pod: &Pod) -> Result<String, kube::Error> {
+    let mut volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
+    let volume = volumes.find(|volume| volume.ephemeral.is_some()).map_or("", |volume| &volume.name);
+    let claim = format!("{}-{volume}", pod.name_any());
+    // A PVC that was rejected, for example by a quota, has no events.
+    let rejected = format!("involvedObject.uid={},reason=FailedBinding", pod.uid().unwrap_or_default());
+    let mut events = trouble::events(client, desired, &format!("involvedObject.name={claim}")).await?;
+    events.extend(trouble::events(client, desired, &rejected).await?);
+    if events.iter().any(is_warning) {
+        events.retain(is_warning);
+    }
+    Ok(format!("the PVC {claim} is not bound. {}", refusal(events)).trim_end().to_owned())
+}
+
+fn is_warning(event: &Event) -> bool {
+    event.type_.as_deref() == Some("Warning")
 }
 
 /// What keeps a Job from running and is said in events alone.

@@ -12,17 +12,21 @@ use crate::claim::Claim;
 use crate::desired::Desired;
 use crate::observed::RefusedPod;
 
+/// Why containers wait during a normal start. The kubelet uses the second reason if admission has added init containers.
+const STARTING: [&str; 2] = ["ContainerCreating", "PodInitializing"];
+
 /// What keeps a pod from running, in the words of scheduler and kubelet.
 pub(super) fn trouble(pod: &Pod) -> String {
     let Some(status) = &pod.status else { return String::new() };
-    let waiting = status.container_statuses.iter().flatten().find_map(|container| {
-        let waiting = container.state.as_ref()?.waiting.as_ref()?;
-        let reason = waiting.reason.clone().unwrap_or_default();
-        (reason != "ContainerCreating").then(|| match &waiting.message {
-            Some(message) => format!("{reason}: {message}"),
-            None => reason,
-        })
-    });
+    let waiting =
+        status.init_container_statuses.iter().chain(&status.container_statuses).flatten().find_map(|container| {
+            let waiting = container.state.as_ref()?.waiting.as_ref()?;
+            let reason = waiting.reason.clone().unwrap_or_default();
+            (!STARTING.contains(&reason.as_str())).then(|| match &waiting.message {
+                Some(message) => format!("{reason}: {message}"),
+                None => reason,
+            })
+        });
     let unscheduled = || {
         let condition =
             status.conditions.iter().flatten().find(|one| one.type_ == "PodScheduled" && one.status == "False")?;
@@ -71,7 +75,7 @@ const CREATING_MAX: SignedDuration = SignedDuration::from_mins(1);
 pub fn stuck(pods: &[Pod], now: Timestamp) -> Vec<(String, Timestamp)> {
     let is_awaited = |container: &ContainerStatus| {
         let waiting = container.state.as_ref().and_then(|state| state.waiting.as_ref());
-        waiting.is_some_and(|waiting| waiting.reason.as_deref() == Some("ContainerCreating"))
+        waiting.and_then(|waiting| waiting.reason.as_deref()).is_some_and(|reason| STARTING.contains(&reason))
     };
     let stuck = |pod: &Pod| {
         let status = pod.status.as_ref()?;
@@ -317,5 +321,17 @@ mod tests {
             let why = format!("the volume claim data-main-1 is refused: {quota}");
             assert_eq!(said, BTreeMap::from([(1, RefusedPod { why, since: at - SignedDuration::from_secs(60), at })]));
         }
+    }
+
+    #[test]
+    fn an_injected_init_container_is_a_problem_only_when_it_fails() {
+        let pod = |reason: &str| -> Pod {
+            let waiting = |reason: &str| json!([{"name": "c", "image": "", "imageID": "", "ready": false, "restartCount": 0, "state": {"waiting": {"reason": reason}}}]);
+            let status = json!({"startTime": "1970-01-01T00:00:00Z", "initContainerStatuses": waiting(reason), "containerStatuses": waiting("PodInitializing")});
+            serde_json::from_value(json!({"metadata": {"uid": "1"}, "status": status})).unwrap()
+        };
+        assert_eq!(trouble(&pod("PodInitializing")), "");
+        assert_eq!(stuck(&[pod("PodInitializing")], Timestamp::UNIX_EPOCH + CREATING_MAX).len(), 1);
+        assert_eq!(trouble(&pod("ImagePullBackOff")), "ImagePullBackOff");
     }
 }

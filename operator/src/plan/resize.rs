@@ -4,11 +4,17 @@
 //! further pods are made before it where volumes have grown (`render::claims_to_come`). Those of a member that is being restored were made before,
 //! too, and may turn out to be too small for what comes back.
 
+use jiff::SignedDuration;
+
 use crate::claim::Claim;
 use crate::desired::quantity_bytes;
 use crate::observed::{RecordSeen, VolumeSeen};
 
-use super::{Action, Context, Step, restoration, sleeps};
+use super::facts::is_full;
+use super::{Action, Context, Step, restoration, sleeps, terminating};
+
+/// An online expansion takes less time than this.
+const EXPANSION_TIMEOUT: SignedDuration = SignedDuration::from_mins(3);
 
 pub(super) fn next(context: Context<'_>) -> Option<Step> {
     let Context { desired, observed, .. } = context;
@@ -24,11 +30,14 @@ pub(super) fn next(context: Context<'_>) -> Option<Step> {
     let is_awaited = |(claim, _, volume): &&(Claim, u32, &VolumeSeen)| {
         !sleeps(desired, observed) && volume.is_resizing() && taken_back(context, *claim, volume).is_none()
     };
-    let wait = |(claim, ordinal, volume): &(Claim, u32, &VolumeSeen)| {
-        let (claim, given) = (desired.claim(*claim, *ordinal), volume.capacity.as_deref().unwrap_or("nothing"));
-        let message = format!("{claim} shall have {} and has {given}: {}", volume.request, volume.growth);
-        Step::wait("AwaitResize", message)
-    };
+    let wait =
+        |(claim, ordinal, volume): &(Claim, u32, &VolumeSeen)| await_expansion(context, *claim, *ordinal, volume);
+    // Full volumes wait for no other: that one may need a restart, which is not safe while a volume is full.
+    let full = || volumes.iter().filter(|(_, ordinal, _)| is_full(observed, *ordinal));
+    let urgent = full().find_map(|(claim, ordinal, volume)| request(context, *claim, *ordinal, volume));
+    if let Some(step) = urgent.or_else(|| full().find(is_awaited).map(wait)) {
+        return Some(step);
+    }
     // That of a member that is away may get its size only with its next pod. Until then the disks of the others must not fill up.
     let is_in_use = |ordinal: u32| observed.pods.get(&ordinal).is_some_and(|pod| !pod.deleting && pod.node.is_some());
     if let Some(awaited) = volumes.iter().filter(is_awaited).find(|(_, ordinal, _)| is_in_use(*ordinal)) {
@@ -36,6 +45,29 @@ pub(super) fn next(context: Context<'_>) -> Option<Step> {
     }
     let asked = volumes.iter().find_map(|(claim, ordinal, volume)| request(context, *claim, *ordinal, volume));
     asked.or_else(|| volumes.iter().find(is_awaited).map(wait))
+}
+
+fn await_expansion(context: Context<'_>, claim: Claim, ordinal: u32, volume: &VolumeSeen) -> Step {
+    let Context { desired, observed, now, .. } = context;
+    let (claim, given) = (desired.claim(claim, ordinal), volume.capacity.as_deref().unwrap_or("nothing"));
+    let message = format!("{claim} shall have {} and has {given}: {}", volume.request, volume.growth);
+    if !is_full(observed, ordinal) || terminating::any(observed) {
+        return Step::wait("AwaitResize", message);
+    }
+    // Volumes tend to fill up together, and a QuorateOperation needs the other members.
+    let (namespace, pod) = (&desired.namespace, desired.pod(ordinal));
+    let message = format!(
+        "{message}. The volume of {pod} is full; to restart it even if other members are full too, run `kubectl delete pod -n {namespace} {pod}`"
+    );
+    match volume.resized_at.is_some_and(|at| now.duration_since(at) >= EXPANSION_TIMEOUT) {
+        true => Step::stall("DiskFull", message),
+        false => Step::wait("AwaitResize", message),
+    }
+}
+
+/// Whether a volume of this member is being expanded.
+pub(super) fn is_expanding(context: Context<'_>, ordinal: u32) -> bool {
+    Claim::ALL.iter().any(|claim| context.observed.claim(*claim, ordinal).is_some_and(VolumeSeen::is_resizing))
 }
 
 /// Requests another size for a volume that shall have one.
@@ -166,5 +198,44 @@ mod tests {
         observed.wal_volumes.get_mut(&0).unwrap().request = "2Gi".to_owned();
         observed.wal_volumes.get_mut(&0).unwrap().capacity = Some("2Gi".to_owned());
         assert_eq!(asks("1Gi", &observed), None, "what was given stays");
+    }
+
+    #[test]
+    fn a_full_volume_grows_first_and_stalls_with_the_command_that_restarts_its_pod() {
+        let mut desired = fixture::desired(3);
+        let mut observed = fixture::running(&desired, 3);
+        desired.storage.size = "2Gi".to_owned();
+        observed.volumes.get_mut(&0).unwrap().request = "2Gi".to_owned();
+        fixture::state_of(&mut observed, 2).disk_full = true;
+        let start = Timestamp::UNIX_EPOCH;
+        let step = plan(&desired, &observed, start, 7).step;
+        assert!(matches!(step, Step::Act { action: Action::ResizeVolume { ordinal: 2, .. }, .. }), "{step:?}");
+        let volume = observed.volumes.get_mut(&2).unwrap();
+        (volume.request, volume.resized_at) = ("2Gi".to_owned(), Some(start));
+        assert!(matches!(plan(&desired, &observed, start, 7).step, Step::Wait { reason: "AwaitResize", .. }));
+        let Step::Stall(stall) = plan(&desired, &observed, start + EXPANSION_TIMEOUT, 7).step else { panic!() };
+        assert!(stall.message.ends_with(&format!("`kubectl delete pod -n {} main-2`", desired.namespace)), "{stall:?}");
+    }
+
+    #[test]
+    fn a_full_member_may_restart_only_while_its_volume_is_expanded() {
+        for replicas in [1, 3] {
+            let desired = fixture::desired(replicas);
+            let mut observed = fixture::running(&desired, replicas);
+            fixture::state_of(&mut observed, 0).disk_full = true;
+            let may_restart = |observed: &Observed| {
+                let facts = &crate::plan::Facts::new(&desired, observed);
+                let context = Context { desired: &desired, observed, facts, now: Timestamp::UNIX_EPOCH, entropy: 7 };
+                observed
+                    .pods
+                    .iter()
+                    .filter(|(ordinal, pod)| crate::plan::update::may_go(context, **ordinal, pod).is_ok())
+                    .map(|(ordinal, _)| *ordinal)
+                    .collect::<Vec<_>>()
+            };
+            assert!(may_restart(&observed).is_empty());
+            observed.volumes.get_mut(&0).unwrap().request = "2Gi".to_owned();
+            assert_eq!(may_restart(&observed), [0]);
+        }
     }
 }

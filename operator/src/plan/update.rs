@@ -9,7 +9,7 @@ use crate::record::{Operation, Record, Work};
 
 use super::facts::{answered, defragmenting, has_caught_up, is_full, state};
 use super::guard::{Guard, is_removed};
-use super::{Action, Context, Step, backup_first, depart, operation, pending, template, terminating};
+use super::{Action, Context, Step, backup_first, depart, operation, pending, resize, template, terminating};
 
 /// A member whose clients were sent away waits no longer than this for another one that may be back in a moment: then it serves again.
 pub(super) const AWAY_MAX: SignedDuration = SignedDuration::from_mins(1);
@@ -267,7 +267,9 @@ pub(super) fn may_go(context: Context<'_>, ordinal: u32, pod: &PodSeen) -> Resul
     if facts.voters.len() == 2 && facts.voters.contains_key(&ordinal) {
         return Err(Hindrance::Lasting("of two voters none may be missing".to_owned()));
     }
-    if let Some(full) = facts.voters.keys().find(|voter| is_full(observed, **voter)) {
+    // Some drivers expand a volume only when its pod restarts.
+    let gains_space = |voter: u32| voter == ordinal && resize::is_expanding(context, ordinal);
+    if let Some(full) = facts.voters.keys().find(|voter| is_full(observed, **voter) && !gains_space(**voter)) {
         return Err(Hindrance::Lasting(format!("the disk of {} is full", desired.pod(*full))));
     }
     let others = || facts.voters.keys().filter(move |other| **other != ordinal && !is_removed(Guard::OneAtATime));

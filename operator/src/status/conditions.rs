@@ -259,7 +259,9 @@ fn reconciling(view: &View<'_>) -> Said {
     let (doing, doings) = view.doings();
     let out_of_space = problems::out_of_space(view);
     match (view.step, view.stalls().first().copied().or(out_of_space.as_ref()), view.overdue) {
-        (_, Some(stall), _) => said(type_::RECONCILING, false, stall.reason, "a person has to decide; see Stalled"),
+        (_, Some(stall), _) => {
+            said(type_::RECONCILING, false, stall.reason, "manual intervention is required; see Stalled")
+        }
         (_, None, Some(stall)) => said(type_::RECONCILING, false, stall.reason, "it takes too long; see Stalled"),
         (Step::Paused, ..) => said(type_::RECONCILING, false, "Paused", "mutations are switched off"),
         (Step::Act { .. } | Step::Wait { .. }, ..) => said(type_::RECONCILING, true, doing, doings),

@@ -54,11 +54,11 @@ pub fn of_action(desired: &Desired, record: &RecordSeen, action: &Action, why: &
         Action::AskBackup { name, .. } => {
             normal("BackupAsked", name, format!("QuorateBackup {name} was created: {why}"))
         }
-        Action::Restore => normal("Restoring", "", format!("the disk of {} is restored: {why}", desired.pod(0))),
+        Action::Restore => normal("Restoring", "", format!("restoring the volume of {}: {why}", desired.pod(0))),
         Action::DeleteRestoration { .. } => normal("RestoreStopped", "", format!("the restore begins anew: {why}")),
         Action::CreateRecord(record) if record.phase == Phase::Founded => {
             let (id, founder) = (record.cluster_id, desired.pod(0));
-            normal("Restored", id, format!("cluster {id} begins with what is on the disk of {founder}: {why}"))
+            normal("Restored", id, format!("cluster {id} starts from the restored volume of {founder}: {why}"))
         }
         Action::CreateRecord(record) => {
             let (id, founder) = (record.cluster_id, desired.pod(0));
@@ -75,7 +75,7 @@ pub fn of_action(desired: &Desired, record: &RecordSeen, action: &Action, why: &
             normal("MemberAdmitted", pod(ordinal), format!("{} was let in and receives the data", pod(ordinal)))
         }
         Action::Adopt { ordinal, cluster_id } => {
-            let note = format!("{} goes on with its disk of cluster {cluster_id}", pod(ordinal));
+            let note = format!("{} resumes with its volume of cluster {cluster_id}", pod(ordinal));
             normal("DiskAdopted", pod(ordinal), note)
         }
         Action::SetAside { ordinal, .. } => {

@@ -99,7 +99,7 @@ fn what_goes_wrong_is_said_with_its_reason() {
     assert_eq!(tell(&mut seen).message, "its pod does not run: no node has room");
     assert_eq!(act(&seen, 0), None, "it is said already");
     seen.jobs.insert("b-create".to_owned(), job(&seen.made[0], pending("")));
-    assert_eq!(tell(&mut seen).message, "a member sends its state");
+    assert_eq!(tell(&mut seen).message, "copying the data from a member");
     assert!(matches!(act(&seen, 24), Some(Act::DeleteJob { .. })));
     seen.jobs.clear();
     let Some(Act::WriteStatus { status, .. }) = act(&seen, 24) else { panic!("it is given up") };
