@@ -4,7 +4,7 @@ SHELL := /bin/bash
 NODES ?= 3
 PROFILE ?= quick
 
-.PHONY: help setup build fmt lint deny advisories generate check-generated test test-unit test-integration test-e2e test-long sim differential chaos sim-hours fuzz run up down bench soak pictures image packages clean
+.PHONY: help setup build fmt lint deny advisories generate check-generated test test-unit test-integration test-e2e test-long sim differential chaos sim-hours fuzz run up down bench soak site pictures image packages clean
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / {printf "  %-18s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -85,6 +85,10 @@ bench: ## Benchmark Quorate against etcd (SUITE=quick, full, contention or large
 soak: ## Soak-test Quorate, then etcd, with a Kubernetes-like workload (2.5 hours; DURATION, ETCD_DURATION, RATE, PAGE: see the Makefile)
 	@scripts/in-copy scripts/cargo build --release -p quorate -p quorate-bench --bins
 	@. scripts/env.sh && "$$CARGO_TARGET_DIR/release/quorate-bench" soak --seconds $(or $(DURATION),3600) $(if $(ETCD_DURATION),--etcd-seconds $(ETCD_DURATION)) $(if $(RATE),--rate $(RATE)) $(if $(PAGE),--output "$(PAGE)")
+
+site: ## Build the manual as a site with navigation and search, and check its links
+	@scripts/setup.sh --for site
+	@scripts/site.sh
 
 pictures: ## Retake the dashboard screenshots of docs/monitoring.md (7 minutes after the build)
 	@scripts/setup.sh --for pictures

@@ -6,6 +6,7 @@
 #   scripts/clients.sh --long   what only `make test-long` runs
 #   scripts/clients.sh --matrix   the part of --long that scripts/client-matrix.sh needs
 #   scripts/clients.sh --pictures   what draws the dashboard for `make pictures`
+#   scripts/clients.sh --browser   Playwright, for scripts/site.sh
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 . "$here/env.sh"
@@ -178,6 +179,8 @@ await_lock 9 clients
 # At the same time, as most of it is waiting for registries.
 if [ "${1:-}" = --pictures ]; then
   pictures &
+elif [ "${1:-}" = --browser ]; then
+  python_environment browser "$here/../site/requirements.txt" &
 elif [ "${1:-}" = --matrix ]; then
   go_versions &
   proxies &

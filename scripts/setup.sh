@@ -2,11 +2,12 @@
 # Makes a machine ready: Debian packages, the Rust of rust-toolchain.toml by rustup, and in the cache what is built once. rustup and Go must be there.
 # Changes nothing when all is there.
 #
-#   scripts/setup.sh [--for run|up|test|long|pictures] [--no-tools]
+#   scripts/setup.sh [--for run|up|test|long|pictures|site] [--no-tools]
 #
 # run: what a member needs (RocksDB). up: also the packages for a Kubernetes, whose parts scripts/up.sh builds. test, the default: these parts, and what
 # only tests need (Helm, cargo-deny, clients). long: also what only `make test-long` needs (Flux, PostgreSQL with Patroni, Java, protoc, QEMU, etcd's own
 # tests, the client matrix). pictures: test, and what `make pictures` needs (Chromium, Grafana's components). --no-tools leaves scripts/tools.sh to the caller.
+# site: only what `make site` needs.
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 root=$(dirname "$here")
@@ -18,7 +19,7 @@ case "${1:-}" in
   --for) purpose=${2:-} ;;
   *) purpose="" ;;
 esac
-case "$purpose" in run | up | test | long | pictures) ;; *) sed -n 's/^#   \(scripts.*\)/usage: \1/p' "$0" >&2; exit 2 ;; esac
+case "$purpose" in run | up | test | long | pictures | site) ;; *) sed -n 's/^#   \(scripts.*\)/usage: \1/p' "$0" >&2; exit 2 ;; esac
 
 RUST_MIN=1.95
 GO_MIN=1.26
@@ -75,6 +76,7 @@ fish                            fish
 java                            default-jdk-headless
 mvn                             maven
 openssl                         openssl
+chromium                        chromium
 qemu-aarch64                    qemu-user
 protoc                          protobuf-compiler
 /usr/include/google/protobuf/descriptor.proto  libprotobuf-dev
@@ -112,7 +114,7 @@ setup: this is neither Debian nor Ubuntu. Install with your package manager what
   $packages
 In words: a C and C++ compiler (gcc, g++), clang with libclang's shared library, make, git, curl, rsync, util-linux, iproute2, procps, e2fsprogs,
 containerd, runc, the CNI plugins in /usr/lib/cni, iptables, nftables, conntrack, ethtool, ebtables, kmod, socat; for the tests dpkg, adduser, python3
-with venv, systemd, zsh, fish and Node.js with npm, and for 'make test-long' PostgreSQL, Java with Maven, protoc, QEMU, OpenSSL, HAProxy and nginx.
+with venv, systemd, zsh, fish and Node.js with npm, and for 'make test-long' PostgreSQL, Java with Maven, protoc, QEMU, Chromium, OpenSSL, HAProxy and nginx.
 TEXT
     exit 1
   fi
@@ -203,6 +205,11 @@ check_go() {
   echo "setup: Go $have"
 }
 
+if [ "$purpose" = site ]; then
+  NEEDED=$'python3 python3\nflock util-linux\ngcc gcc'
+  install_packages
+  exit
+fi
 check_first
 install_packages
 check_rust
@@ -212,6 +219,7 @@ case "$purpose" in
   test | long | pictures)
     [ "${3:-}" = --no-tools ] || "$here/tools.sh" --ready
     "$here/deny.sh" --install
+    "$here/tool" mdbook --version
     "$here/clients.sh"
     if [ "$purpose" = long ]; then
       "$here/tools.sh" --long

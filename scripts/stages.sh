@@ -3,7 +3,7 @@
 # ends with the line "N passed, N failed" over all test runners. A failed stage does not stop the later ones.
 #
 #   scripts/stages.sh                the stages of `make test`
-#   scripts/stages.sh STAGE ...      only these: format lint deny generated unit integration differential chaos e2e long
+#   scripts/stages.sh STAGE ...      only these: format lint deny generated site unit integration differential chaos e2e long
 set -uo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 . "$here/env.sh"
@@ -28,6 +28,7 @@ budget() {
     lint) echo 150 600 1800 ;;
     deny) echo 10 20 900 ;;
     generated) echo 60 700 1800 ;;
+    site) echo 10 15 900 ;;
     unit) echo 270 500 2400 ;;
     integration) echo 300 480 2400 ;;
     differential) echo 200 280 900 ;;
@@ -87,10 +88,12 @@ run_format() { cargo fmt --all --check; }
 # TypeScript is checked where it is built (scripts/clients.sh).
 run_lint() {
   cargo clippy --workspace --all-targets -- -D warnings &&
-    (cd e2e/clients/python && "$QUORATE_CACHE/clients/python/bin/mypy" --cache-dir="$QUORATE_CACHE/mypy" .)
+    (cd e2e/clients/python && "$QUORATE_CACHE/clients/python/bin/mypy" --cache-dir="$QUORATE_CACHE/mypy" .) &&
+    "$QUORATE_CACHE/clients/python/bin/mypy" --cache-dir="$QUORATE_CACHE/mypy-site" --strict --ignore-missing-imports site
 }
 run_deny() { scripts/deny.sh; }
 run_generated() { scripts/generate.sh --check; }
+run_site() { scripts/site.sh; }
 run_unit() { cargo test --workspace --no-fail-fast --lib $(tested_programs); }
 SOAK=two_minutes_of_soak
 # Tests that are left to the stage long, although others of their programs are not.
@@ -151,6 +154,7 @@ run_long() {
   QUORATE_TEST_LONG=1 cargo test --workspace --test model -- --nocapture || status=1
   QUORATE_TEST_LONG=1 cargo test --workspace --lib -- --nocapture plan::model::disruptions || status=1
   scripts/cross-packages.sh || status=1
+  scripts/site.sh --browse || status=1
   scripts/cargo-install.sh || status=1
   return $status
 }
@@ -175,7 +179,7 @@ longest() {
 condensed() {
   case "$1" in
     e2e) grep --line-buffered -E '^ +Running|^test |^error|^tools: .*(waiting|building|built in)' ;;
-    long) grep --line-buffered -E '^ +Running|^test |^error|^seed |^[0-9]+ seeds|^(setup|rust-std|rocksdb|packages|cross-packages|cargo-install|try-programs|matrix): ' ;;
+    long) grep --line-buffered -E '^ +Running|^test |^error|^seed |^[0-9]+ seeds|^(setup|rust-std|rocksdb|packages|cross-packages|cargo-install|try-programs|matrix|site): ' ;;
     *) grep --line-buffered -E '^ +Running|^test result|^test .* FAILED|^error' ;;
   esac || true
 }
@@ -239,9 +243,9 @@ if [ "${1:-}" = --only ]; then
   await_tools "$2" && "run_$2"
   exit
 fi
-[ $# -gt 0 ] || set -- format lint deny generated unit integration differential chaos e2e
+[ $# -gt 0 ] || set -- format lint deny generated site unit integration differential chaos e2e
 for stage in "$@"; do
-  [ -n "$(budget "$stage")" ] || { echo "stages: unknown stage $stage (there are: format lint deny generated unit integration differential chaos e2e long)" >&2; exit 2; }
+  [ -n "$(budget "$stage")" ] || { echo "stages: unknown stage $stage (there are: format lint deny generated site unit integration differential chaos e2e long)" >&2; exit 2; }
 done
 for stage in "$@"; do run_stage "$stage"; done
 
