@@ -8,7 +8,7 @@ name: quorate
 
 x-member: &member
   image: quorate:dev
-  build: {context: ., target: quorate}
+  pull_policy: never
   restart: unless-stopped
   healthcheck:
     test: [CMD, etcdctl, endpoint, health]
@@ -19,6 +19,8 @@ x-member: &member
 services:
   etcd1:
     <<: *member
+    # Only one service builds the image: concurrent builds of one tag fail with "already exists".
+    build: {context: ., target: quorate}
     command:
       - --name=etcd1
       - --data-dir=/var/lib/quorate/data
