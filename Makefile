@@ -4,7 +4,7 @@ SHELL := /bin/bash
 NODES ?= 3
 PROFILE ?= quick
 
-.PHONY: help setup build fmt lint deny advisories generate check-generated test test-unit test-integration test-e2e test-long sim differential chaos sim-hours fuzz run up down bench soak site pictures image packages clean
+.PHONY: help setup build fmt lint deny advisories generate check-generated test test-unit test-integration test-e2e test-long sim differential chaos sim-hours fuzz run up down deploy bench soak site pictures image packages release publish clean
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / {printf "  %-18s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -76,6 +76,9 @@ up: ## Start a local Kubernetes with the operator and a three-member cluster (NO
 down: ## Stop and remove everything that `make up` started
 	@. scripts/env.sh && local="$$QUORATE_CACHE/bin/quorate-local" && if [ -x "$$local" ]; then "$$local" down; else echo "There is nothing of 'make up' in $$QUORATE_CACHE (after 'sudo make up' it is 'sudo make down')"; fi
 
+deploy: ## Build the images, and install the operator and a cluster in the current kubectl context (REGISTRY=host/path, unless it is kind, k3d or minikube)
+	@scripts/deploy.sh
+
 bench: ## Benchmark Quorate against etcd (SUITE=quick, full, contention or large; OUTPUT=name.json saves the results)
 	@scripts/in-copy scripts/cargo build --release -p quorate -p quoratectl -p quorate-bench --bins
 	@. scripts/env.sh && "$$CARGO_TARGET_DIR/release/quorate-bench" run --suite $(or $(SUITE),quick) $(if $(OUTPUT),--output "$(OUTPUT)")
@@ -104,6 +107,15 @@ packages: export QUORATE_ARCH := $(or $(ARCH),$(QUORATE_ARCH))
 packages: ## Build Debian packages, a tarball and the server image, with checksums (ARCH=amd64 or arm64; default: this machine's)
 	@scripts/setup.sh --for run
 	@SOURCE_DATE_EPOCH=$${SOURCE_DATE_EPOCH:-$$(git log -1 --format=%ct 2>/dev/null || echo 0)} scripts/in-copy scripts/packages.sh
+
+release: ## Build all release files for amd64 and arm64 into the cache, without publishing (REGISTRY=host/path is where the images will be; needs root)
+	@[ -n "$$REGISTRY" ] && [ "$$(id -u)" = 0 ] || { echo "make release needs root and a registry: run 'sudo make release REGISTRY=HOST/PATH'" >&2; exit 1; }
+	@QUORATE_ARCH=amd64 scripts/setup.sh --for run && QUORATE_ARCH=arm64 scripts/setup.sh --for run && scripts/tools.sh helm
+	@. scripts/env.sh && rm -rf "$$QUORATE_CACHE/release" && SOURCE_DATE_EPOCH=$${SOURCE_DATE_EPOCH:-$$(git log -1 --format=%ct 2>/dev/null || echo 0)} scripts/in-copy scripts/release.sh "$$REGISTRY" "$$QUORATE_CACHE/release"
+
+publish: ## Push the images and the chart that `make release` built (GH_REPO=owner/name also creates the GitHub release)
+	@scripts/tools.sh helm
+	@. scripts/env.sh && scripts/publish.sh "$$QUORATE_CACHE/release"
 
 clean: ## Remove build output from this clone, but keep the cache
 	@rm -rf target .cache

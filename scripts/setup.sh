@@ -77,6 +77,9 @@ java                            default-jdk-headless
 mvn                             maven
 openssl                         openssl
 chromium                        chromium
+buildah                         buildah
+podman                          podman
+debootstrap                     debootstrap
 qemu-aarch64                    qemu-user
 protoc                          protobuf-compiler
 /usr/include/google/protobuf/descriptor.proto  libprotobuf-dev
@@ -114,7 +117,8 @@ setup: this is neither Debian nor Ubuntu. Install with your package manager what
   $packages
 In words: a C and C++ compiler (gcc, g++), clang with libclang's shared library, make, git, curl, rsync, util-linux, iproute2, procps, e2fsprogs,
 containerd, runc, the CNI plugins in /usr/lib/cni, iptables, nftables, conntrack, ethtool, ebtables, kmod, socat; for the tests dpkg, adduser, python3
-with venv, systemd, zsh, fish and Node.js with npm, and for 'make test-long' PostgreSQL, Java with Maven, protoc, QEMU, Chromium, OpenSSL, HAProxy and nginx.
+with venv, systemd, zsh, fish and Node.js with npm, and for 'make test-long' PostgreSQL, Java with Maven, protoc, QEMU, Chromium, buildah, podman,
+debootstrap, OpenSSL, HAProxy and nginx.
 TEXT
     exit 1
   fi
@@ -220,6 +224,7 @@ case "$purpose" in
     [ "${3:-}" = --no-tools ] || "$here/tools.sh" --ready
     "$here/deny.sh" --install
     "$here/tool" mdbook --version
+    "$here/tool" actionlint -version >/dev/null
     "$here/clients.sh"
     if [ "$purpose" = long ]; then
       "$here/tools.sh" --long

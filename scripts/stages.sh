@@ -34,7 +34,7 @@ budget() {
     differential) echo 200 280 900 ;;
     e2e) echo 750 1200 3000 ;;
     chaos) echo 300 350 900 ;;
-    long) echo 9000 9900 18000 ;;
+    long) echo 12000 12900 21600 ;;
   esac
 }
 
@@ -89,7 +89,8 @@ run_format() { cargo fmt --all --check; }
 run_lint() {
   cargo clippy --workspace --all-targets -- -D warnings &&
     (cd e2e/clients/python && "$QUORATE_CACHE/clients/python/bin/mypy" --cache-dir="$QUORATE_CACHE/mypy" .) &&
-    "$QUORATE_CACHE/clients/python/bin/mypy" --cache-dir="$QUORATE_CACHE/mypy-site" --strict --ignore-missing-imports site
+    "$QUORATE_CACHE/clients/python/bin/mypy" --cache-dir="$QUORATE_CACHE/mypy-site" --strict --ignore-missing-imports site &&
+    scripts/tool actionlint .github/workflows/*.yml
 }
 run_deny() { scripts/deny.sh; }
 run_generated() { scripts/generate.sh --check; }
@@ -154,6 +155,8 @@ run_long() {
   QUORATE_TEST_LONG=1 cargo test --workspace --test model -- --nocapture || status=1
   QUORATE_TEST_LONG=1 cargo test --workspace --lib -- --nocapture plan::model::disruptions || status=1
   scripts/cross-packages.sh || status=1
+  scripts/test-release.sh || status=1 # After cross-packages.sh, which installs the cross compiler.
+  scripts/test-dockerfile.sh || status=1
   scripts/site.sh --browse || status=1
   scripts/cargo-install.sh || status=1
   return $status
@@ -179,7 +182,7 @@ longest() {
 condensed() {
   case "$1" in
     e2e) grep --line-buffered -E '^ +Running|^test |^error|^tools: .*(waiting|building|built in)' ;;
-    long) grep --line-buffered -E '^ +Running|^test |^error|^seed |^[0-9]+ seeds|^(setup|rust-std|rocksdb|packages|cross-packages|cargo-install|try-programs|matrix|site): ' ;;
+    long) grep --line-buffered -E '^ +Running|^test |^error|^seed |^[0-9]+ seeds|^(setup|rust-std|rocksdb|packages|cross-packages|cargo-install|try-programs|matrix|site|test-release|test-dockerfile): ' ;;
     *) grep --line-buffered -E '^ +Running|^test result|^test .* FAILED|^error' ;;
   esac || true
 }
