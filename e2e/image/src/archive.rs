@@ -133,6 +133,8 @@ fn write_archive(path: &Path, config: &Config, layer: Layer) -> io::Result<()> {
             "WorkingDir": if config.working_folder.is_empty() { "/" } else { &config.working_folder },
         },
         "rootfs": {"type": "layers", "diff_ids": [format!("sha256:{}", layer.sha256)]},
+        // Podman cannot build on an image without one entry for each layer.
+        "history": [{"created_by": "quorate-image"}],
     }))?;
     let manifest = Blob::of(&json!({
         "schemaVersion": 2,
@@ -275,6 +277,7 @@ mod tests {
         let configuration: Value = serde_json::from_slice(follow(&manifest["config"])).unwrap();
         follow(&manifest["layers"][0]);
         assert_eq!(configuration["rootfs"]["diff_ids"][0], manifest["layers"][0]["digest"]);
+        assert_eq!(configuration["history"].as_array().unwrap().len(), 1);
         assert_eq!(configuration["architecture"], "arm64");
 
         let for_docker = &read("manifest.json")[0];
