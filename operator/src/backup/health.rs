@@ -35,7 +35,7 @@ pub fn health(desired: &Desired, observed: &Observed, now: Timestamp) -> Option<
         let message = format!("the next backup cannot be created: {message}; {}", health.message);
         return Some(Health { is_good: false, reason, message, ..health });
     }
-    let trouble = continuous::trouble(observed).filter(|_| health.is_good);
+    let trouble = inventory::taken(observed).or_else(|| continuous::trouble(observed)).filter(|_| health.is_good);
     Some(match trouble {
         Some(Failure { reason, message }) => {
             Health { is_good: false, reason, message: format!("{message}; {}", health.message), ..health }

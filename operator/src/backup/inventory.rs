@@ -7,7 +7,7 @@ use serde::Deserialize;
 use crate::crd::backup::BackupPhase;
 use crate::observed::Observed;
 
-use super::{Act, BackupSeen, run};
+use super::{Act, BackupSeen, Failure, run};
 
 /// The reason of a backup that was deleted by something other than its retention.
 pub(super) const MISSING: &str = "Missing";
@@ -23,6 +23,8 @@ pub struct Inventory {
     newest: Vec<String>,
     /// Time since the listing started. An age is independent of the pod's clock.
     age_seconds: u32,
+    /// The other cluster that has taken the destination over.
+    taken_by: Option<String>,
 }
 
 impl Inventory {
@@ -46,6 +48,16 @@ pub(crate) fn missing(observed: &Observed) -> Vec<String> {
         Some(is_older && inventory.lacks(pod.destination.as_ref()?, backup))
     };
     observed.backups.iter().filter(|one| is_missing(one) == Some(true)).map(|one| one.uid.clone()).collect()
+}
+
+/// Reports a takeover of the destination, for example by a clone while this cluster was hibernated.
+pub(super) fn taken(observed: &Observed) -> Option<Failure> {
+    let pod = observed.continuous.as_ref()?;
+    let (owner, destination) = (pod.report.as_ref()?.inventory.as_ref()?.taken_by.as_ref()?, pod.destination.as_ref()?);
+    let message = format!(
+        "cluster {owner} has taken over {destination}, so a restore of the newest state returns its data: give this cluster another prefix"
+    );
+    Some(Failure { reason: "PlaceTaken".to_owned(), message })
 }
 
 /// Records that a backup is gone.
@@ -99,5 +111,13 @@ mod tests {
         let desired = Desired { backup: Some(asks("@daily")), ..fixture::desired(3) };
         let health = crate::backup::health(&desired, &listed("s3://b", "{}"), time(6)).unwrap();
         assert_eq!((health.is_good, health.reason.as_str(), health.first, health.last), (false, MISSING, None, None));
+    }
+
+    #[test]
+    fn backups_are_unhealthy_after_another_cluster_took_the_destination_over() {
+        let desired = Desired { backup: Some(asks("@yearly")), ..fixture::desired(3) };
+        let observed = listed("s3://b", r#"{"oldest":"1-stored","newest":["6-stored"],"takenBy":"clone"}"#);
+        let health = crate::backup::health(&desired, &observed, time(5)).unwrap();
+        assert_eq!((health.is_good, health.reason.as_str()), (false, "PlaceTaken"));
     }
 }

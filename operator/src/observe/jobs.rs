@@ -74,7 +74,14 @@ fn is_warning(event: &Event) -> bool {
 async fn unseen(client: &Client, desired: &Desired, job: &Job, pods: &[Pod]) -> Result<String, kube::Error> {
     if pods.is_empty() {
         let about = format!("involvedObject.uid={},reason=FailedCreate", job.uid().unwrap_or_default());
-        return Ok(refusal(trouble::events(client, desired, &about).await?));
+        let error = refusal(trouble::events(client, desired, &about).await?);
+        // A LimitRange can default a limit to less than the request. A limit from the operator could exceed its maximum instead.
+        let remedy = if error.contains(".resources.requests") {
+            "; set a higher limit in destination.pods.resources"
+        } else {
+            ""
+        };
+        return Ok(format!("{error}{remedy}"));
     }
     match trouble::stuck(pods, Timestamp::now()).first() {
         Some((uid, since)) => {

@@ -67,6 +67,18 @@ fn following_tells_how_far_it_is_and_ends_when_its_credentials_are_refused() {
 }
 
 #[test]
+fn following_reports_that_a_clone_took_the_destination_over() {
+    let (original, place) = (Side::quorate(), Place::folder());
+    original.output(&["put", "k", "v"]);
+    place.make(&original, &[]);
+    let clone = place.restore(&original, &[]);
+    let owner = place.make(&clone, &[])["cluster"].take();
+    let address = free_address();
+    let _follow = start(&original, &place, &address);
+    await_answer(&address, "/status", |_, status| owner.is_string() && status["inventory"]["takenBy"] == owner);
+}
+
+#[test]
 fn a_time_at_which_nobody_followed_is_restored_unless_it_was_compacted() {
     for is_compacted in [false, true] {
         let (server, place) = (Side::quorate(), Place::folder());

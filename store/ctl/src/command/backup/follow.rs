@@ -101,6 +101,8 @@ struct Follower {
     is_watched: bool,
     /// Whether somebody has asked for the end.
     ends: watch::Receiver<bool>,
+    /// Identifies the followed cluster to the task that lists the backups.
+    cluster: watch::Sender<Option<StateBegin>>,
 }
 
 /// The state of a cluster apart from its keys.
@@ -114,9 +116,10 @@ pub async fn run(context: &Context) -> Result<(), Error> {
     let (parsed, told) = (&context.parsed, Told::default());
     let address = parsed.text(&STATUS_ADDRESS);
     let is_watched = !address.is_empty();
+    let cluster = watch::Sender::new(None);
     if is_watched {
         tokio::spawn(status::serve(status::listen(address).await?, told.clone()));
-        tokio::spawn(status::list_backups(place.clone(), told.clone()));
+        tokio::spawn(status::list_backups(place.clone(), told.clone(), cluster.subscribe()));
     }
     let options = context.settings.client.clone();
     let mut signals = Signals::listen()?;
@@ -126,7 +129,7 @@ pub async fn run(context: &Context) -> Result<(), Error> {
     };
     let (interval, is_supervised) = (parsed.duration(&INTERVAL), parsed.bool(&SUPERVISED));
     let (end, ends) = watch::channel(false);
-    let follower = Follower { options, client, place, key, interval, is_supervised, told, is_watched, ends };
+    let follower = Follower { options, client, place, key, interval, is_supervised, told, is_watched, ends, cluster };
     let mut following = pin!(follower.run());
     tokio::select! {
         ended = &mut following => return ended,
@@ -208,6 +211,7 @@ impl Follower {
         let state = self.state().await?;
         let (now, time) = (state.begin.revision, Timestamp::now());
         self.told.lag().found(now);
+        self.cluster.send_replace(Some(state.begin.clone()));
         if state.begin.position.is_some() {
             return self.follow_timeline(&state.begin, resumes, has_begun).await;
         }

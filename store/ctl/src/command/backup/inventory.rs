@@ -1,9 +1,12 @@
 //! The backups that a destination holds, as reported to the operator, which cannot list them itself.
 
+use std::sync::Arc;
 use std::time::Instant;
 
-use quorate_backup::Place;
+use quorate_api::admin::StateBegin;
 use quorate_backup::archive::backup_names;
+use quorate_backup::owner::refuse_other;
+use quorate_backup::{Error, Place};
 
 use crate::go::json::{Object, string};
 
@@ -14,13 +17,29 @@ const NEWEST_MAX: usize = 16;
 pub(super) struct Inventory {
     names: Vec<String>,
     started: Instant,
+    /// The other cluster that has taken the destination over.
+    taken_by: Option<String>,
 }
 
 impl Inventory {
     /// `None` if the destination cannot be listed, which proves no loss. Writes meet and report the same error.
     pub(super) async fn list(place: &Place) -> Option<Inventory> {
         let started = Instant::now();
-        Some(Inventory { names: backup_names(place).await.ok()?, started })
+        Some(Inventory { names: backup_names(place).await.ok()?, started, taken_by: None })
+    }
+
+    /// Checks whether the cluster of `begin` still owns the destination. Only a new backup can change that, so `owned_at` caches the newest
+    /// backup of the last successful check.
+    pub(super) async fn check_owner(&mut self, place: &Arc<Place>, begin: &StateBegin, owned_at: &mut Option<String>) {
+        if self.names.last() == owned_at.as_ref() {
+            return;
+        }
+        match refuse_other(place, begin, None).await {
+            Ok(()) => *owned_at = self.names.last().cloned(),
+            Err(Error::Taken { cluster, .. }) => self.taken_by = Some(cluster),
+            // The next listing retries.
+            Err(_) => {}
+        }
     }
 
     pub(super) fn json(&self) -> String {
@@ -28,6 +47,7 @@ impl Inventory {
         Object::new()
             .optional("oldest", self.names.first().map(|name| string(name)))
             .list("newest", newest.map(|name| string(name)))
+            .optional("takenBy", self.taken_by.as_deref().map(string))
             .always("ageSeconds", self.started.elapsed().as_secs())
             .finish()
     }

@@ -15,8 +15,10 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use jiff::Timestamp;
+use quorate_api::admin::StateBegin;
 use quorate_backup::Place;
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
@@ -52,12 +54,20 @@ pub async fn listen(address: &str) -> io::Result<TcpListener> {
     TcpListener::bind(address).await
 }
 
-/// Keeps the inventory in the status current until the process exits.
-pub(super) async fn list_backups(place: Arc<Place>, told: Told) {
+/// Keeps the inventory in the status current until the process exits. `cluster` identifies the followed cluster, once it has responded.
+pub(super) async fn list_backups(place: Arc<Place>, told: Told, mut cluster: watch::Receiver<Option<StateBegin>>) {
+    let mut owned_at = None;
     loop {
-        let inventory = Inventory::list(&place).await;
+        let begin = cluster.borrow().clone();
+        let mut inventory = Inventory::list(&place).await;
+        if let Some((inventory, begin)) = inventory.as_mut().zip(begin.as_ref()) {
+            inventory.check_owner(&place, begin, &mut owned_at).await;
+        }
         told.lag().inventory = inventory;
-        sleep(INVENTORY_INTERVAL).await;
+        tokio::select! {
+            () = sleep(INVENTORY_INTERVAL) => {}
+            Ok(()) = cluster.changed(), if begin.is_none() => {}
+        }
     }
 }
 
