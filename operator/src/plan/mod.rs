@@ -61,6 +61,7 @@ pub use lanes::{Answer, Lane};
 pub use maintain::{MaintenanceState, maintenance_state};
 pub use order::waiting::{tell as tell_orders, without_cluster as order_without_cluster};
 pub use pause::shutdown;
+pub(crate) use resize::grown_size;
 pub use serving::{UNHEARD, unheard};
 pub use size::{budget, statefulset_replicas};
 pub use space::{Shortage, shortages};

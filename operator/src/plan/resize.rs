@@ -7,10 +7,11 @@
 use jiff::SignedDuration;
 
 use crate::claim::Claim;
-use crate::desired::quantity_bytes;
-use crate::observed::{RecordSeen, VolumeSeen};
+use crate::desired::{Desired, quantity_bytes};
+use crate::observed::{Observed, RecordSeen, VolumeSeen};
+use crate::record::Work;
 
-use super::facts::is_full;
+use super::facts::{is_full, state};
 use super::{Action, Context, Step, restoration, sleeps, terminating};
 
 /// An online expansion takes less time than this.
@@ -32,10 +33,12 @@ pub(super) fn next(context: Context<'_>) -> Option<Step> {
     };
     let wait =
         |(claim, ordinal, volume): &(Claim, u32, &VolumeSeen)| await_expansion(context, *claim, *ordinal, volume);
-    // Full volumes wait for no other: that one may need a restart, which is not safe while a volume is full.
-    let full = || volumes.iter().filter(|(_, ordinal, _)| is_full(observed, *ordinal));
-    let urgent = full().find_map(|(claim, ordinal, volume)| request(context, *claim, *ordinal, volume));
-    if let Some(step) = urgent.or_else(|| full().find(is_awaited).map(wait)) {
+    // These wait for no other volume: that one may need a restart, which is not possible while a member is full or joining.
+    let urgent =
+        || volumes.iter().filter(|(_, ordinal, _)| is_full(observed, *ordinal) || is_joining(context, *ordinal));
+    let first = urgent().find_map(|(claim, ordinal, volume)| request(context, *claim, *ordinal, volume));
+    let responds = |(_, ordinal, _): &&(Claim, u32, &VolumeSeen)| state(observed, *ordinal).is_some();
+    if let Some(step) = first.or_else(|| urgent().filter(responds).find(is_awaited).map(wait)) {
         return Some(step);
     }
     // That of a member that is away may get its size only with its next pod. Until then the disks of the others must not fill up.
@@ -51,18 +54,38 @@ fn await_expansion(context: Context<'_>, claim: Claim, ordinal: u32, volume: &Vo
     let Context { desired, observed, now, .. } = context;
     let (claim, given) = (desired.claim(claim, ordinal), volume.capacity.as_deref().unwrap_or("nothing"));
     let message = format!("{claim} shall have {} and has {given}: {}", volume.request, volume.growth);
-    if !is_full(observed, ordinal) || terminating::any(observed) {
+    let is_urgent = is_joining(context, ordinal) || is_full(observed, ordinal) && !terminating::any(observed);
+    if !is_urgent {
         return Step::wait("AwaitResize", message);
     }
-    // Volumes tend to fill up together, and a QuorateOperation needs the other members.
+    // A QuorateOperation waits for a joining member, and fails if another volume is full too.
     let (namespace, pod) = (&desired.namespace, desired.pod(ordinal));
     let message = format!(
-        "{message}. The volume of {pod} is full; to restart it even if other members are full too, run `kubectl delete pod -n {namespace} {pod}`"
+        "{message}. {pod} acknowledges no writes now, so restart it directly: `kubectl delete pod -n {namespace} {pod}`"
     );
-    match volume.resized_at.is_some_and(|at| now.duration_since(at) >= EXPANSION_TIMEOUT) {
+    match is_full(observed, ordinal) && volume.resized_at.is_some_and(|at| now.duration_since(at) >= EXPANSION_TIMEOUT)
+    {
         true => Step::stall("DiskFull", message),
         false => Step::wait("AwaitResize", message),
     }
+}
+
+fn is_joining(context: Context<'_>, ordinal: u32) -> bool {
+    let operation = context.observed.record.record().and_then(|record| record.operation.as_ref());
+    operation.is_some_and(|operation| operation.ordinal == ordinal && matches!(operation.work, Work::Join { .. }))
+        && !context.facts.voters.contains_key(&ordinal)
+}
+
+/// The largest size beyond the spec's to which a full data volume has grown. A new member needs as much for the same data.
+pub(crate) fn grown_size<'a>(desired: &Desired, observed: &'a Observed) -> Option<&'a str> {
+    let (least, most) = (quantity_bytes(&desired.storage.size).ok()?, desired.storage.max_bytes?);
+    let volumes = observed.record.record()?.members.iter().filter_map(|member| observed.volumes.get(&member.ordinal));
+    let has_grown = |volume: &&VolumeSeen| {
+        volume
+            .request_bytes()
+            .is_some_and(|bytes| least < bytes && bytes <= most && Some(bytes) <= volume.capacity_bytes())
+    };
+    volumes.filter(has_grown).max_by_key(|volume| volume.request_bytes()).map(|volume| volume.request.as_str())
 }
 
 /// Whether a volume of this member is being expanded.
@@ -75,7 +98,9 @@ fn request(context: Context<'_>, claim: Claim, ordinal: u32, volume: &VolumeSeen
     if volume.deleting {
         return None;
     }
-    let (field, size) = wanted(context, claim)?;
+    let grown =
+        grown_size(context.desired, context.observed).filter(|_| claim == Claim::Data && is_joining(context, ordinal));
+    let (field, size) = grown.map(|size| ("the largest member volume", size)).or_else(|| wanted(context, claim))?;
     let (size, why) = if let Some(less) = taken_back(context, claim, volume) {
         (less, format!("it was not enlarged to {}, and {field} is {size} again", volume.request))
     } else if volume.request_bytes()? < quantity_bytes(size).ok()? {
@@ -237,5 +262,29 @@ mod tests {
             observed.volumes.get_mut(&0).unwrap().request = "2Gi".to_owned();
             assert_eq!(may_restart(&observed), [0]);
         }
+    }
+
+    #[test]
+    fn a_joining_member_gets_the_size_to_which_a_full_volume_has_grown() {
+        let mut desired = fixture::desired(3);
+        desired.storage.max_bytes = Some(4 << 30);
+        let mut observed = fixture::running(&desired, 3);
+        let volume = observed.volumes.get_mut(&0).unwrap();
+        (volume.request, volume.capacity) = ("2Gi".to_owned(), Some("2Gi".to_owned()));
+        assert_eq!(asked(&desired, &observed), None, "voters grow when they are full");
+        let RecordSeen::Present { record, .. } = &mut observed.record else { panic!("no record") };
+        record.operation = Some(fixture::operation(2, Work::Join { disk: None }));
+        let mut facts = crate::plan::Facts::new(&desired, &observed);
+        facts.voters.remove(&2);
+        let step = |observed: &Observed| {
+            next(Context { desired: &desired, observed, facts: &facts, now: Timestamp::UNIX_EPOCH, entropy: 7 })
+        };
+        let Some(Step::Act { action: Action::ResizeVolume { ordinal: 2, size, .. }, .. }) = step(&observed) else {
+            panic!()
+        };
+        assert_eq!(size, "2Gi");
+        observed.volumes.get_mut(&2).unwrap().request = size;
+        let Some(Step::Wait { message, .. }) = step(&observed) else { panic!() };
+        assert!(message.ends_with("`kubectl delete pod -n team main-2`"), "{message}");
     }
 }

@@ -103,7 +103,12 @@ pub fn claims_to_come(desired: &Desired, observed: &Observed) -> Vec<Value> {
         !is_same_quantity(made, wanted) && observed.claim(claim, ordinal).is_none() && volumes.any(is_given)
     };
     let all = (set.replicas..plan::statefulset_replicas(desired, observed)).flat_map(|ordinal| {
-        claims_of(desired, ordinal).into_iter().map(move |(claim, document)| (ordinal, claim, document))
+        claims_of(desired, ordinal).into_iter().map(move |(claim, mut document)| {
+            if let Some(size) = plan::grown_size(desired, observed).filter(|_| claim == Claim::Data) {
+                document["spec"]["resources"]["requests"]["storage"] = json!(size);
+            }
+            (ordinal, claim, document)
+        })
     });
     all.filter(|(ordinal, claim, document)| is_to_be_made(*ordinal, *claim, document))
         .map(|(.., document)| document)

@@ -158,7 +158,9 @@ fn claims_of_pods_to_come_have_the_size_that_volumes_have_grown_to_and_all_else_
     for (label, value) in set["spec"]["selector"]["matchLabels"].as_object().unwrap() {
         assert_eq!(&expected["metadata"]["labels"][label], value);
     }
-    assert_eq!(claims_to_come(&desired, &observed), [expected]);
+    assert_eq!(claims_to_come(&desired, &observed), [expected.clone()]);
+    (desired.storage.size, desired.storage.max_bytes) = ("1Gi".to_owned(), Some(4 << 30));
+    assert_eq!(claims_to_come(&desired, &observed), [expected], "the volume grew because it was full");
     observed.volumes.insert(3, fixture::volume(3));
     assert_eq!(claims_to_come(&desired, &observed), Vec::<Value>::new(), "one that exists is left alone");
 }
