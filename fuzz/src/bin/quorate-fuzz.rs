@@ -123,6 +123,11 @@ fn fuzz(target: &Target, arguments: &Arguments) -> Result<Outcome> {
         target.name,
         log_path.display()
     );
+    anyhow::ensure!(
+        coverage > 0 || !findings.is_empty(),
+        "{} has no coverage: add its crate to scripts/fuzz-rustc, and rebuild that crate",
+        target.name
+    );
     Ok(Outcome { runs, corpus: files(&corpus)?.len(), coverage, findings })
 }
 
