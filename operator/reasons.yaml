@@ -364,7 +364,7 @@ sections:
     When continuous backup of a cluster with a quorum lags by more than 60 seconds, [BackupHealthy](#backuphealthy) becomes `False`. The reason is
     one of the following, or a `quoratectl` failure listed under [QuorateBackup](#quoratebackup), such as `PlaceRefuses`.
   reasons:
-    Behind: Changes are written faster than they can be stored. Check the destination's latency and the pod's resources.
+    Behind: Changes are written faster than they can be stored. Check the destination's latency and the pod's resources. Also while a cluster is hibernated with unstored changes.
     NameConflict: A Deployment that this cluster does not own has the required name. Delete that Deployment.
     NoAnswer: The operator cannot get the status of the continuous backup pod, or the pod cannot reach the members. Check the pod's log and the network policies.
     NotRunning: The continuous backup pod cannot start. The message gives the cause.

@@ -7,8 +7,10 @@ use jiff::{SignedDuration, Timestamp};
 use serde::Deserialize;
 use serde_json::Value;
 
+use crate::crd::QuorateClusterStatus;
 use crate::crd::destination::DestinationSpec;
 use crate::crd::status::ContinuousBackupStatus;
+use crate::desired::Desired;
 use crate::observed::Observed;
 use crate::render::{self, job};
 
@@ -120,6 +122,15 @@ pub fn shown(observed: &Observed, before: Option<&ContinuousBackupStatus>) -> Op
         behind_seconds: beyond_usual(seen.behind.as_secs()),
         behind_revisions: reported.or_else(known),
     })
+}
+
+/// The lag of a cluster that was hibernated while continuous backup was failing. It lasts until the cluster resumes.
+pub(crate) fn hibernated_lag(
+    desired: &Desired,
+    previous: Option<&QuorateClusterStatus>,
+) -> Option<ContinuousBackupStatus> {
+    desired.backup.as_ref().filter(|backup| desired.hibernated && backup.continuous && !backup.before_hibernation)?;
+    previous?.continuous_backup.clone().filter(|lag| lag.behind_seconds > BEHIND_MAX.as_secs())
 }
 
 /// In powers of two: each change of the status is a write of it.

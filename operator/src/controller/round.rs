@@ -151,7 +151,10 @@ async fn round(
     if let Some(stall) = decision.stalled() {
         announce(shared, object, stall).await;
     }
-    for event in events::of_transitions(object.status.as_ref(), &status) {
+    // Losing members is expected during a deletion.
+    for event in
+        events::of_transitions(object.status.as_ref(), &status).into_iter().filter(|_| desired.deleted_at.is_none())
+    {
         publish(shared, &object.object_ref(&()), &event, "Observe").await;
     }
     if !waits {

@@ -18,6 +18,9 @@ const SHIPPING_MAX: SignedDuration = SignedDuration::from_secs(60);
 const DELAY_MAX: SignedDuration = SignedDuration::from_secs(90);
 /// The deletion timestamp and the reported lag are both truncated to seconds.
 const TRUNCATED_SECONDS: i64 = 2;
+/// The event with this text is a warning.
+pub(crate) const DELETED_WITH_LAG: &str =
+    "the QuorateCluster is deleted; continuous backup has not confirmed the last writes, so a restore may lack them";
 
 pub(super) fn next(context: Context<'_>) -> Step {
     let Context { desired, observed, .. } = context;
@@ -29,9 +32,7 @@ pub(super) fn next(context: Context<'_>) -> Step {
             Some(false) if is_within(context, SHIPPING_MAX) && !context.facts.healthy.is_empty() => {
                 return await_backup();
             }
-            Some(false) => {
-                "the QuorateCluster is deleted; continuous backup has not confirmed the last writes, so a restore may lack them"
-            }
+            Some(false) => DELETED_WITH_LAG,
             Some(true) | None => "the QuorateCluster is deleted",
         };
         return Step::act(Action::DeleteStatefulSet { uid: set.uid.clone() }, why);

@@ -53,6 +53,7 @@ use crate::observed::Observed;
 
 pub use action::{Action, Decision, MembershipChange, Stall, Step};
 pub use children::{is_lenient, retry as retry_pods};
+pub(crate) use delete::DELETED_WITH_LAG;
 pub(crate) use disruption::CLOSED_BUDGET;
 pub use facts::{Facts, LAG_ENTRIES_MAX};
 pub use finalize::awaited as awaited_feature_level;

@@ -155,7 +155,9 @@ fn remedy_of_wait(reason: &str, context: Context<'_>, ordinal: u32) -> String {
     match reason {
         "AwaitPod" => format!("see `kubectl describe pod {pod}` and its log for what keeps it"),
         "AwaitVolume" => format!("see `kubectl describe pvc {claims}` for its finalizers and its provisioner"),
-        "AwaitCatchUp" => format!("see the logs of {pod} and of the leader: its volume may be too small for a snapshot, or the network or a disk slow"),
+        "AwaitCatchUp" => format!(
+            "see the logs of {pod} and of the leader: its volume may be too small for a snapshot, or the network or a disk slow"
+        ),
         "AwaitBudget" => format!("see `kubectl describe pdb {}` and kube-controller-manager", context.desired.name),
         "AwaitMember" => "its pod and its log say what keeps it".to_owned(),
         "AwaitQuorum" | "AwaitVoters" | "AwaitMembers" => "bring the members back that do not answer".to_owned(),

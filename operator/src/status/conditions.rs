@@ -503,6 +503,12 @@ fn crowded_node(view: &View<'_>) -> Option<(String, Vec<u32>)> {
 /// Whether the backups are made that the spec asks for, and good, and whether the changes in between are stored.
 fn backups(view: &View<'_>) -> Option<Said> {
     let health = backup::health(view.desired, view.observed, view.now)?;
+    if let Some(lag) = backup::continuous::hibernated_lag(view.desired, view.previous).filter(|_| health.is_good) {
+        let seconds = lag.behind_seconds;
+        let message =
+            format!("the backups may lack the last {seconds} s before hibernation: resume the cluster to store them");
+        return Some(said(type_::BACKUP_HEALTHY, false, "Behind", message));
+    }
     Some(said(type_::BACKUP_HEALTHY, health.is_good, &health.reason, health.message))
 }
 

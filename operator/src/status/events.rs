@@ -155,7 +155,8 @@ pub fn of_action(desired: &Desired, record: &RecordSeen, action: &Action, why: &
             let note = format!("volume claim {volume} was deleted: {why}");
             normal("VolumeDeleted", volume, note)
         }
-        Action::DeleteStatefulSet { .. } => normal("StatefulSetDeleted", "", format!("the pods end: {why}")),
+        Action::DeleteStatefulSet { .. } => normal("StatefulSetDeleted", "", format!("the pods end: {why}"))
+            .map(|event| NewEvent { warning: why == crate::plan::DELETED_WITH_LAG, ..event }),
         Action::DeleteRecord { .. } => {
             normal("RecordDeleted", "", format!("ConfigMap {} was deleted: {why}", desired.record_name()))
         }

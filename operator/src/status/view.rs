@@ -202,7 +202,8 @@ pub fn view(view: &View<'_>) -> QuorateClusterStatus {
         operation: operation(view),
         first_backup,
         last_backup,
-        continuous_backup: backup::continuous::shown(observed, behind_shown),
+        continuous_backup: backup::continuous::shown(observed, behind_shown)
+            .or_else(|| backup::continuous::hibernated_lag(desired, view.previous)),
         members: members(view),
         certificates: view.certificates.clone(),
         conditions: conditions::all(view),

@@ -149,3 +149,14 @@ fn question_that_is_missed_changes_nothing_while_no_more_than_usual_is_missing()
     assert_eq!([revisions(10, Some(0)), revisions(11, Some(0))], [Some(0), None]);
     assert_eq!([revisions(10, None), revisions(10, Some(64))], [None, None], "nobody has said so");
 }
+
+#[test]
+fn hibernation_keeps_a_large_lag_in_the_status() {
+    for (hibernated, behind_seconds, is_kept) in [(true, 128, true), (true, 16, false), (false, 128, false)] {
+        let backup = Some(crate::backup::fixture::asks("@daily"));
+        let desired = Desired { hibernated, backup, ..crate::plan::fixture::desired(3) };
+        let continuous_backup = Some(ContinuousBackupStatus { behind_seconds, behind_revisions: None });
+        let previous = QuorateClusterStatus { continuous_backup, ..Default::default() };
+        assert_eq!(hibernated_lag(&desired, Some(&previous)).is_some(), is_kept);
+    }
+}
