@@ -94,7 +94,7 @@ spec:
                         minLength: 1
                         type: string
                         x-kubernetes-validations:
-                        - message: prefix must be parts of letters, digits, '.', '_', '=' and '-' with '/' between them, such as team/main
+                        - message: prefix must be parts of letters, digits, '.', '_', '=' and '-' with '/' between them, such as team/main; omit it for the whole bucket
                           rule: self.matches('^/?[A-Za-z0-9._=-]+(/[A-Za-z0-9._=-]+)*/?$')
                     required:
                     - account
@@ -144,7 +144,7 @@ spec:
                         minLength: 1
                         type: string
                         x-kubernetes-validations:
-                        - message: prefix must be parts of letters, digits, '.', '_', '=' and '-' with '/' between them, such as team/main
+                        - message: prefix must be parts of letters, digits, '.', '_', '=' and '-' with '/' between them, such as team/main; omit it for the whole bucket
                           rule: self.matches('^/?[A-Za-z0-9._=-]+(/[A-Za-z0-9._=-]+)*/?$')
                     required:
                     - bucket
@@ -351,7 +351,7 @@ spec:
                         minLength: 1
                         type: string
                         x-kubernetes-validations:
-                        - message: prefix must be parts of letters, digits, '.', '_', '=' and '-' with '/' between them, such as team/main
+                        - message: prefix must be parts of letters, digits, '.', '_', '=' and '-' with '/' between them, such as team/main; omit it for the whole bucket
                           rule: self.matches('^/?[A-Za-z0-9._=-]+(/[A-Za-z0-9._=-]+)*/?$')
                       region:
                         description: Region of the bucket. Defaults to AWS_REGION in the credentials Secret or the environment, and then to us-east-1.

@@ -112,7 +112,7 @@ spec:
                             minLength: 1
                             type: string
                             x-kubernetes-validations:
-                            - message: prefix must be parts of letters, digits, '.', '_', '=' and '-' with '/' between them, such as team/main
+                            - message: prefix must be parts of letters, digits, '.', '_', '=' and '-' with '/' between them, such as team/main; omit it for the whole bucket
                               rule: self.matches('^/?[A-Za-z0-9._=-]+(/[A-Za-z0-9._=-]+)*/?$')
                         required:
                         - account
@@ -162,7 +162,7 @@ spec:
                             minLength: 1
                             type: string
                             x-kubernetes-validations:
-                            - message: prefix must be parts of letters, digits, '.', '_', '=' and '-' with '/' between them, such as team/main
+                            - message: prefix must be parts of letters, digits, '.', '_', '=' and '-' with '/' between them, such as team/main; omit it for the whole bucket
                               rule: self.matches('^/?[A-Za-z0-9._=-]+(/[A-Za-z0-9._=-]+)*/?$')
                         required:
                         - bucket
@@ -369,7 +369,7 @@ spec:
                             minLength: 1
                             type: string
                             x-kubernetes-validations:
-                            - message: prefix must be parts of letters, digits, '.', '_', '=' and '-' with '/' between them, such as team/main
+                            - message: prefix must be parts of letters, digits, '.', '_', '=' and '-' with '/' between them, such as team/main; omit it for the whole bucket
                               rule: self.matches('^/?[A-Za-z0-9._=-]+(/[A-Za-z0-9._=-]+)*/?$')
                           region:
                             description: Region of the bucket. Defaults to AWS_REGION in the credentials Secret or the environment, and then to us-east-1.
@@ -532,7 +532,7 @@ spec:
                                 minLength: 1
                                 type: string
                                 x-kubernetes-validations:
-                                - message: prefix must be parts of letters, digits, '.', '_', '=' and '-' with '/' between them, such as team/main
+                                - message: prefix must be parts of letters, digits, '.', '_', '=' and '-' with '/' between them, such as team/main; omit it for the whole bucket
                                   rule: self.matches('^/?[A-Za-z0-9._=-]+(/[A-Za-z0-9._=-]+)*/?$')
                             required:
                             - account
@@ -582,7 +582,7 @@ spec:
                                 minLength: 1
                                 type: string
                                 x-kubernetes-validations:
-                                - message: prefix must be parts of letters, digits, '.', '_', '=' and '-' with '/' between them, such as team/main
+                                - message: prefix must be parts of letters, digits, '.', '_', '=' and '-' with '/' between them, such as team/main; omit it for the whole bucket
                                   rule: self.matches('^/?[A-Za-z0-9._=-]+(/[A-Za-z0-9._=-]+)*/?$')
                             required:
                             - bucket
@@ -789,7 +789,7 @@ spec:
                                 minLength: 1
                                 type: string
                                 x-kubernetes-validations:
-                                - message: prefix must be parts of letters, digits, '.', '_', '=' and '-' with '/' between them, such as team/main
+                                - message: prefix must be parts of letters, digits, '.', '_', '=' and '-' with '/' between them, such as team/main; omit it for the whole bucket
                                   rule: self.matches('^/?[A-Za-z0-9._=-]+(/[A-Za-z0-9._=-]+)*/?$')
                               region:
                                 description: Region of the bucket. Defaults to AWS_REGION in the credentials Secret or the environment, and then to us-east-1.
@@ -884,7 +884,7 @@ spec:
                                 minLength: 1
                                 type: string
                                 x-kubernetes-validations:
-                                - message: prefix must be parts of letters, digits, '.', '_', '=' and '-' with '/' between them, such as team/main
+                                - message: prefix must be parts of letters, digits, '.', '_', '=' and '-' with '/' between them, such as team/main; omit it for the whole bucket
                                   rule: self.matches('^/?[A-Za-z0-9._=-]+(/[A-Za-z0-9._=-]+)*/?$')
                             required:
                             - account
@@ -934,7 +934,7 @@ spec:
                                 minLength: 1
                                 type: string
                                 x-kubernetes-validations:
-                                - message: prefix must be parts of letters, digits, '.', '_', '=' and '-' with '/' between them, such as team/main
+                                - message: prefix must be parts of letters, digits, '.', '_', '=' and '-' with '/' between them, such as team/main; omit it for the whole bucket
                                   rule: self.matches('^/?[A-Za-z0-9._=-]+(/[A-Za-z0-9._=-]+)*/?$')
                             required:
                             - bucket
@@ -1141,7 +1141,7 @@ spec:
                                 minLength: 1
                                 type: string
                                 x-kubernetes-validations:
-                                - message: prefix must be parts of letters, digits, '.', '_', '=' and '-' with '/' between them, such as team/main
+                                - message: prefix must be parts of letters, digits, '.', '_', '=' and '-' with '/' between them, such as team/main; omit it for the whole bucket
                                   rule: self.matches('^/?[A-Za-z0-9._=-]+(/[A-Za-z0-9._=-]+)*/?$')
                               region:
                                 description: Region of the bucket. Defaults to AWS_REGION in the credentials Secret or the environment, and then to us-east-1.
@@ -1987,7 +1987,7 @@ spec:
                     x-kubernetes-validations:
                     - message: pods.env must not hold POD_NAME or TMPDIR, which the operator sets
                       rule: self.all(one, one.name != 'POD_NAME' && one.name != 'TMPDIR')
-                    - message: 'pods.env must not hold variables of flags that belong to the operator: names, folders, URLs, certificates, timers and limits, and whatever makes another cluster of a member, such as ETCD_INITIAL_CLUSTER, ETCD_FORCE_NEW_CLUSTER and ETCD_CONFIG_FILE'
+                    - message: 'pods.env must not hold variables of flags that belong to the operator: names, directories, URLs, certificates and bootstrap (such as ETCD_INITIAL_CLUSTER, ETCD_FORCE_NEW_CLUSTER and ETCD_CONFIG_FILE). Use spec.limits instead of ETCD_QUOTA_BACKEND_BYTES and the other limits, and spec.raft for timers'
                       rule: self.all(one, !one.name.matches('^(ETCD_|QUORATE_)((ADMIN_|DISCOVERY_|OWNER_).*|ADVERTISE_CLIENT_URLS|AUTO_TLS|CERT_FILE|CLIENT_CERT_AUTH|CONFIG_FILE|DATA_DIR|ELECTION_TIMEOUT|FORCE_NEW_CLUSTER|HEARTBEAT_INTERVAL|INITIAL_ADVERTISE_PEER_URLS|INITIAL_CLUSTER|INITIAL_CLUSTER_STATE|INITIAL_CLUSTER_TOKEN|KEY_FILE|LISTEN_ADMIN_URLS|LISTEN_CLIENT_HTTP_URLS|LISTEN_CLIENT_URLS|LISTEN_METRICS_URLS|LISTEN_PEER_URLS|LOG_FORMAT|MAX_REQUEST_BYTES|MAX_TXN_OPS|NAME|PEER_AUTO_TLS|PEER_CERT_FILE|PEER_CLIENT_CERT_AUTH|PEER_CLIENT_CERT_FILE|PEER_CLIENT_KEY_FILE|PEER_KEY_FILE|PEER_TRUSTED_CA_FILE|PRE_VOTE|QUOTA_BACKEND_BYTES|RAISE_FEATURE_LEVEL|SNAPSHOT_CATCHUP_ENTRIES|TRUSTED_CA_FILE|WAL_DIR)$'))
                   metadata:
                     default:
