@@ -262,16 +262,23 @@ impl Store {
         &self.0.metrics
     }
 
-    async fn propose_unchecked(&self, caller: Caller, request: Request) -> Result<Response, ApiError> {
+    /// Not an `async fn`, whose future would have space for the request while its client waits.
+    fn propose_unchecked(&self, caller: Caller, request: Request) -> impl Future<Output = Result<Response, ApiError>> {
         let timed = request.etcds_name().map(|kind| self.0.metrics.server.request(kind));
-        let answer = self.replicate(caller, request).await;
-        if let Some(timed) = timed {
-            timed.ended(answer.is_ok());
+        let encoded = self.encode(caller, request);
+        async move {
+            let answer = match encoded {
+                Ok((id, data)) => self.replicate(id, data).await,
+                Err(error) => Err(error),
+            };
+            if let Some(timed) = timed {
+                timed.ended(answer.is_ok());
+            }
+            answer
         }
-        answer
     }
 
-    async fn replicate(&self, caller: Caller, request: Request) -> Result<Response, ApiError> {
+    fn encode(&self, caller: Caller, request: Request) -> Result<(CommandId, bytes::Bytes), ApiError> {
         self.refuse_fenced()?;
         let id = self.next_id();
         let Caller { user, auth_revision } = caller;
@@ -281,6 +288,10 @@ impl Store {
         if command::counted_bytes(&data, self.0.identity.member_id) > self.0.limits.load().request_bytes_max {
             return Err(ApiError::RequestTooLarge);
         }
+        Ok((id, data))
+    }
+
+    async fn replicate(&self, id: CommandId, data: bytes::Bytes) -> Result<Response, ApiError> {
         let turn = self.while_applying(self.0.budget.proposal_turn(data.len())).await?;
         if turn.is_some() {
             // The member may have been fenced during the wait.

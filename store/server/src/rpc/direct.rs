@@ -79,32 +79,45 @@ impl Service<Request<Inbound>> for Direct {
         let parts = Arc::clone(&self.0);
         match request.uri().path() {
             "/etcdserverpb.KV/RangeStream" if request.body().is_plain() => Box::pin(async move {
-                let answer = range_stream(&parts, request.into_body()).await;
+                let answer = range_stream(&parts, &mut request.into_body()).await;
                 Ok(answer.unwrap_or_else(|status| status.into_http()))
             }),
             _ if request.body().is_compressed() => self.0.generated.clone().call(request),
-            "/etcdserverpb.KV/Range" => Box::pin(async move {
-                let answer = range(&parts, request.into_body()).await;
-                Ok(answer.unwrap_or_else(|status| status.into_http()))
-            }),
-            "/etcdserverpb.KV/Put" => Box::pin(async move {
-                let kv = &*parts.kv;
-                Ok(serve(&parts.store, request.into_body(), move |request| kv.answer_put(request)).await)
-            }),
-            "/etcdserverpb.KV/Txn" => Box::pin(async move {
-                let kv = &*parts.kv;
-                Ok(serve(&parts.store, request.into_body(), move |request| kv.answer_txn(request)).await)
-            }),
-            "/etcdserverpb.KV/DeleteRange" => Box::pin(async move {
-                let kv = &*parts.kv;
-                Ok(serve(&parts.store, request.into_body(), move |request| kv.answer_delete(request)).await)
-            }),
+            // The futures hold only the body, and lend it: each `async fn` that took it by value would store another copy.
+            "/etcdserverpb.KV/Range" => {
+                let mut body = request.into_body();
+                Box::pin(async move {
+                    let answer = range(&parts, &mut body).await;
+                    Ok(answer.unwrap_or_else(|status| status.into_http()))
+                })
+            }
+            "/etcdserverpb.KV/Put" => {
+                let mut body = request.into_body();
+                Box::pin(async move {
+                    let kv = &*parts.kv;
+                    Ok(serve(&parts.store, &mut body, move |request| kv.answer_put(request)).await)
+                })
+            }
+            "/etcdserverpb.KV/Txn" => {
+                let mut body = request.into_body();
+                Box::pin(async move {
+                    let kv = &*parts.kv;
+                    Ok(serve(&parts.store, &mut body, move |request| kv.answer_txn(request)).await)
+                })
+            }
+            "/etcdserverpb.KV/DeleteRange" => {
+                let mut body = request.into_body();
+                Box::pin(async move {
+                    let kv = &*parts.kv;
+                    Ok(serve(&parts.store, &mut body, move |request| kv.answer_delete(request)).await)
+                })
+            }
             _ => self.0.generated.clone().call(request),
         }
     }
 }
 
-async fn serve<Q, A, F>(store: &Store, body: Inbound, answer: impl FnOnce(Q) -> F) -> Response<Body>
+async fn serve<Q, A, F>(store: &Store, body: &mut Inbound, answer: impl FnOnce(Q) -> F) -> Response<Body>
 where
     Q: Message + Default,
     A: Message + Keys + 'static,
@@ -117,20 +130,21 @@ where
     answered.await.unwrap_or_else(|status| status.into_http())
 }
 
-async fn range(parts: &Parts, body: Inbound) -> Result<Response<Body>, Status> {
+async fn range(parts: &Parts, body: &mut Inbound) -> Result<Response<Body>, Status> {
     // The gateway converts a response as a whole, so all of it must fit into the budget.
     let head_bytes =
         if body.is_from_gateway() { usize::MAX..=usize::MAX } else { list_tail::head_bytes(parts.store.budget()) };
     let request = read(body, message_bytes_max(&parts.store)).await?;
     let list = match () {
         () if mvcc::is_point(&request) => parts.kv.answer_point(&request).await?.map(|list| (list, None)),
-        () if mvcc::is_list(&request) => parts.kv.answer_list(request, head_bytes).await?,
-        () => return finish(parts.store.budget(), parts.kv.answer_range(request).await?).await,
+        // Boxed, to keep the future of a point read small.
+        () if mvcc::is_list(&request) => Box::pin(parts.kv.answer_list(request, head_bytes)).await?,
+        () => return finish(parts.store.budget(), Box::pin(parts.kv.answer_range(request)).await?).await,
     };
     list::respond(parts.store.header(list.answer.0.revision), list)
 }
 
-async fn range_stream(parts: &Parts, body: Inbound) -> Result<Response<Body>, Status> {
+async fn range_stream(parts: &Parts, body: &mut Inbound) -> Result<Response<Body>, Status> {
     let messages = parts.kv.answer_stream(read(body, message_bytes_max(&parts.store)).await?).await?;
     let frames = futures::stream::unfold(Some(Box::pin(messages)), async |messages| {
         let mut messages = messages?;
@@ -254,11 +268,11 @@ impl Received {
 }
 
 /// Reads the one message of a request.
-async fn read<Q: Message + Default>(mut body: Inbound, bytes_max: usize) -> Result<Q, Status> {
+async fn read<Q: Message + Default>(body: &mut Inbound, bytes_max: usize) -> Result<Q, Status> {
     let mut received = Received::default();
     // This also waits for the end of the stream, because the request has to be over before it is answered.
     while !received.is_whole(bytes_max)? || !body.is_end_stream() {
-        let Some(frame) = poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await else { break };
+        let Some(frame) = poll_fn(|context| Pin::new(&mut *body).poll_frame(context)).await else { break };
         if let Ok(piece) = frame?.into_data() {
             received.add(piece);
         }
@@ -361,7 +375,7 @@ mod tests {
         let pieces: Vec<Result<Frame<Bytes>, Status>> =
             framed.chunks(piece).map(|piece| Ok(Frame::data(Bytes::copy_from_slice(piece)))).collect();
         let body = Body::new(http_body_util::StreamBody::new(futures::stream::iter(pieces)));
-        read(Inbound::new(body.into(), None, None), bytes_max).await
+        read(&mut Inbound::new(body.into(), None, None), bytes_max).await
     }
 
     fn framed(message: &impl Message) -> Vec<u8> {

@@ -100,7 +100,7 @@ impl Kv {
     async fn find_point(&self, request: &pb::RangeRequest) -> Result<Read<mvcc::List>, Error> {
         match self.store.look(|rows, state| mvcc::point(rows, state, request))? {
             Err(mvcc::Error::NoRoom) => {
-                self.read_key(request, |view, request| mvcc::point(view, &view.state, request)).await
+                Box::pin(self.read_key(request, |view, request| mvcc::point(view, &view.state, request))).await
             }
             found => found.map(|found| Read::new(found, None)).map_err(|error| self.store.told(error)),
         }
@@ -151,14 +151,14 @@ impl Kv {
         let (budget, mut keys, mut room, mut _unmeasured) = (self.store.budget(), 0_usize, None, None);
         apply::each_returned_key(&request, &mut |_| keys += 1);
         if apply::reads_ranges(&request) {
-            let (measured, charge) = self.store.while_applying(Box::pin(self.with_room(request))).await??;
+            let (measured, charge) = Box::pin(self.store.while_applying(self.with_room(request))).await??;
             (request, room) = (measured, Some(charge));
         } else if keys > 0 {
             _unmeasured = budget.skip_measuring(keys.saturating_mul(self.store.limits().request_bytes_max));
             if _unmeasured.is_none() {
                 self.store.authorize(&request).await?;
                 let bytes = self.store.look(|rows, _| apply::returned_bytes(rows, &request))?;
-                room = Some(self.store.while_applying(budget.promise(bytes)).await?);
+                room = Some(Box::pin(self.store.while_applying(budget.promise(bytes))).await?);
             }
         }
         Ok((self.store.propose(request).await?, room.map(Charge::kept)))
