@@ -138,6 +138,7 @@ sections:
   reasons:
     Hibernated: &hibernated "`False`. The cluster is hibernated."
     Hibernating: &hibernating "`False`. The pods are terminating for hibernation."
+    CopiedDisk: "`False`. Every member is kept out of the client Service. See `Stalled`."
     LinearizableReadWorks: "`True`. The cluster serves linearizable reads."
     NoQuorum: "`False`. Linearizable reads fail. Check the members and the operator's network access to them."
     NoRecord: "`False`. The ConfigMap `NAME-latch` cannot be read. See `Stalled`."
@@ -173,7 +174,7 @@ sections:
     Hibernating: *hibernating
     Margin: "`False`. The cluster tolerates the failure of a voter, or has no known voters yet."
     NoMargin: "`True`. There are no more healthy voters than the quorum requires. This is always the case with a single member."
-    NodeHoldsQuorum: "`True`. Too many voters share one node. Move a member to another node with the commands in the message."
+    NodeHoldsQuorum: "`True`. Too many voters share one node. Move a member to another node with the command in the message."
     Resuming: *resuming
 
 - title: UpToDate
@@ -445,7 +446,7 @@ other: [
   # Kinds
   Pod, QuorateCluster, Secret, StatefulSet,
   # Values and message fragments of Kubernetes
-  Claim, ContainerCreating, ContainerStatusUnknown, ControllerResizeInProgress, DeadlineExceeded, FailedAttachVolume, FailedMapVolume, FailedMount,
+  Claim, ContainerCreating, ContainerStatusUnknown, ControllerResizeInProgress, DeadlineExceeded, ExternalProvisioning, FailedAttachVolume, FailedMapVolume, FailedMount,
   FileSystemResizePending, ImagePull, In, Infeasible, Insufficient, Lost, NodeResizeInProgress, NodeResizePending, Opaque, Pending, PodInitializing, PodScheduled,
   ReplicaFailure, ResizeError, Resizing, Succeeded, Unknown, Warning,
   ]

@@ -78,9 +78,9 @@ pub async fn moved(world: &World, name: &str, members: usize) -> Outcome {
     // It names a pod as soon as the operator has seen that all are back.
     let mut named = None;
     world
-        .await_until("a message that names a pod to delete", async || {
+        .await_until("a message that names a PVC to delete", async || {
             let said = world.condition(name, "ProtectionReduced").await?.map(|one| one.message).unwrap_or_default();
-            named = (0..members).find(|ordinal| said.contains(&format!("`kubectl delete pod {name}-{ordinal}`")));
+            named = (0..members).find(|ordinal| said.contains(&format!("`kubectl delete pvc data-{name}-{ordinal} ")));
             Ok(named.is_some())
         })
         .await?;
@@ -88,7 +88,6 @@ pub async fn moved(world: &World, name: &str, members: usize) -> Outcome {
     let (node, before) = (world.status(name).await?.members[ordinal].node.clone(), world.member_ids(name).await?);
     let claims: Api<PersistentVolumeClaim> = Api::default_namespaced(world.client.clone());
     claims.delete(&format!("data-{name}-{ordinal}"), &DeleteParams::default()).await?;
-    world.pods().delete(&format!("{name}-{ordinal}"), &DeleteParams::default()).await?;
     world
         .await_until("another member in its place", async || {
             let ids = world.member_ids(name).await?;

@@ -60,14 +60,10 @@ async fn unbound(client: &Client, desired: &Desired, pod: &Pod) -> Result<String
     let rejected = format!("involvedObject.uid={},reason=FailedBinding", pod.uid().unwrap_or_default());
     let mut events = trouble::events(client, desired, &format!("involvedObject.name={claim}")).await?;
     events.extend(trouble::events(client, desired, &rejected).await?);
-    if events.iter().any(is_warning) {
-        events.retain(is_warning);
+    if events.iter().any(trouble::is_warning) {
+        events.retain(trouble::is_warning);
     }
     Ok(format!("the PVC {claim} is not bound. {}", refusal(events)).trim_end().to_owned())
-}
-
-fn is_warning(event: &Event) -> bool {
-    event.type_.as_deref() == Some("Warning")
 }
 
 /// What keeps a Job from running and is said in events alone.

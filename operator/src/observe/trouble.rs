@@ -133,8 +133,15 @@ pub async fn unprovided_why(
     uid: &str,
     since: Timestamp,
 ) -> Result<Option<String>, kube::Error> {
-    let about = format!("involvedObject.uid={uid},type=Warning");
-    Ok(last_said(events(client, desired, &about).await?, since).map(|(message, _)| message))
+    let all = events(client, desired, &format!("involvedObject.uid={uid}")).await?;
+    let (warnings, mut others): (Vec<Event>, Vec<Event>) = all.into_iter().partition(is_warning);
+    // A provisioner that is not running emits no warning.
+    others.retain(|event| event.reason.as_deref() == Some("ExternalProvisioning"));
+    Ok(last_said(warnings, since).or_else(|| last_said(others, since)).map(|(message, _)| message))
+}
+
+pub(super) fn is_warning(event: &Event) -> bool {
+    event.type_.as_deref() == Some("Warning")
 }
 
 /// Message and reason of the last event since then.

@@ -55,7 +55,7 @@ fn disks_lost(context: Context<'_>) -> String {
         ),
     };
     format!(
-        "the disks of {} of {} voters are gone ({}), and no quorum can come back by itself: {remedy}",
+        "the disks of {} of {} voters are gone ({}), and no quorum can come back by itself. A PersistentVolume in phase Released still has its data: see \"Rebinding a released volume\" in the manual. Otherwise, {remedy}",
         lost.len(),
         facts.voters.len(),
         lost.join(", ")

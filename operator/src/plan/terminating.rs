@@ -10,6 +10,9 @@ use super::replace::{self, VOTERS_MIN};
 use super::update::is_ready;
 use super::{Context, Stall, pending, scale};
 
+/// Leaves space in the condition for the command of another stall.
+const CAUSE_CHARS_MAX: usize = 160;
+
 /// Whether a PVC of this disk is terminating.
 pub(super) fn has_claim(observed: &Observed, ordinal: u32, disk: &Disk) -> bool {
     let is_terminating =
@@ -71,14 +74,16 @@ pub(super) fn blocked(context: Context<'_>) -> Option<Stall> {
     let remedy = if desired.paused {
         format!("Resume it: `kubectl annotate -n {} qc {} quorate.io/paused-`", desired.namespace, desired.name)
     } else {
-        let awaited = match operation.filter(|_| observed.configuration.is_some()) {
-            Some(operation) => pending::hangs(context, operation).then_some(operation.ordinal),
-            None if replace::candidate(context).is_some() => None,
-            None => facts.voters.keys().copied().find(|ordinal| !facts.healthy.contains(ordinal)),
+        let awaited: Vec<u32> = match operation.filter(|_| observed.configuration.is_some()) {
+            Some(operation) => vec![pending::hangs(context, operation).then_some(operation.ordinal)?],
+            None if replace::candidate(context).is_some() => return None,
+            None => facts.voters.keys().copied().filter(|ordinal| !facts.healthy.contains(ordinal)).collect(),
         };
+        let first = observed.pods.get(awaited.first()?).filter(|pod| !pod.trouble.is_empty());
+        let cause = first.map(|pod| format!(" ({:.CAUSE_CHARS_MAX$})", pod.trouble)).unwrap_or_default();
         format!(
-            "It is waiting for {}. To keep the data in any case, set persistentVolumeReclaimPolicy to Retain on the PersistentVolumes",
-            desired.pod(awaited?)
+            "It is waiting for {}{cause}. To keep the data in any case, set persistentVolumeReclaimPolicy to Retain on the PersistentVolumes",
+            awaited.iter().map(|ordinal| desired.pod(*ordinal)).collect::<Vec<_>>().join(", ")
         )
     };
     Some(Stall { reason, message: format!("{message}. {remedy}") })

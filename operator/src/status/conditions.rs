@@ -289,6 +289,10 @@ fn stalled(view: &View<'_>) -> Said {
 
 /// A linearizable read of the configuration worked a moment ago.
 fn available(view: &View<'_>) -> Said {
+    let has_copy = view.stalls().iter().any(|stall| stall.reason == "CopiedDisk");
+    if has_copy && !view.observed.pods.values().any(|pod| pod.serving) {
+        return said(type_::AVAILABLE, false, "CopiedDisk", "no pod is in the client Service; see Stalled");
+    }
     match (&view.observed.configuration, view.observed.record.record()) {
         (Some(_), _) => said(type_::AVAILABLE, true, "LinearizableReadWorks", "the cluster answers linearizably"),
         (None, Some(_)) => {
@@ -476,7 +480,7 @@ fn protection(view: &View<'_>) -> Said {
         Some((node, voters)) => {
             let (pod, claims) = (view.desired.pod(voters[0]), view.desired.claims(voters[0]).join(" "));
             let message = format!(
-                "{node} runs {} of {} voters, so losing it would lose the quorum: while another node is free, move a member there with `kubectl delete pvc {claims} --wait=false` and `kubectl delete pod {pod}`, which replaces it",
+                "{node} runs {} of {} voters, so losing it would lose the quorum: while another node is free, move {pod} there with `kubectl delete pvc {claims} --wait=false`. The operator replaces the member when that is safe",
                 voters.len(),
                 facts.voters.len()
             );

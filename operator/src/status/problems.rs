@@ -14,7 +14,7 @@ pub(super) fn ranked(view: &View<'_>, is_at_rest: bool) -> Vec<Stall> {
     let (reason, message) = decisions(&stalls);
     let stalled = (!stalls.is_empty()).then_some(Stall { reason, message });
     if is_at_rest {
-        return stalled.into_iter().collect();
+        return stalled.or_else(|| lost_at_rest(view)).into_iter().collect();
     }
     let outage = rejected_writes(view, |_| true).or_else(|| no_quorum(view));
     let all = match stalled {
@@ -58,6 +58,13 @@ fn rejected_writes(view: &View<'_>, selects: fn(&Shortage) -> bool) -> Option<St
         reason: all.first()?.reason(),
         message: format!("the cluster rejects writes: {}", messages.join("; ")),
     })
+}
+
+/// The planner looks for lost volumes only after the cluster resumes.
+fn lost_at_rest(view: &View<'_>) -> Option<Stall> {
+    let message = "too many volumes are lost for a quorum: see StorageHealthy, and resume the cluster to recover it";
+    (!view.facts.lost_disks.is_empty() && view.facts.is_beyond_return())
+        .then(|| Stall { reason: "DisksLost", message: message.to_owned() })
 }
 
 fn no_quorum(view: &View<'_>) -> Option<Stall> {

@@ -92,3 +92,12 @@ fn unknown_variable_is_reported_once_and_before_any_pod_is_replaced() {
     assert_eq!(warnings("LANG"), "");
     assert!(warnings("QUORATE_XYZZY").contains("QUORATE_XYZZY."));
 }
+
+#[test]
+fn a_hibernated_cluster_that_lost_its_only_volume_is_not_ready() {
+    let desired = Desired { hibernated: true, ..fixture::desired(1) };
+    let mut observed = fixture::running(&desired, 1);
+    (observed.pods, observed.members, observed.volumes, observed.configuration) = Default::default();
+    let status = status_of(&desired, &observed, Timestamp::UNIX_EPOCH);
+    assert_eq!((status.conditions[0].status.as_str(), status.conditions[0].reason.as_str()), ("False", "DisksLost"));
+}
