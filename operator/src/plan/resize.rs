@@ -29,7 +29,10 @@ pub(super) fn next(context: Context<'_>) -> Option<Step> {
         claims.filter_map(|(claim, ordinal)| Some((claim, ordinal, observed.claim(claim, ordinal)?))).collect();
     // Of volumes that nobody uses it costs nobody anything if all grow at once, and some get their size only with the next pod.
     let is_awaited = |(claim, _, volume): &&(Claim, u32, &VolumeSeen)| {
-        !sleeps(desired, observed) && volume.is_resizing() && taken_back(context, *claim, volume).is_none()
+        !sleeps(desired, observed)
+            && !volume.deleting
+            && volume.is_resizing()
+            && taken_back(context, *claim, volume).is_none()
     };
     let wait =
         |(claim, ordinal, volume): &(Claim, u32, &VolumeSeen)| await_expansion(context, *claim, *ordinal, volume);
@@ -54,7 +57,8 @@ fn await_expansion(context: Context<'_>, claim: Claim, ordinal: u32, volume: &Vo
     let Context { desired, observed, now, .. } = context;
     let (claim, given) = (desired.claim(claim, ordinal), volume.capacity.as_deref().unwrap_or("nothing"));
     let message = format!("{claim} shall have {} and has {given}: {}", volume.request, volume.growth);
-    let is_urgent = is_joining(context, ordinal) || is_full(observed, ordinal) && !terminating::any(observed);
+    let is_urgent =
+        is_joining(context, ordinal) || is_full(observed, ordinal) && !terminating::includes(observed, ordinal);
     if !is_urgent {
         return Step::wait("AwaitResize", message);
     }
@@ -286,5 +290,21 @@ mod tests {
         observed.volumes.get_mut(&2).unwrap().request = size;
         let Some(Step::Wait { message, .. }) = step(&observed) else { panic!() };
         assert!(message.ends_with("`kubectl delete pod -n team main-2`"), "{message}");
+    }
+
+    #[test]
+    fn a_terminating_pvc_delays_no_other_expansion() {
+        let desired = fixture::desired(3);
+        let mut observed = fixture::running(&desired, 3);
+        for (ordinal, deleting) in [(0, true), (1, false)] {
+            fixture::state_of(&mut observed, ordinal).disk_full = true;
+            let volume = observed.volumes.get_mut(&ordinal).unwrap();
+            (volume.capacity, volume.deleting) = (Some("512Mi".to_owned()), deleting);
+        }
+        let facts = &crate::plan::Facts::new(&desired, &observed);
+        let step =
+            next(Context { desired: &desired, observed: &observed, facts, now: Timestamp::UNIX_EPOCH, entropy: 7 });
+        let Some(Step::Wait { message, .. }) = step else { panic!("{step:?}") };
+        assert!(message.ends_with("`kubectl delete pod -n team main-1`"), "{message}");
     }
 }
