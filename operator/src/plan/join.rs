@@ -185,6 +185,11 @@ impl<'a> Join<'a> {
     }
 
     fn promote(&self, learner: &ConfiguredMember, state: &MemberState) -> Step {
+        // A voter with a full volume raises the quorum, and acknowledges no writes.
+        if state.disk_full {
+            let message = format!("{} is not promoted while its volume is full; see StorageHealthy", learner.name);
+            return Step::wait(AWAIT_CATCH_UP, message);
+        }
         if !has_caught_up(self.context.observed, learner.id, state) {
             return Step::wait(AWAIT_CATCH_UP, format!("{} is {}", learner.name, state.behind()));
         }
@@ -333,5 +338,27 @@ mod tests {
         observed.wal_volumes.insert(3, VolumeSeen { uid: "wal-3".to_owned(), ..fixture::volume(3) });
         written(&desired, &mut observed);
         assert_eq!(written(&desired, &mut observed), None);
+    }
+
+    #[test]
+    fn a_learner_with_a_full_volume_is_not_promoted() {
+        let desired = fixture::desired(3);
+        let mut observed = fixture::running(&desired, 3);
+        observed.configuration.as_mut().unwrap().members[2].learner = true;
+        let RecordSeen::Present { record, .. } = &mut observed.record else { panic!("no record") };
+        record.operation = Some(fixture::operation(2, Work::Join { disk: Some(fixture::disk_of(&desired, 2)) }));
+        for is_full in [false, true] {
+            fixture::state_of(&mut observed, 2).disk_full = is_full;
+            let facts = &crate::plan::Facts::new(&desired, &observed);
+            let step = go_on(Context {
+                desired: &desired,
+                observed: &observed,
+                facts,
+                now: Timestamp::UNIX_EPOCH,
+                entropy: 7,
+            });
+            let promotes = matches!(&step, Some(Step::Act { action, .. }) if action.name() == "Promote");
+            assert_eq!(promotes, !is_full, "{step:?}");
+        }
     }
 }
