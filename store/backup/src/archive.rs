@@ -1,20 +1,20 @@
-//! The archive of one cluster in a place: its backups, all encrypted with one key or not at all. Backups of one archive share parts, and
-//! those of different archives never do.
+//! The archive of one cluster in a destination: its backups, either all encrypted with one key or all unencrypted.
+//! Backups in one archive share parts; backups in different archives never do.
 //!
-//! | below the cluster's folder | what |
+//! | Path in the archive's directory | Content |
 //! |---|---|
 //! | `full/NAME` | manifests: a backup exists when its manifest does |
-//! | `parts/XX/ID` | rows, named by their content |
-//! | `making/NAME` | manifests of backups that are being made: their parts stay |
-//! | `damaged/ID` | parts, and segments of the log, that were found to be damaged: the next backup writes such parts again |
-//! | `disks/ID` | members that the cluster has had ([`crate::history`]) |
-//! | `verified/NAME` | the result of restoring a backup |
+//! | `parts/XX/ID` | rows, named by a hash of their content |
+//! | `making/NAME` | manifests of backups in progress, which protect their parts from pruning |
+//! | `damaged/ID` | markers of corrupt parts and log segments: the next backup rewrites such parts |
+//! | `disks/ID` | the cluster's past and current members ([`crate::history`]) |
+//! | `verified/NAME` | the result of verifying a backup |
 //! | `changes/TIMELINE/…` | segments of the change log ([`crate::changes::segment`]) |
-//! | `timelines/TIMELINE` | where a timeline has forked, and how far it was stored ([`crate::changes::timeline::Head`]) |
+//! | `timelines/TIMELINE` | a timeline's fork point and last stored position ([`crate::changes::timeline::Head`]) |
 //! | `log/…` | segments of the legacy log ([`crate::merged`]) |
-//! | `etcd/NAME.db` | a snapshot in etcd's own format, if one was asked for; neither sealed nor encrypted |
-//! | `cleaning/…` | marks of processes that are deleting |
-//! | `following/…` | signs of processes that ship the log ([`crate::owner`]) |
+//! | `etcd/NAME.db` | a snapshot in etcd's format, if requested; neither sealed nor encrypted |
+//! | `cleaning/…` | markers of running prunes |
+//! | `following/…` | heartbeats of processes that ship the log ([`crate::owner`]) |
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -32,7 +32,7 @@ use crate::merged::{Listed, needed};
 use crate::place::{Found, Place};
 use crate::seal::{Key, Seal};
 
-/// Small objects that are read at the same time.
+/// Number of small objects that are read concurrently.
 const READS_MAX: usize = 8;
 
 /// The archive of one cluster. Cheap to clone.
@@ -44,31 +44,31 @@ pub struct Archive {
     pub(crate) seal: Seal,
 }
 
-/// What is known about a backup apart from its content.
+/// The verification status of a backup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Verdict {
-    /// It was never restored.
+    /// The backup has never been verified.
     #[default]
     Unknown,
     Verified,
     Damaged,
 }
 
-/// The result of restoring a backup.
+/// The result of verifying a backup by restoring it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Verification {
     pub time: Timestamp,
-    /// How long it took.
+    /// Duration of the verification.
     pub seconds: f64,
-    /// What is wrong; `None` if the restored data is that of the cluster.
+    /// The corruption that was found; `None` if the restored data matches the cluster's.
     pub damage: Option<String>,
 }
 
-/// The parts of the name of an archive's folder.
+/// The parsed name of an archive's directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Folder {
     pub cluster_id: u64,
-    /// Stands for the disk of a member at the time when the archive was begun. It distinguishes clusters with the same id.
+    /// Hashed disk id of a member at the time the archive was created. It distinguishes clusters with the same id.
     pub disk: String,
     /// Identifies the key that the archive is encrypted with.
     pub key: Option<String>,
@@ -87,7 +87,7 @@ impl Folder {
         Some(Folder { cluster_id, disk, key: parts.next().map(str::to_owned) })
     }
 
-    /// The cluster, with the disk that distinguishes it.
+    /// The cluster id, followed by the hashed disk id that makes it unique.
     pub fn cluster(&self) -> String {
         format!("{:016x}-{}", self.cluster_id, self.disk)
     }
@@ -95,7 +95,7 @@ impl Folder {
 
 /// The ids of the parts in an archive.
 pub(crate) struct Parts {
-    /// Parts without known damage.
+    /// Parts that are not known to be corrupt.
     pub whole: HashSet<String>,
     /// Parts that could not be read, or were missing.
     pub damaged: HashSet<String>,
@@ -107,7 +107,7 @@ pub struct Backup {
     pub name: String,
     /// The manifest, or why it cannot be read.
     pub manifest: Result<Manifest, Error>,
-    /// The number of its parts that are damaged.
+    /// The number of its parts that are corrupt.
     pub damaged_parts: usize,
     pub verification: Option<Verification>,
 }
@@ -125,7 +125,7 @@ impl Backup {
 }
 
 impl Archive {
-    /// The archive in this folder, which may not exist yet. The key must be the one of the folder.
+    /// The archive in this directory, which may not exist yet. The key must match the key id in the directory's name.
     pub(crate) fn in_folder(place: &Arc<Place>, folder: &Folder, key: Option<&Key>) -> Archive {
         let cluster = folder.cluster();
         let suffix = folder.key.as_ref().map_or(String::new(), |key| format!("-{key}"));
@@ -135,14 +135,14 @@ impl Archive {
     /// All archives that can be read with this key, or without one.
     ///
     /// # Errors
-    /// The place has no archive with this encryption.
+    /// The destination has no archive with this encryption.
     pub async fn all(place: &Arc<Place>, key: Option<&Key>) -> Result<Vec<Archive>, Error> {
         let (mut found, mut keys) = (Vec::new(), Vec::new());
         for folder in place.folders().await?.iter().filter_map(|name| Folder::parse(name)) {
             if folder.key == key.map(Key::id) {
                 found.push(Archive::in_folder(place, &folder, key));
             } else {
-                keys.push(folder.key.unwrap_or_else(|| "none at all".to_owned()));
+                keys.push(folder.key.unwrap_or_else(|| "no key".to_owned()));
             }
         }
         if found.is_empty() {
@@ -151,12 +151,12 @@ impl Archive {
         Ok(found)
     }
 
-    /// The cluster whose backups these are: its id, and what distinguishes it from others with the same id.
+    /// The cluster that owns these backups: its id, and a suffix that distinguishes it from others with the same id.
     pub fn cluster(&self) -> &str {
         &self.cluster
     }
 
-    /// Where the place has the snapshot in etcd's own format that was made with a backup.
+    /// The path of the etcd-format snapshot that was taken with a backup.
     pub fn snapshot_path(&self, name: &str) -> String {
         self.path(&format!("etcd/{name}.db"))
     }
@@ -184,7 +184,7 @@ impl Archive {
     /// The content of a part.
     ///
     /// # Errors
-    /// It is missing or damaged. This is noted, and the next backup writes it again.
+    /// The part is missing or corrupt. It is then marked as corrupt, and the next backup rewrites it.
     pub(crate) async fn part(&self, id: &str) -> Result<Vec<u8>, Error> {
         let read = async {
             let content = self.get(&Archive::part_path(id)).await?;
@@ -202,7 +202,7 @@ impl Archive {
         read
     }
 
-    /// Reads all parts of a backup and notes each corrupt one, so that the next backup rewrites them all.
+    /// Reads all parts of a backup and marks each corrupt one, so that the next backup rewrites them all.
     ///
     /// # Errors
     /// The manifest cannot be read.
@@ -212,20 +212,21 @@ impl Archive {
         Ok(())
     }
 
-    /// Deletes a mark. Some places refuse that, for a time or for ever. No mark counts for long, so this is no failure.
+    /// Deletes a marker. Some destinations deny deletion, temporarily or permanently. Markers expire, so a failure is
+    /// only reported.
     pub(crate) async fn unmark(&self, path: &str) {
         if let Err(error) = self.place.delete(&self.path(path)).await {
-            self.place.tell(&format!("A mark that nobody needs any more stays: {error}"));
+            self.place.tell(&format!("Cannot delete an obsolete marker: {error}"));
         }
     }
 
-    /// Notes that a part or a segment of the log is damaged, for the next backup and the next restore.
+    /// Marks a part or a log segment as corrupt, for the next backup and the next restore.
     pub(crate) async fn note_damage(&self, id: &str) {
-        // This fails if the credentials allow only reading.
+        // This fails with read-only credentials.
         let _ = self.place.put(&self.path(&format!("damaged/{id}")), Vec::new()).await;
     }
 
-    /// Parts and segments of the log that are noted as damaged.
+    /// The parts and log segments that are marked as corrupt.
     pub(crate) async fn damaged(&self) -> Result<HashSet<String>, Error> {
         Ok(self.place.list(&self.path("damaged")).await?.into_iter().map(|found| found.name).collect())
     }
@@ -243,14 +244,14 @@ impl Archive {
     /// The manifest of a backup.
     ///
     /// # Errors
-    /// It is missing, damaged, or of a later version.
+    /// The manifest is missing, corrupt, or in a newer format.
     pub async fn manifest(&self, name: &str) -> Result<Manifest, Error> {
         self.manifest_at(&format!("full/{name}")).await
     }
 
     pub(crate) async fn manifest_at(&self, path: &str) -> Result<Manifest, Error> {
         let json = self.get(path).await?;
-        // In a later format, the other fields may be different ones.
+        // A newer format may have different fields, so parse the format number first.
         #[derive(Deserialize)]
         struct Format {
             format: u32,
@@ -263,10 +264,10 @@ impl Archive {
         serde_json::from_slice(&json).map_err(damaged)
     }
 
-    /// All backups, the oldest first, including unreadable ones.
+    /// All backups, oldest first, including unreadable ones.
     ///
     /// # Errors
-    /// The place's.
+    /// A request to the destination failed.
     pub async fn backups(&self) -> Result<Vec<Backup>, Error> {
         let names = self.place.list(&self.path("full")).await?;
         let verified: HashSet<String> =
@@ -276,7 +277,7 @@ impl Archive {
             let is_verified = verified.contains(&found.name);
             async move {
                 let manifest = match self.manifest(&found.name).await {
-                    // The place has failed, and not the backup. One that is not at hand hides no other.
+                    // The destination failed, not the backup. A backup in cold storage must not hide the others.
                     Err(error @ Error::Place(_)) if !error.is_damage() && !error.is_cold() => return Err(error),
                     manifest => manifest,
                 };
@@ -292,7 +293,7 @@ impl Archive {
     /// Time and revision of the last backup or change, readable or not; `None` if there is no backup.
     ///
     /// # Errors
-    /// The place's.
+    /// A request to the destination failed.
     pub async fn newest(&self) -> Result<Option<(Timestamp, i64)>, Error> {
         let backups = self.place.list(&self.path("full")).await?;
         let backup = backups.iter().filter_map(|found| Manifest::read_name(&found.name)).max();
@@ -303,7 +304,7 @@ impl Archive {
         Ok(backup.map(|backup| log.chain(changes).fold(backup, Ord::max)))
     }
 
-    /// The result of the last restore; `None` also if it cannot be read.
+    /// The result of the last verification; `None` if there is none or it cannot be read.
     pub(crate) async fn verification(&self, name: &str) -> Result<Option<Verification>, Error> {
         match self.get(&format!("verified/{name}")).await {
             Ok(json) => Ok(serde_json::from_slice(&json).ok()),
@@ -312,10 +313,11 @@ impl Archive {
         }
     }
 
-    /// Stores the result of restoring a backup. After a good one none of its parts counts as damaged any more: somebody may have put it back.
+    /// Stores the result of a verification. A successful one clears the corruption markers of the backup's parts,
+    /// because an administrator may have repaired them.
     ///
     /// # Errors
-    /// The place's.
+    /// A request to the destination failed.
     pub async fn note(&self, name: &str, verification: &Verification) -> Result<(), Error> {
         let damaged = if verification.damage.is_none() { self.damaged().await? } else { HashSet::new() };
         if !damaged.is_empty() {
@@ -323,14 +325,15 @@ impl Archive {
                 self.unmark(&format!("damaged/{}", part.id)).await;
             }
         }
-        let json = serde_json::to_vec(verification).expect("a struct of numbers and texts serialises");
+        let json = serde_json::to_vec(verification).expect("a struct of numbers and strings serialises");
         self.put(&format!("verified/{name}"), json).await
     }
 
     /// The readable backups without a timeline, on which the legacy log builds.
     ///
     /// # Errors
-    /// The place's, also if the newest backup is not at hand: no older one may take its place.
+    /// A request to the destination failed, or the newest backup is in cold storage: an older one must not silently
+    /// replace it.
     pub(crate) async fn fulls(&self) -> Result<Vec<Full>, Error> {
         let (mut fulls, mut cold) = (Vec::new(), None);
         for backup in self.backups().await? {
@@ -350,28 +353,29 @@ impl Archive {
         }
     }
 
-    /// The stretches of these that are not noted as damaged, and not merged into another one.
+    /// Filters out the segments that are marked as corrupt or are contained in a merged segment.
     pub(crate) async fn whole(&self, mut log: Vec<Stretch>) -> Result<Vec<Stretch>, Error> {
         let damaged = self.damaged().await?;
         log.retain(|stretch| !damaged.contains(&stretch.name()));
         Ok(needed(log))
     }
 
-    /// The stretches of the log in the archive.
+    /// The segments of the legacy log.
     pub(crate) async fn log(&self) -> Result<Vec<Stretch>, Error> {
         let found = self.place.list(&self.path("log")).await?;
         Ok(found.iter().filter_map(|found| Stretch::parse(&found.name)).collect())
     }
 
-    /// All stretches that lead beyond a revision, and some before them. There may be far more others.
+    /// All segments that end after a revision, and some earlier ones. This avoids listing the whole log, which may be
+    /// far longer.
     pub(crate) async fn log_beyond(&self, revision: i64) -> Result<Vec<Stretch>, Error> {
         let listed = self.log_from(revision.saturating_sub(SEGMENT_REVISIONS_MAX)).await?;
         Ok(listed.into_iter().map(|listed| listed.stretch).collect())
     }
 
-    /// The segments that begin at this revision or later.
+    /// The segments that start at this revision or later.
     pub(crate) async fn log_from(&self, revision: i64) -> Result<Vec<Listed>, Error> {
-        // Names sort by where a stretch begins.
+        // Names sort by start revision.
         let found = self.place.list_after(&self.path("log"), &format!("{:016x}", revision.max(0))).await?;
         let listed = found.iter().filter_map(|found| {
             let stretch = Stretch::parse(&found.name)?;
@@ -381,10 +385,10 @@ impl Archive {
     }
 }
 
-/// The highest revision of all clusters with backups in this place, also of encrypted ones.
+/// The highest revision of all clusters with backups in this destination, including encrypted ones.
 ///
 /// # Errors
-/// The place's.
+/// A request to the destination failed.
 pub async fn highest_revision(place: &Place) -> Result<i64, Error> {
     let mut highest = 0;
     for folder in place.folders().await?.iter().filter(|name| Folder::parse(name).is_some()) {
@@ -418,7 +422,8 @@ fn revision_of(name: &str) -> i64 {
     Manifest::read_name(name).map_or(0, |(_, revision)| revision)
 }
 
-/// Without a key only a named backup is restored from a destination with encrypted archives, because those may be newer.
+/// Requires a key if the destination has encrypted archives, because those may be newer. A backup that is selected by
+/// name is exempt.
 ///
 /// # Errors
 /// `NoKey`, or an error of the destination.
@@ -432,12 +437,13 @@ pub async fn require_key(place: &Place, key: Option<&Key>, target: &Target) -> R
     Ok(())
 }
 
-/// Finds what restores a target with the legacy log, in all archives that the key can read. If several clusters have used this place one after the other, the
-/// last one that can restore the target is used. The newest state is always that of the last cluster.
+/// Finds the backup and legacy log segments that restore a target, in all archives that the key can read. If several
+/// clusters have used this destination in succession, the latest one that can restore the target is used. The newest
+/// state always comes from the latest cluster.
 ///
 /// # Errors
-/// No archive can restore it; or some archives are encrypted, no key is given, and no backup is named; or the manifest of the named one cannot be
-/// read.
+/// No archive can restore the target; or some archives are encrypted, no key is given, and no backup is named; or the
+/// manifest of the named backup cannot be read.
 pub async fn find(place: &Arc<Place>, key: Option<&Key>, target: &Target) -> Result<(Archive, Chosen), Error> {
     let mut candidates = Vec::new();
     let archives = Archive::all(place, key).await?;
@@ -452,7 +458,7 @@ pub async fn find(place: &Arc<Place>, key: Option<&Key>, target: &Target) -> Res
         let made = |found: &Found| {
             // The name of an unreadable backup still contains its time, in seconds.
             let time = times.get(&*found.name).copied().or_else(|| Some(Manifest::read_name(&found.name)?.0))?;
-            // None is stored before it is made: whoever says so had a clock that was ahead.
+            // A backup cannot be stored before it is taken, so a later time comes from a clock that was ahead.
             Some(time.min(found.modified))
         };
         let newest = names.iter().filter_map(made).max();
@@ -460,40 +466,40 @@ pub async fn find(place: &Arc<Place>, key: Option<&Key>, target: &Target) -> Res
             && names.iter().any(|found| found.name == *name)
             && backups.iter().all(|backup| backup.name != *name)
         {
-            // This says why it cannot be read.
+            // Fails with the reason why the manifest is unreadable.
             archive.manifest(name).await?;
         }
         let mut chosen = choose(target, &backups, &log).map_err(|error| error.asked_at(Timestamp::now()));
         if let Ok(chosen) = &mut chosen
             && *target == Target::Newest
         {
-            // A newer backup, or the end of the log, may be damaged.
+            // A newer backup, or the end of the log, may be corrupt.
             let reached = chosen.log.last().map_or(revision_of(&chosen.name), |last| last.last);
             chosen.unreached = last.filter(|last| *last > reached);
         }
         candidates.push((newest, archive, chosen));
     }
     candidates.sort_by_key(|(newest, ..)| std::cmp::Reverse(*newest));
-    let mut refused: Option<choice::Error> = None;
+    let mut first_error: Option<choice::Error> = None;
     for (newest, archive, chosen) in candidates {
         match chosen {
             Ok(chosen) => return Ok((archive, chosen)),
             Err(error) if *target == Target::Newest && newest.is_some() => return Err(error.into()),
             Err(error) => {
-                // At that time this was the last cluster. What an earlier one had then is no answer.
+                // This was the latest cluster at the target time, so do not fall back to an earlier cluster.
                 let is_last = matches!(error, choice::Error::Beyond { .. } | choice::Error::Future { .. });
-                let error = match refused.take() {
+                let error = match first_error.take() {
                     Some(later) => later.and_earlier(error),
                     None => error,
                 };
                 if is_last {
                     return Err(error.into());
                 }
-                refused = Some(error);
+                first_error = Some(error);
             }
         }
     }
-    Err(refused.expect("there is one archive at least").into())
+    Err(first_error.expect("there is at least one archive").into())
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 //!
 //! Every backup and every segment belongs to one **timeline**, and names its position in it. A restore starts from one backup, and rewinds it
 //! or replays segments of the same timeline. It recomputes the hash of every position on the way, so it cannot mix histories or skip a
-//! change. Clocks order nothing; they only select a position for `--to-time`.
+//! change. Ordering never depends on clocks; they only select a position for `--to-time`.
 //!
 //! [`timeline`] and [`segment`] are the stored formats. [`catalog`] lists them, `lineage` and [`plan`] choose what restores a target, and [`replay`]
 //! reads that. [`ship`] writes segments, and [`merge`] reduces their number.

@@ -1,14 +1,14 @@
-//! Decides which backup, and how much of the log after it, restores a moment.
+//! Plans a restore from the legacy log: chooses the backup, and the segments after it, that restore a target.
 
 use std::cmp::Reverse;
 
 use jiff::Timestamp;
 
-/// Largest accepted difference between the clocks of the machines that make backups and ship the log. Rows that are restored twice do no
-/// harm.
+/// Maximum tolerated clock skew between the machines that take backups and ship the log. Restoring a row twice is
+/// harmless.
 pub(crate) const CLOCKS_APART_SECONDS: i64 = 60;
 
-/// What should be restored.
+/// The state to restore.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Target {
     /// The newest state.
@@ -20,7 +20,7 @@ pub enum Target {
     Revision(i64),
 }
 
-/// A backup.
+/// A full backup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Full {
     pub name: String,
@@ -30,7 +30,8 @@ pub struct Full {
     pub is_damaged: bool,
 }
 
-/// A stretch of the log: all changes after one revision up to another one, and the time by which they had been written.
+/// The range of a log segment: all changes after one revision up to another, and the time by which they had been
+/// written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Stretch {
     pub after: i64,
@@ -56,7 +57,7 @@ pub enum End {
 }
 
 impl End {
-    /// Whether a change of this revision, which was written by this time, belongs to what is restored.
+    /// Whether the restore includes a change with this revision that was written by this time.
     pub fn holds(self, revision: i64, written: Timestamp) -> bool {
         match self {
             End::Whole => true,
@@ -66,17 +67,18 @@ impl End {
     }
 }
 
-/// What a restore reads.
+/// The backup and the segments that a restore reads.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Chosen {
     pub name: String,
-    /// Each one begins where the previous one ends, or before that.
+    /// Each segment starts at or before the end of the previous one.
     pub log: Vec<Stretch>,
-    /// All stretches with changes of leases and users between the backup and the end of the log, in order of time. Leases and users are
-    /// read after the changes of keys, so some of these stretches have keys that are already in the backup.
+    /// All segments with changes of leases and users between the backup and the end of the log, ordered by time. Leases
+    /// and users are read after the key changes, so some of these segments have keys that are already in the backup.
     pub small: Vec<Stretch>,
     pub end: End,
-    /// The last revision that is known, if the newest state was wanted but something that leads there is missing or damaged.
+    /// The last known revision, if the target is the newest state but an object needed to reach it is missing or
+    /// corrupt.
     pub unreached: Option<i64>,
 }
 
@@ -90,35 +92,41 @@ impl Chosen {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     #[error(
-        "there is no good backup: make one with `quoratectl backup create`, or name one, also of another cluster, that `quoratectl backup list` shows"
+        "there is no good backup: create one with `quoratectl backup create`, or name one from `quoratectl \
+         backup list`, which may belong to another cluster"
     )]
     None,
-    #[error("there is no backup {0:?}: `quoratectl backup list` names those that exist")]
+    #[error("there is no backup {0:?}: `quoratectl backup list` shows the existing backups")]
     Name(String),
-    #[error("nothing is known of {time}: the first good backup is of {first}")]
+    #[error("cannot restore the state at {time}: the first good backup was taken at {first}")]
     Time { time: Timestamp, first: Timestamp },
     #[error(
-        "what there was at {time} is not known: the log ends at {before}, and the next backup is of {after}. Take one of these times, or a revision"
+        "cannot restore the state at {time}: the log ends at {before}, and the next backup was taken at {after}. \
+         Use one of these times, or a revision"
     )]
     Gap { time: Timestamp, before: Timestamp, after: Timestamp },
     #[error(
-        "what there was at {time} is not known: from {before} to {after} nobody received the changes. Take one of these times, or a revision"
+        "cannot restore the state at {time}: no process was receiving changes from {before} to {after}. Use one \
+         of these times, or a revision"
     )]
     Late { time: Timestamp, before: Timestamp, after: Timestamp },
     #[error(
-        "what there was at {time} is not known: what can be restored ends at {newest}. To restore that, give this time: as --to-time, or as `time` in spec.bootstrap.backup"
+        "cannot restore the state at {time}: the latest restorable time is {newest}. To restore that state, pass \
+         this time as --to-time, or as `time` in spec.bootstrap.backup"
     )]
     Beyond { time: Timestamp, newest: Timestamp },
     #[error(
-        "{time} is in the future, and what can be restored ends at {newest}. Was it meant in another time zone? Then write it as 2026-12-24T03:00:00+01:00. For the newest state, leave out the time"
+        "{time} is in the future, and the latest restorable time is {newest}. If you meant another time zone, \
+         write it as 2026-12-24T03:00:00+01:00. For the newest state, omit the time"
     )]
     Future { time: Timestamp, newest: Timestamp },
-    #[error("revision {revision} cannot be restored: there is {held}")]
+    #[error("revision {revision} cannot be restored: the restorable revisions are {held}")]
     Revision { revision: i64, held: String },
 }
 
 impl Error {
-    /// The same for somebody who asks now: a time in the future is a slip, and whoever made it does not want the newest state.
+    /// Turns `Beyond` into `Future` if the time is after `now`. A future time is a mistake, and the user does not want
+    /// the newest state.
     pub(crate) fn asked_at(self, now: Timestamp) -> Error {
         match self {
             Error::Beyond { time, newest } if time > now => Error::Future { time, newest },
@@ -126,10 +134,10 @@ impl Error {
         }
     }
 
-    /// Why neither of two clusters can restore a target. This is the reason of the later one.
+    /// Combines the errors of two clusters that both cannot restore a target. `self` is the error of the later cluster.
     pub(crate) fn and_earlier(self, earlier: Error) -> Error {
         match (self, earlier) {
-            // The one had ended, and the other had not begun.
+            // The earlier cluster had stopped, and the later one had not started.
             (Error::Time { time, first }, Error::Beyond { newest, .. }) => {
                 Error::Gap { time, before: newest, after: first }
             }
@@ -146,7 +154,7 @@ impl Error {
     }
 }
 
-/// Chooses what to read.
+/// Chooses the backup and the segments to read.
 ///
 /// # Errors
 /// These backups and this log cannot restore the target.
@@ -161,20 +169,20 @@ pub fn choose(target: &Target, backups: &[Full], log: &[Stretch]) -> Result<Chos
     match *target {
         Target::Time(time) => {
             let before = good.iter().rfind(|backup| backup.time <= time);
-            // Times are shown to people in whole seconds.
+            // Times are displayed in whole seconds.
             let before = before.or_else(|| good.iter().find(|backup| backup.time.as_second() == time.as_second()));
             let before = before.ok_or(Error::Time { time, first: first.time })?;
             let chosen = lead(before, log, End::Time(time));
             let last = chosen.log.last();
             let (reached, until) = last.map_or((before.revision, before.time), |last| (last.last, last.until));
-            // Where leases or users alone have changed, the log says that no key has.
+            // A segment that changes only leases or users proves that no key has changed.
             let quiet = log.iter().filter(|stretch| stretch.last == reached).map(|stretch| stretch.until);
             let until = quiet.fold(until, Timestamp::max);
-            // Without the log, nobody knows whether a change in between was already made at that time.
+            // Without the log, it is unknown whether a change between two backups happened before that time.
             match good.iter().find(|backup| backup.time > time) {
                 _ if until >= time => Ok(chosen),
                 Some(next) if next.revision <= reached => Ok(chosen),
-                // This is how people are shown the time of that backup.
+                // The target is that backup's time as displayed, truncated to seconds.
                 Some(next) if time.subsec_nanosecond() == 0 && next.time.as_second() == time.as_second() => {
                     Ok(lead(next, log, End::Time(time)))
                 }
@@ -202,7 +210,7 @@ pub fn choose(target: &Target, backups: &[Full], log: &[Stretch]) -> Result<Chos
     }
 }
 
-/// A backup with the stretches of the log that continue it.
+/// A backup with the log segments that continue it.
 pub(crate) fn lead(backup: &Full, log: &[Stretch], end: End) -> Chosen {
     let chain = chain(backup.revision, log, end);
     let (reached, until) = chain.last().map_or((backup.revision, backup.time), |last| (last.last, last.until));
@@ -212,17 +220,17 @@ pub(crate) fn lead(backup: &Full, log: &[Stretch], end: End) -> Chosen {
         End::Time(end) => until.max(end),
         End::Revision(_) => until,
     };
-    // A merged stretch may go on long after its last change of a key, and that may be in the backup or in another stretch.
+    // A merged segment may extend long after its last key change, which may be in the backup or in another segment.
     let is_any_time = matches!(end, End::Time(_));
     let passing: Vec<Stretch> = chain.iter().copied().filter(|stretch| passes(stretch, end)).collect();
-    let tells = |stretch: &&Stretch| {
+    let is_needed = |stretch: &&Stretch| {
         let is_in_time = stretch.until <= until || (is_any_time && stretch.after < stretch.last);
         let is_read = (is_in_time && stretch.last <= reached) || passing.contains(stretch);
-        // What has later changes of keys was written later, whatever the clocks say.
+        // A segment with later key changes was written later, regardless of the clocks.
         let is_later = stretch.is_after(backup.time) || stretch.last > backup.revision;
         stretch.has_small && is_later && is_read
     };
-    let mut small: Vec<Stretch> = log.iter().filter(tells).copied().collect();
+    let mut small: Vec<Stretch> = log.iter().filter(is_needed).copied().collect();
     small.sort_by_key(|stretch| stretch.until);
     if chain.is_empty() && small.last().is_none_or(|last| last.until <= backup.time) {
         // The backup itself is newer.
@@ -233,20 +241,20 @@ pub(crate) fn lead(backup: &Full, log: &[Stretch], end: End) -> Chosen {
     Chosen { name: backup.name.clone(), log: chain, small, end, unreached }
 }
 
-/// Whether a stretch goes on after the wanted time.
+/// Whether a segment extends past the target time.
 fn passes(stretch: &Stretch, end: End) -> bool {
     matches!(end, End::Time(end) if stretch.until > end)
 }
 
-/// The stretches that continue from a revision, as far as they have no gap and are wanted. If two processes ship the log at the same time,
-/// stretches overlap. Then several may pass the wanted time, and each is read up to it: a process that was disconnected receives changes
-/// late, and writes that later time.
+/// The contiguous segments from a revision up to `end`. If two processes ship the log concurrently, segments overlap.
+/// Several may then extend past the target time, and each is read up to it: a process that was disconnected receives
+/// changes late, and records that later time.
 pub(crate) fn chain(from: i64, log: &[Stretch], end: End) -> Vec<Stretch> {
     let mut sorted = log.to_vec();
     sorted.sort();
     let (mut chain, mut reached): (Vec<Stretch>, i64) = (Vec::new(), from);
     let mut rest = sorted.into_iter().peekable();
-    // The stretches that continue from there. There are few: those that overlap.
+    // The segments that continue from `reached`. Only overlapping ones accumulate, so there are few.
     let mut open: Vec<Stretch> = Vec::new();
     loop {
         while let Some(next) = rest.next_if(|next| next.after <= reached) {
@@ -270,7 +278,7 @@ pub(crate) fn chain(from: i64, log: &[Stretch], end: End) -> Vec<Stretch> {
     }
 }
 
-/// Says what can be restored.
+/// Formats the restorable revision ranges.
 fn held(good: &[&Full], log: &[Stretch]) -> String {
     let mut ranges: Vec<(i64, i64)> = good
         .iter()
@@ -298,7 +306,7 @@ mod tests {
         Timestamp::from_second(second).unwrap()
     }
 
-    /// Backups with this second, compact revision and revision; their names are their seconds.
+    /// Backups with the given time in seconds, compact revision and revision. Each is named after its time.
     fn fulls(backups: &[(i64, i64, i64)]) -> Vec<Full> {
         let full = |&(second, compact_revision, revision): &(i64, i64, i64)| Full {
             name: second.to_string(),
@@ -344,29 +352,36 @@ mod tests {
         for (target, text) in [
             (
                 Target::Time(at(9)),
-                "nothing is known of 1970-01-01T00:00:09Z: the first good backup is of 1970-01-01T00:00:10Z",
+                "cannot restore the state at 1970-01-01T00:00:09Z: the first good backup was taken at \
+                 1970-01-01T00:00:10Z",
             ),
             (
                 Target::Time(at(27)),
-                "what there was at 1970-01-01T00:00:27Z is not known: the log ends at 1970-01-01T00:00:25Z, and the next backup is of \
-                 1970-01-01T00:00:30Z. Take one of these times, or a revision",
+                "cannot restore the state at 1970-01-01T00:00:27Z: the log ends at 1970-01-01T00:00:25Z, and the \
+                 next backup was taken at 1970-01-01T00:00:30Z. Use one of these times, or a revision",
             ),
-            (Target::Revision(231), "revision 231 cannot be restored: there is 1 to 230, 300 to 401"),
-            (Target::Revision(402), "revision 402 cannot be restored: there is 1 to 230, 300 to 401"),
-            (Target::Name("x".into()), "there is no backup \"x\": `quoratectl backup list` names those that exist"),
+            (
+                Target::Revision(231),
+                "revision 231 cannot be restored: the restorable revisions are 1 to 230, 300 to 401",
+            ),
+            (
+                Target::Revision(402),
+                "revision 402 cannot be restored: the restorable revisions are 1 to 230, 300 to 401",
+            ),
+            (Target::Name("x".into()), "there is no backup \"x\": `quoratectl backup list` shows the existing backups"),
         ] {
             assert_eq!(choose(&target, &backups, &log).unwrap_err().to_string(), text);
         }
     }
 
     #[test]
-    fn the_newest_state_is_that_of_the_highest_revision_whatever_clocks_said() {
+    fn the_newest_state_has_the_highest_revision_regardless_of_clocks() {
         let backups = fulls(&[(90_000, -1, 100), (20, -1, 200)]);
         assert_eq!(choose(&Target::Newest, &backups, &[]).unwrap().name, "20");
     }
 
     #[test]
-    fn a_damaged_backup_is_taken_by_name_alone() {
+    fn a_corrupt_backup_is_chosen_only_by_name() {
         let mut backups = fulls(&[(10, -1, 100), (20, -1, 200)]);
         backups[1].is_damaged = true;
         assert_eq!(choose(&Target::Newest, &backups, &[]).unwrap().name, "10");
@@ -376,38 +391,39 @@ mod tests {
     }
 
     #[test]
-    fn what_is_told_of_leases_is_read_from_the_backup_on() {
+    fn lease_changes_are_read_starting_at_the_backup() {
         let backups = fulls(&[(1_000, -1, 100)]);
         let mut log = log(&[(90, 95, 900), (95, 100, 1_001), (99, 104, 1_002), (100, 105, 1_003), (105, 110, 1_004)]);
         log.iter_mut().for_each(|stretch| stretch.has_small = true);
-        let small =
-            |target| choose(&target, &backups, &log).unwrap().small.iter().map(|told| told.last).collect::<Vec<_>>();
+        let small = |target| {
+            choose(&target, &backups, &log).unwrap().small.iter().map(|segment| segment.last).collect::<Vec<_>>()
+        };
         assert_eq!(small(Target::Newest), [100, 104, 105, 110]);
         assert_eq!(small(Target::Revision(105)), [100, 104, 105]);
         assert_eq!(small(Target::Revision(100)), [0; 0]);
     }
 
     #[test]
-    fn users_that_changed_after_a_backup_come_back_also_if_its_clock_ran_ahead() {
+    fn user_changes_after_a_backup_are_restored_even_if_its_clock_was_ahead() {
         let backups = fulls(&[(1_000, -1, 100)]);
         let mut log = log(&[(90, 100, 700), (100, 105, 800), (105, 110, 900)]);
         log.iter_mut().for_each(|stretch| stretch.has_small = true);
         let chosen = choose(&Target::Newest, &backups, &log).unwrap();
-        assert_eq!(chosen.small.iter().map(|told| told.last).collect::<Vec<_>>(), [105, 110]);
+        assert_eq!(chosen.small.iter().map(|segment| segment.last).collect::<Vec<_>>(), [105, 110]);
     }
 
     #[test]
-    fn leases_and_users_that_changed_after_the_last_key_come_back() {
+    fn lease_and_user_changes_after_the_last_key_change_are_restored() {
         let backups = fulls(&[(1_000, -1, 100)]);
-        let told = |until| vec![Stretch { after: 100, last: 100, until: at(until), has_small: true }];
+        let segment = |until| vec![Stretch { after: 100, last: 100, until: at(until), has_small: true }];
         let small = |target, log: &[Stretch]| choose(&target, &backups, log).unwrap().small.len();
-        assert_eq!(small(Target::Newest, &told(1_500)), 1);
+        assert_eq!(small(Target::Newest, &segment(1_500)), 1);
         assert_eq!(
-            (small(Target::Time(at(1_400)), &told(1_500)), small(Target::Time(at(1_500)), &told(1_500))),
+            (small(Target::Time(at(1_400)), &segment(1_500)), small(Target::Time(at(1_500)), &segment(1_500))),
             (0, 1)
         );
-        assert_eq!(small(Target::Newest, &told(990)), 0, "the backup is newer");
-        let merged = [Stretch { after: 90, ..told(1_500)[0] }];
+        assert_eq!(small(Target::Newest, &segment(990)), 0, "the backup is newer");
+        let merged = [Stretch { after: 90, ..segment(1_500)[0] }];
         assert_eq!(small(Target::Time(at(1_400)), &merged), 1, "it may have begun before that time");
     }
 
@@ -421,7 +437,7 @@ mod tests {
     }
 
     #[test]
-    fn a_quiet_time_is_no_gap() {
+    fn an_idle_period_is_not_a_gap() {
         let backups = fulls(&[(10, -1, 100), (20, -1, 100), (30, -1, 300)]);
         for (time, log) in [(19, log(&[])), (25, log(&[(100, 120, 26)]))] {
             choose(&Target::Time(at(time)), &backups, &log).unwrap();
@@ -434,24 +450,24 @@ mod tests {
     }
 
     #[test]
-    fn a_time_after_all_that_is_known_is_refused_with_the_newest_one_that_is() {
+    fn a_time_after_the_end_is_rejected_with_the_latest_restorable_time() {
         let backups = fulls(&[(10, -1, 100), (20, -1, 200)]);
         let followed = log(&[(200, 210, 25)]);
         let users = [followed[0], Stretch { after: 210, last: 210, until: at(28), has_small: true }];
         let none: &[Stretch] = &[];
         for (log, known) in [(none, 20), (&followed[..], 25), (&users[..], 28)] {
             let (time, newest) = (at(known + 1), at(known));
-            let refused = choose(&Target::Time(time), &backups, log).unwrap_err();
-            assert_eq!(refused, Error::Beyond { time, newest });
-            assert_eq!(refused.clone().asked_at(time), refused);
-            assert_eq!(refused.asked_at(newest), Error::Future { time, newest });
+            let rejected = choose(&Target::Time(time), &backups, log).unwrap_err();
+            assert_eq!(rejected, Error::Beyond { time, newest });
+            assert_eq!(rejected.clone().asked_at(time), rejected);
+            assert_eq!(rejected.asked_at(newest), Error::Future { time, newest });
             assert_eq!(choose(&Target::Time(newest), &backups, log).unwrap().name, "20");
         }
     }
 
     #[test]
-    fn a_time_that_no_cluster_knows_is_refused_with_those_nearest_to_it() {
-        let refused =
+    fn a_time_that_no_cluster_covers_is_rejected_with_the_nearest_times() {
+        let rejected =
             |time: i64, backups: &[(i64, i64, i64)]| choose(&Target::Time(at(time)), &fulls(backups), &[]).unwrap_err();
         let (earlier, later) = ([(10, -1, 100), (20, -1, 200)], [(50, -1, 900)]);
         for (time, expected) in [
@@ -459,24 +475,24 @@ mod tests {
             (15, Error::Gap { time: at(15), before: at(10), after: at(20) }),
             (30, Error::Gap { time: at(30), before: at(20), after: at(50) }),
         ] {
-            assert_eq!(refused(time, &later).and_earlier(refused(time, &earlier)), expected);
+            assert_eq!(rejected(time, &later).and_earlier(rejected(time, &earlier)), expected);
         }
     }
 
     #[test]
-    fn a_revision_that_no_cluster_has_is_refused_with_those_of_all() {
-        let refused = |backups: &[(i64, i64, i64)]| choose(&Target::Revision(700), &fulls(backups), &[]).unwrap_err();
-        let (first, second) = (refused(&[(10, -1, 100)]), refused(&[(50, 800, 900)]));
+    fn a_revision_that_no_cluster_has_is_rejected_with_the_ranges_of_all_clusters() {
+        let rejected = |backups: &[(i64, i64, i64)]| choose(&Target::Revision(700), &fulls(backups), &[]).unwrap_err();
+        let (first, second) = (rejected(&[(10, -1, 100)]), rejected(&[(50, 800, 900)]));
         let held = |held: &str| Error::Revision { revision: 700, held: held.to_owned() };
         assert_eq!(second.clone().and_earlier(first.clone()), held("1 to 100, 800 to 900"));
         assert_eq!(
-            (refused(&[]).and_earlier(first), second.and_earlier(refused(&[]))),
+            (rejected(&[]).and_earlier(first), second.and_earlier(rejected(&[]))),
             (held("1 to 100"), held("800 to 900"))
         );
     }
 
     #[test]
-    fn a_moment_comes_from_who_heard_of_it_in_time() {
+    fn a_time_is_restored_from_the_shipper_that_received_the_changes_promptly() {
         let log = log(&[(100, 110, 2), (100, 500, 3_600), (110, 120, 4), (120, 130, 6)]);
         let ends = |end| chain(100, &log, end).iter().map(|stretch| stretch.last).collect::<Vec<_>>();
         assert_eq!(ends(End::Time(at(3))), [110, 500, 120], "the last two both lead there");
@@ -485,7 +501,7 @@ mod tests {
     }
 
     #[test]
-    fn stretches_of_two_that_ship_the_log_at_once_make_one_chain() {
+    fn segments_of_two_concurrent_shippers_form_one_chain() {
         let log = log(&[
             (100, 105, 1),
             (100, 110, 2),

@@ -1,5 +1,5 @@
-//! Makes a backup from a state while a member sends it. Only the parts that are being uploaded are in memory, however large the state is.
-//! If a backup is interrupted, the next attempt writes only what is missing.
+//! Creates a backup from the state that a member streams. Only the parts that are being uploaded are in memory, however
+//! large the state is. If a backup is interrupted, the next attempt writes only the missing parts.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -22,12 +22,12 @@ use crate::manifest::{FORMAT, Manifest, Part, main_revision};
 use crate::prune::{CLEANING_MAX, UNUSED_KEPT};
 use crate::{Error, Key, Place, cut};
 
-/// Parts that are uploaded at the same time: enough that the next one is ready when one has arrived.
+/// Number of concurrent part uploads: enough that the next part is ready when an upload finishes.
 const UPLOADS_MAX: usize = 4;
-/// Time between two checks whether another process is still deleting unneeded parts.
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval between checks whether another process is still pruning.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The backup that was made.
+/// A newly created backup.
 pub struct Created {
     pub archive: Archive,
     pub name: String,
@@ -40,11 +40,11 @@ pub struct Created {
 /// The error of a member's stream of blocks.
 pub type SourceError = Box<dyn std::error::Error + Send + Sync>;
 
-/// Makes a backup from `blocks`, the stream of `quorate.v1.Backup`, whose first one came at `time`. `progress` is called with the number of bytes of
-/// rows that have arrived.
+/// Creates a backup from `blocks`, the stream of `quorate.v1.Backup`, whose first block arrived at `time`. `progress`
+/// is called with the number of row bytes received so far.
 ///
 /// # Errors
-/// An error of the place or of the stream, or the stream has ended before the state was complete.
+/// The destination or the stream failed, or the stream ended before the state was complete.
 pub async fn create(
     place: &Arc<Place>,
     key: Option<&Key>,
@@ -102,12 +102,12 @@ pub async fn create(
         anchor,
     };
     let name = manifest.free_name(&taken);
-    let json = serde_json::to_vec(&manifest).expect("a struct of numbers and texts serialises");
+    let json = serde_json::to_vec(&manifest).expect("a struct of numbers and strings serialises");
     let making = format!("making/{name}");
     archive.put(&making, json.clone()).await?;
     let vanished = vanished(&archive, &name, &manifest).await?;
     if vanished == 0 {
-        // There is a result if the same state was backed up in the same second.
+        // A verification result exists if the same state was backed up in the same second.
         if archive.verification(&name).await?.is_some() {
             archive.place.delete(&archive.path(&format!("verified/{name}"))).await?;
         }
@@ -123,7 +123,7 @@ pub async fn create(
     Ok(Created { archive, name, manifest, parts_written, bytes_written })
 }
 
-/// How far back the change records in a state lead.
+/// The oldest position that the change records in a state can rewind to.
 #[derive(Default)]
 struct Oldest {
     revision: Option<i64>,
@@ -144,15 +144,15 @@ impl Oldest {
     }
 }
 
-/// The number of parts that are missing or damaged. A process that deletes parts reads the manifests first, and may have done so before
-/// this manifest was written. One that begins to delete now sees this manifest.
+/// The number of parts that are missing or corrupt, counted after all running prunes have finished. A prune reads the
+/// manifests first, and may have done so before this manifest was written. A prune that starts now sees this manifest.
 async fn vanished(archive: &Archive, name: &str, manifest: &Manifest) -> Result<usize, Error> {
     let written = archive.place.list(&archive.path("making")).await?;
     let now = written.iter().find(|found| found.name == name).map_or(Timestamp::MAX, |found| found.modified);
-    let (began, mut is_told) = (Instant::now(), false);
+    let (began, mut is_reported) = (Instant::now(), false);
     loop {
         let cleaning = archive.place.list(&archive.path("cleaning")).await?;
-        // A process that was killed has left its mark behind.
+        // A killed process leaves its marker behind.
         let is_under_way = |since: Timestamp| {
             let ms = u64::try_from(now.as_millisecond() - since.as_millisecond()).unwrap_or(0);
             Duration::from_millis(ms) + began.elapsed() < CLEANING_MAX
@@ -160,22 +160,23 @@ async fn vanished(archive: &Archive, name: &str, manifest: &Manifest) -> Result<
         if !cleaning.iter().any(|found| is_under_way(found.modified)) {
             break;
         }
-        if !std::mem::replace(&mut is_told, true) {
+        if !std::mem::replace(&mut is_reported, true) {
             let minutes = CLEANING_MAX.as_secs() / 60;
             archive.place.tell(&format!(
-                "Waiting until nobody deletes old backups any more: up to {minutes} minutes, when that was killed"
+                "Waiting for another process to finish deleting old backups (up to {minutes} minutes if it was \
+                 killed)"
             ));
         }
-        tokio::time::sleep(LOOK_INTERVAL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
-    let there = archive.parts().await?.whole;
-    Ok(manifest.parts.iter().filter(|part| !there.contains(&part.id)).count())
+    let stored_parts = archive.parts().await?.whole;
+    Ok(manifest.parts.iter().filter(|part| !stored_parts.contains(&part.id)).count())
 }
 
-/// Cuts rows into parts, and writes the parts that are not stored yet.
+/// Splits rows into parts, and uploads the parts that are not stored yet.
 struct Writer {
     archive: Archive,
-    there: Arc<Parts>,
+    stored_parts: Arc<Parts>,
     uploads: JoinSet<Result<Upload, Error>>,
     /// Their ids are filled in after the uploads.
     parts: Vec<Part>,
@@ -197,10 +198,10 @@ struct Upload {
 }
 
 impl Writer {
-    fn new(archive: Archive, there: Parts) -> Writer {
+    fn new(archive: Archive, stored_parts: Parts) -> Writer {
         Writer {
             archive,
-            there: Arc::new(there),
+            stored_parts: Arc::new(stored_parts),
             uploads: JoinSet::new(),
             parts: Vec::new(),
             parts_written: 0,
@@ -234,7 +235,7 @@ impl Writer {
         if cut::ends(self.content.len(), &row.key, row_bytes) { self.cut().await } else { Ok(()) }
     }
 
-    /// Ends the present part and starts its upload.
+    /// Finishes the current part and starts its upload.
     async fn cut(&mut self) -> Result<(), Error> {
         if self.content.is_empty() {
             return Ok(());
@@ -246,7 +247,7 @@ impl Writer {
         let (index, bytes) = (self.parts.len(), content.len() as u64);
         let (bucket, first_revision) = (self.bucket.clone(), self.first_revision);
         self.parts.push(Part { bucket, id: String::new(), bytes, first_revision });
-        self.uploads.spawn(upload(self.archive.clone(), self.there.clone(), index, content));
+        self.uploads.spawn(upload(self.archive.clone(), self.stored_parts.clone(), index, content));
         Ok(())
     }
 
@@ -271,21 +272,21 @@ impl Writer {
     }
 }
 
-async fn upload(archive: Archive, there: Arc<Parts>, index: usize, content: Vec<u8>) -> Result<Upload, Error> {
-    let (owner, known) = (archive.clone(), there.clone());
+async fn upload(archive: Archive, stored_parts: Arc<Parts>, index: usize, content: Vec<u8>) -> Result<Upload, Error> {
+    let (owner, known) = (archive.clone(), stored_parts.clone());
     let sealed = tokio::task::spawn_blocking(move || {
         let id = owner.seal.part_id(&content);
-        let is_there = known.whole.contains(&id);
+        let is_stored = known.whole.contains(&id);
         let path = owner.path(&Archive::part_path(&id));
-        let object = if is_there { None } else { Some(owner.seal.close(&path, &content)?) };
+        let object = if is_stored { None } else { Some(owner.seal.close(&path, &content)?) };
         Ok::<_, Error>((id, object))
     });
     let (id, object) = sealed.await??;
     let Some(object) = object else { return Ok(Upload { index, id, written: None }) };
     let bytes = object.len() as u64;
     archive.place.put(&archive.path(&Archive::part_path(&id)), object).await?;
-    if there.damaged.contains(&id) {
-        // Older backups that use this part are whole again, too.
+    if stored_parts.damaged.contains(&id) {
+        // This also repairs older backups that use this part.
         archive.place.delete(&archive.path(&format!("damaged/{id}"))).await?;
     }
     Ok(Upload { index, id, written: Some(bytes) })

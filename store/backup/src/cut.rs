@@ -1,6 +1,7 @@
-//! Where a part ends. Only the rows decide this, so the same rows give the same parts, even if rows before them were added or removed.
+//! Content-defined chunking of rows into parts. Boundaries depend only on the rows, so the same rows give the same
+//! parts even if earlier rows were added or removed.
 
-/// Smallest size of a part, so that a place is not filled with tiny objects.
+/// Smallest size of a part, so that a destination does not fill up with tiny objects.
 pub const PART_BYTES_MIN: usize = 1 << 20;
 /// Average size of a part.
 const PART_BYTES_MEAN: u64 = 4 << 20;
@@ -12,12 +13,12 @@ pub fn ends(part_bytes: usize, key: &[u8], row_bytes: usize) -> bool {
     if part_bytes < PART_BYTES_MIN {
         return false;
     }
-    // A long row ends a part as likely as several short rows with the same total length.
+    // A long row is as likely to end a part as several short rows with the same total length.
     let threshold = (u64::MAX / PART_BYTES_MEAN).saturating_mul(row_bytes as u64);
     part_bytes >= PART_BYTES_MAX || mixed(key) < threshold
 }
 
-/// FNV-1a with the last step of murmur. Without that step, consecutive keys would have similar hashes.
+/// FNV-1a with MurmurHash3's finalizer. Without the finalizer, consecutive keys would have similar hashes.
 fn mixed(key: &[u8]) -> u64 {
     let hash = key
         .iter()
@@ -49,7 +50,7 @@ mod tests {
     }
 
     #[test]
-    fn parts_keep_to_their_bounds_and_their_mean() {
+    fn part_sizes_stay_within_their_bounds_and_near_their_mean() {
         for row_bytes in [100, 3_000, 200_000] {
             let found = parts(0..300_000_000 / row_bytes as u64, row_bytes);
             let sizes: Vec<usize> = found.iter().map(|(.., bytes)| *bytes).collect();
@@ -61,7 +62,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_that_go_and_come_change_the_parts_that_they_are_in() {
+    fn added_and_removed_rows_change_only_the_parts_around_them() {
         let (row_bytes, rows) = (1_000, 0..300_000);
         let before = parts(rows.clone(), row_bytes);
         let gone = [7, 100_000, 200_000];

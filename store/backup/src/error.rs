@@ -1,4 +1,4 @@
-//! Why a backup cannot be made, found, read or deleted.
+//! Errors from creating, finding, reading or deleting a backup.
 
 use crate::changes::plan;
 use crate::{choice, place, seal};
@@ -29,67 +29,72 @@ pub enum Error {
     /// An error of the cluster.
     #[error("{0}")]
     Source(Box<dyn std::error::Error + Send + Sync>),
-    #[error("the member ended before it had sent all of its state: run it again")]
+    #[error("the member stopped before it had sent its whole state: run the command again")]
     Unfinished,
-    #[error("the manifest {path} is damaged: {source}")]
+    #[error("the manifest {path} is corrupt: {source}")]
     Manifest { path: String, source: serde_json::Error },
-    #[error("{path} has the format {found}, this version reads {known}: use a later one")]
+    #[error("{path} has format {found}, but this version reads format {known}: use a newer version")]
     Format { path: String, found: u32, known: u32 },
-    #[error("part {id} of the backup is damaged: its content is another one")]
+    #[error("part {id} of the backup is corrupt: its content is not what was stored")]
     Content { id: String },
-    #[error("{count} parts of the backup went or were damaged while it was made: run it again")]
+    #[error("{count} parts of the backup were deleted or corrupted while it was being created: run the command again")]
     Vanished { count: usize },
     #[error(
-        "{url} holds encrypted backups: give the key that they have, with --encryption-key-file or as encryptionKeySecret of the destination. What has none, or another one, belongs to another prefix; if it is here, it is restored by its name"
+        "{url} holds encrypted backups: pass their key with --encryption-key-file, or as encryptionKeySecret of \
+         the destination. Backups with no key or a different key belong under another prefix; if they are already \
+         here, restore them by name"
     )]
     NoKey { url: String },
     #[error(
-        "{url} holds backups without encryption, and a restore reads one kind alone: give the encrypted ones another prefix, also for `quoratectl backup follow`"
+        "{url} holds backups without encryption, and a restore cannot mix them with encrypted ones: use another \
+         prefix for encrypted backups, also for `quoratectl backup follow`"
     )]
     Plain { url: String },
     #[error(
-        "{url} holds revision {held} of this cluster, which is at {revision} now: its disks were set back. Give it another prefix, so that both histories can be restored"
+        "{url} holds revision {held} of this cluster, but the cluster is at revision {revision}: its data \
+         directories were rolled back. Use another prefix, so that both histories can be restored"
     )]
     SetBack { url: String, held: i64, revision: i64 },
     #[error(
-        "{url} has another change of this cluster with revision {revision} than the cluster itself: its disks were set back. Give it another prefix, so that both histories can be restored"
+        "{url} and this cluster have different changes at revision {revision}: the cluster's data directories \
+         were rolled back. Use another prefix, so that both histories can be restored"
     )]
     OtherHistory { url: String, revision: i64 },
-    #[error(
-        "{url} lacks changes that were stored there before: what follows them cannot be restored without a new backup"
-    )]
+    #[error("{url} lacks changes that were stored there before: later changes cannot be restored without a new backup")]
     Gap { url: String },
     #[error(
-        "{url} belongs to another cluster ({cluster}): give this one a prefix of its own. If the other one makes no more backups there, `quoratectl backup create --take-over={cluster}` lets this one go on in its place"
+        "{url} belongs to another cluster ({cluster}): use a separate prefix for this cluster. If the other \
+         cluster no longer backs up there, take over the destination with `quoratectl backup create \
+         --take-over={cluster}`"
     )]
     Taken { url: String, cluster: String },
     #[error("{url} holds no backups{}", hint(.keys))]
     Empty { url: String, keys: Vec<String> },
-    #[error(
-        "what is superfluous cannot be told while {name} cannot be read ({source}): verify it, then remove it by hand"
-    )]
+    #[error("cannot prune: backup {name} is unreadable ({source}). Verify it, then delete it manually")]
     Unreadable { name: String, source: Box<Error> },
-    #[error("the work was given up: {0}")]
+    #[error("a background task was aborted: {0}")]
     Task(#[from] tokio::task::JoinError),
 }
 
 fn hint(keys: &[String]) -> String {
     match keys {
-        [] => ": make one with `quoratectl backup create`".to_owned(),
+        [] => ": create one with `quoratectl backup create`".to_owned(),
         keys => format!(
-            " with this encryption, only with these keys (give one with --encryption-key-file, or as encryptionKeySecret of the destination): {}",
+            " with this encryption, only with these keys (pass one with --encryption-key-file, or as \
+             encryptionKeySecret of the destination): {}",
             keys.join(", ")
         ),
     }
 }
 
 impl Error {
-    /// Whether a rule of the bucket has moved the object to a storage class from which it first has to be brought back.
+    /// Whether a lifecycle rule has moved the object to a cold storage class, from which it must be retrieved before it
+    /// can be read.
     pub fn is_cold(&self) -> bool {
         matches!(self, Error::Place(place::Error::Failed { answer, .. }) if answer.is_cold())
     }
 
-    /// Whether this user may not write in the place.
+    /// Whether the destination denies writes to this user.
     pub fn is_read_only(&self) -> bool {
         match self {
             Error::Place(place::Error::Refused { .. }) => true,
@@ -98,12 +103,12 @@ impl Error {
         }
     }
 
-    /// Whether the place has no room.
+    /// Whether the destination is out of space.
     pub fn is_full(&self) -> bool {
         matches!(self, Error::Place(place::Error::Failed { answer, .. }) if answer.is_full())
     }
 
-    /// Whether the backup itself is damaged, and not only out of reach.
+    /// Whether the backup itself is corrupt, as opposed to unreachable.
     pub fn is_damage(&self) -> bool {
         use seal::Error as Seal;
         matches!(

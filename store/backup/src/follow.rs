@@ -1,4 +1,4 @@
-//! Ships the log: collects the events of a watch of all keys, and writes them as segments.
+//! Ships the legacy log: collects the events of a watch on all keys, and writes them as segments.
 
 use std::time::Duration;
 
@@ -16,10 +16,10 @@ use crate::merged::Written;
 use crate::merger::{Inbox, Merger};
 use crate::{Error, Manifest, state};
 
-/// Pause between two attempts to write a segment. Each attempt takes as long as the place's own retries.
+/// Delay between attempts to write a segment. Each attempt includes the destination client's own retries.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-/// A change of a key. By it one sees whether a cluster still has the history that it had.
+/// A change of a key, used to check that a cluster still has the history that is in the log.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Change {
     pub key: Bytes,
@@ -35,10 +35,10 @@ impl Change {
         Some(Change { key: kv.key.clone(), revision: kv.mod_revision, kv: put })
     }
 
-    /// The last one in the log, if it goes up to this revision.
+    /// The last change at this revision, if a segment of the log ends there.
     ///
     /// # Errors
-    /// The place's.
+    /// A request to the destination failed.
     pub async fn last(archive: &Archive, revision: i64) -> Result<Option<Change>, Error> {
         let log = archive.log_beyond(revision - 1).await?;
         let Some(last) = log.iter().find(|stretch| stretch.last == revision && stretch.after < revision) else {
@@ -58,24 +58,24 @@ pub struct Shipper {
     archive: Archive,
     segment: Segment,
     /// The leases and users as of the last segment; `None` before the first one.
-    told: Option<Small>,
+    logged: Option<Small>,
     inbox: Option<Inbox>,
 }
 
 impl Shipper {
     /// Ships the changes after this revision.
     pub fn new(archive: Archive, after: i64) -> Shipper {
-        Shipper { archive, segment: Segment::after(after), told: None, inbox: None }
+        Shipper { archive, segment: Segment::after(after), logged: None, inbox: None }
     }
 
-    /// What merges the segments of this shipper, if it runs beside it. To be called before the first one is written.
+    /// Returns a merger to run concurrently with this shipper. Call it before the first segment is written.
     pub fn merger(&mut self) -> Merger {
         let (inbox, merger) = Merger::new(self.archive.clone(), self.segment.last());
         self.inbox = Some(inbox);
         merger
     }
 
-    /// The newest revision that it has received, or the one after which it began.
+    /// The newest revision received, or the revision after which the shipper started.
     pub fn last(&self) -> i64 {
         self.segment.last()
     }
@@ -84,35 +84,37 @@ impl Shipper {
         self.segment.is_empty()
     }
 
-    /// Whether these leases and users are newer than those in the log.
+    /// Whether these leases and users differ from those in the log.
     pub fn is_news(&self, small: &Small) -> bool {
-        self.told.as_ref() != Some(small)
+        self.logged.as_ref() != Some(small)
     }
 
-    /// Bytes that wait to be written.
+    /// Number of buffered bytes that are not written yet.
     pub fn bytes(&self) -> usize {
         self.segment.bytes()
     }
 
-    /// Adds events, in the order of a watch of all keys, which arrived at this time. They are late if they may have been made long before.
+    /// Adds events that arrived at this time, in watch order. `are_late` means that they may have been committed long
+    /// before.
     pub fn add(&mut self, events: Vec<Event>, at: Timestamp, are_late: bool) {
         if are_late { self.segment.add_late(events, at) } else { self.segment.add(events, at) }
     }
 
-    /// Writes the waiting events together with `small`, which was read after the last event if possible. Tries again until the place
-    /// accepts it, which delays nothing but the log. After each failed attempt `goes_on` says whether there is another one.
+    /// Writes the buffered events together with `small`, which should have been read after the last event. Retries
+    /// until the destination accepts the segment, which delays only the log. After each failure, `should_retry` decides
+    /// whether to try again.
     ///
     /// # Errors
-    /// An error that another attempt cannot solve, or with which `goes_on` has ended it.
-    pub async fn ship(&mut self, small: Small, mut goes_on: impl FnMut(&Error) -> bool) -> Result<Stretch, Error> {
-        let (told, until) = (self.told.as_ref(), Timestamp::now());
+    /// The error is not retryable, or `should_retry` returned false.
+    pub async fn ship(&mut self, small: Small, mut should_retry: impl FnMut(&Error) -> bool) -> Result<Stretch, Error> {
+        let (logged, until) = (self.logged.as_ref(), Timestamp::now());
         let next = Segment::after(self.segment.last());
-        let (stretch, content) = std::mem::replace(&mut self.segment, next).end(told, &small, until);
-        self.told = Some(small);
+        let (stretch, content) = std::mem::replace(&mut self.segment, next).end(logged, &small, until);
+        self.logged = Some(small);
         loop {
             match self.archive.put(&stretch.path(), content.clone()).await {
                 Ok(()) => break,
-                Err(error @ Error::Place(_)) if goes_on(&error) => {}
+                Err(error @ Error::Place(_)) if should_retry(&error) => {}
                 Err(error) => return Err(error),
             }
             tokio::time::sleep(RETRY_PAUSE).await;
@@ -124,10 +126,11 @@ impl Shipper {
     }
 }
 
-/// Whether the place still leads from its newest backup to a revision that was stored there. The names of the objects tell this.
+/// Checks, by object names alone, that the log is still contiguous from the newest backup to a revision that was
+/// stored.
 ///
 /// # Errors
-/// `Gap` if it does not, or an error of the place.
+/// `Gap` if it is not, or an error of the destination.
 pub async fn refuse_gap(archive: &Archive, stored: i64) -> Result<(), Error> {
     let newest = newest_backup(archive).await?;
     let reached = match newest {
@@ -137,7 +140,8 @@ pub async fn refuse_gap(archive: &Archive, stored: i64) -> Result<(), Error> {
         }
         newest => newest,
     };
-    // With another backup, the log before it may have been deleted between the two listings. The next look tells.
+    // If a new backup has appeared, the log before it may have been pruned between the two listings. The next check
+    // decides.
     if reached.is_some_and(|reached| reached >= stored) || newest_backup(archive).await? != newest {
         return Ok(());
     }
@@ -150,13 +154,13 @@ async fn newest_backup(archive: &Archive) -> Result<Option<i64>, Error> {
     Ok(backups.iter().filter_map(|found| Manifest::read_name(&found.name)).map(|(_, revision)| revision).max())
 }
 
-/// The revision up to which an archive can restore everything; `None` if it has no good backup to begin with.
+/// The revision up to which an archive can restore everything; `None` if it has no good backup to start from.
 ///
 /// # Errors
-/// The place's.
+/// A request to the destination failed.
 pub async fn reached(archive: &Archive) -> Result<Option<i64>, Error> {
     let backups = archive.fulls().await?;
-    // The newest state is that of the highest revision. What the log has before that is not needed.
+    // The newest state has the highest revision. The log before that backup is not needed.
     let newest = backups.iter().filter(|backup| !backup.is_damaged).map(|backup| backup.revision).max();
     let Some(newest) = newest else { return Ok(None) };
     // After a downgrade the legacy log needs a backup that is newer than those of the timelines, or retention would delete its start.

@@ -1,6 +1,7 @@
-//! Decides which archive belongs to a cluster. Clusters can have the same id, if they were started with the same flags or restored from the
-//! same backup. The disks of their members distinguish them, because disk ids are random. Members are replaced one by one, so an archive
-//! that knows one of the cluster's disks is the cluster's own. Any other cluster begins a new archive; whether it may is for [`crate::owner`].
+//! Finds the archive that belongs to a cluster. Clusters can have the same id if they were started with the same flags
+//! or restored from the same backup. Their members' disk ids distinguish them, because these are random. Members are
+//! replaced one at a time, so an archive that lists one of the cluster's disk ids belongs to the cluster. Any other
+//! cluster starts a new archive, if [`crate::owner`] allows it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,29 +15,29 @@ use crate::choice::CLOCKS_APART_SECONDS;
 use crate::place::Found;
 use crate::{Error, Key, Manifest, Place};
 
-/// Length of the hash that stands for a disk. The disk id itself stays among the members.
+/// Length of a hashed disk id. The disk id itself is never stored in the destination.
 const DISK_BYTES: usize = 8;
 
 fn hashed(disk: &str) -> String {
     hex::encode(&digest::digest(&digest::SHA256, disk.as_bytes()).as_ref()[..DISK_BYTES])
 }
 
-/// What stands for the disks of the cluster whose state has this beginning.
+/// The hashed disk ids in the first block of a cluster's state.
 pub(crate) fn disks_of(begin: &StateBegin) -> BTreeSet<String> {
     begin.disks.iter().map(|disk| hashed(disk)).collect()
 }
 
-/// Whether an archive with these marks has known one of these disks. The name of its folder has the first one, and stays when a rule of the bucket
-/// has deleted the marks, which are as old as the archive.
+/// Whether an archive with these markers has recorded one of these disks. The directory name contains the first disk
+/// id, and survives a lifecycle rule that deletes the markers, which are as old as the archive.
 pub(crate) fn has_known(folder: &Folder, marks: &[Found], disks: &BTreeSet<String>) -> bool {
     disks.contains(&folder.disk) || marks.iter().any(|found| disks.contains(&found.name))
 }
 
-/// The archive of the cluster that had a state with this beginning at this time. It may be a new one, which exists from [`enter`] on.
+/// The archive of the cluster that sent `begin` at this time. It may be a new archive, which [`enter`] creates.
 ///
 /// # Errors
-/// An error of the place; or there are encrypted archives and no key is given; or there is a key, and there are backups without one; or the archive
-/// has contained newer revisions than this state for some time.
+/// The destination failed; or there are encrypted archives and no key is given; or a key is given and there are
+/// unencrypted backups; or the archive has held newer revisions than this state for some time.
 pub async fn archive_of(
     place: &Arc<Place>,
     key: Option<&Key>,
@@ -63,32 +64,34 @@ pub async fn archive_of(
         }
     }
     if is_new && key.is_some() {
-        refuse_plain(place, &folders).await?;
+        reject_unencrypted(place, &folders).await?;
     }
     // With a change log, hashes show this (`changes::ship`), and a new timeline may have lower revisions.
     if begin.position.is_none() {
-        refuse_set_back(&archive, begin.revision, time).await?;
+        reject_rollback(&archive, begin.revision, time).await?;
     }
     Ok(archive)
 }
 
-/// Marks an archive as that of the cluster whose state has this beginning, before anything else is written there.
+/// Records the cluster's disk ids in an archive. Call it before writing anything else there.
 ///
 /// # Errors
-/// The place's.
+/// A request to the destination failed.
 pub async fn enter(archive: &Archive, begin: &StateBegin) -> Result<(), Error> {
     let known = archive.place.list(&archive.path("disks")).await?;
     let known: BTreeSet<String> = known.into_iter().map(|found| found.name).collect();
     for disk in disks_of(begin).difference(&known) {
         archive.place.put(&archive.path(&format!("disks/{disk}")), Vec::new()).await?;
     }
-    // Whoever writes anything else below a mount point at the moment when its volume goes does not make this folder there.
+    // Another process that writes below the mount point just as the volume is unmounted does not create this directory
+    // there.
     archive.place.expect(&archive.path("disks"));
     Ok(())
 }
 
-/// Encrypted backups begin in a place without others: a `follow` that runs without the key would go on there, and no restore reads both.
-async fn refuse_plain(place: &Place, folders: &[Folder]) -> Result<(), Error> {
+/// Encrypted backups must start in a destination without unencrypted ones: a `follow` that runs without the key would
+/// keep writing there, and no restore reads both.
+async fn reject_unencrypted(place: &Place, folders: &[Folder]) -> Result<(), Error> {
     for folder in folders.iter().filter(|folder| folder.key.is_none()) {
         if !place.list(&format!("{}/full", folder.cluster())).await?.is_empty() {
             return Err(Error::Plain { url: place.url().to_owned() });
@@ -97,17 +100,19 @@ async fn refuse_plain(place: &Place, folders: &[Folder]) -> Result<(), Error> {
     Ok(())
 }
 
-/// Notes a further disk of an archive's cluster, so that it is known by that when all others are replaced.
+/// Records another disk id of the archive's cluster, so that the cluster is still recognized after all other disks are
+/// replaced.
 ///
 /// # Errors
-/// The place's.
+/// A request to the destination failed.
 pub async fn note_disk(archive: &Archive, disk: &str) -> Result<(), Error> {
     Ok(archive.place.put(&archive.path(&format!("disks/{}", hashed(disk))), Vec::new()).await?)
 }
 
-/// At this time a cluster cannot have been behind its own older backups, unless its disks were replaced by older copies. What was shipped since then
-/// says nothing: a slow place may have taken minutes to get here.
-async fn refuse_set_back(archive: &Archive, revision: i64, time: Timestamp) -> Result<(), Error> {
+/// Detects a rollback: at `time`, a cluster cannot have been behind its own older backups unless its data directories
+/// were replaced by older copies. Objects shipped since then are ignored, because a slow destination may have delayed
+/// this check by minutes.
+async fn reject_rollback(archive: &Archive, revision: i64, time: Timestamp) -> Result<(), Error> {
     let until = time.as_second() - CLOCKS_APART_SECONDS;
     let backups = archive.place.list(&archive.path("full")).await?;
     let backups = backups.iter().filter_map(|found| Manifest::read_name(&found.name));

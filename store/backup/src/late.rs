@@ -1,5 +1,6 @@
-//! Changes that were received late: nobody had listened for a while, or the place had taken nothing. The log has the time when they came. Which of
-//! them were made by a moment before that is not known, so no restore goes to such a moment.
+//! Time gaps in the legacy log. Changes are received late if no process was watching for a while, or the destination
+//! was not accepting writes. The log records only when they arrived, so it is unknown which of them were committed by
+//! an earlier time, and a restore to such a time is rejected.
 
 use jiff::Timestamp;
 
@@ -18,17 +19,17 @@ struct Change {
     is_late: bool,
 }
 
-/// All changes up to this revision are known, and nothing later was made by this time.
+/// All changes up to this revision are known, and no later change was committed by this time.
 #[derive(Debug, Clone, Copy)]
 struct Known {
     revision: i64,
     time: Timestamp,
 }
 
-/// The last revision that a restore of this contains.
+/// The last revision that the chosen restore contains.
 ///
 /// # Errors
-/// The place's, or it is not known what there was at the wanted time.
+/// A request to the destination failed, or the state at the target time is unknown.
 pub async fn reached(archive: &Archive, manifest: &Manifest, chosen: &Chosen) -> Result<i64, Error> {
     let wanted = match chosen.end {
         End::Whole => return Ok(chosen.log.last().map_or(manifest.revision, |last| last.last)),
@@ -36,34 +37,34 @@ pub async fn reached(archive: &Archive, manifest: &Manifest, chosen: &Chosen) ->
         End::Time(time) => time,
     };
     let (before, beyond): (Vec<Stretch>, Vec<Stretch>) = chosen.log.iter().partition(|stretch| stretch.until <= wanted);
-    let heard = chosen.small.iter().chain(&before).map(|stretch| stretch.until).filter(|until| *until <= wanted);
+    let received = chosen.small.iter().chain(&before).map(|stretch| stretch.until).filter(|until| *until <= wanted);
     let known = Known {
         revision: before.last().map_or(manifest.revision, |last| last.last),
-        time: heard.fold(manifest.time, Timestamp::max),
+        time: received.fold(manifest.time, Timestamp::max),
     };
-    // These are few: those that overlap at that time.
+    // There are few of these: only the segments that overlap at that time.
     let mut segments = Vec::with_capacity(beyond.len());
     for stretch in &beyond {
         segments.push(state::segment(archive, stretch).await?);
     }
-    Ok(judge(segments, known, wanted)?)
+    Ok(revision_at(segments, known, wanted)?)
 }
 
-/// The last revision at the wanted time, which is in these segments.
-fn judge(segments: Vec<Contents>, mut known: Known, wanted: Timestamp) -> Result<i64, choice::Error> {
+/// The last revision at the target time, which lies within these segments.
+fn revision_at(segments: Vec<Contents>, mut known: Known, wanted: Timestamp) -> Result<i64, choice::Error> {
     let inputs = segments.iter().flatten().map(|(stretch, _)| stretch.until);
     known.time = inputs.filter(|until| *until <= wanted).fold(known.time, Timestamp::max);
     let segments: Vec<Vec<Change>> = segments.into_iter().map(changes).collect();
     for changes in &segments {
         let before = known.revision;
         let news = changes.iter().filter(|change| change.revision > before);
-        // A restore takes none without those before it, whatever the clock said.
+        // A restore never includes a change without its predecessors, regardless of timestamps.
         for change in news.take_while(|change| change.time <= wanted) {
             known = Known { revision: change.revision, time: known.time.max(change.time) };
         }
     }
     let next = segments.iter().filter_map(|changes| changes.iter().find(|change| change.revision > known.revision));
-    // Another process may have heard of the same change in time.
+    // Another process may have received the same change on time.
     match next.min_by_key(|change| (change.revision, change.is_late)) {
         Some(next) if next.is_late && wanted > known.time => {
             Err(choice::Error::Late { time: wanted, before: known.time, after: next.time })
@@ -95,7 +96,7 @@ mod tests {
         Timestamp::from_second(second).unwrap()
     }
 
-    /// A segment with changes of these revisions, each received in a second, late or not.
+    /// A segment with the given changes: revision, arrival time in seconds, and whether it was late.
     fn segment(after: i64, changes: &[(i64, i64, bool)]) -> Contents {
         let mut segment = Segment::after(after);
         for &(revision, second, is_late) in changes {
@@ -107,31 +108,34 @@ mod tests {
         vec![(stretch, read(content).unwrap())]
     }
 
-    /// As if all up to revision 10 had been known in second 100.
-    fn judged(segments: &[Contents], second: i64) -> Result<i64, choice::Error> {
-        judge(segments.to_vec(), Known { revision: 10, time: at(100) }, at(second))
+    /// Assumes that all changes up to revision 10 were known at second 100.
+    fn restorable_at(segments: &[Contents], second: i64) -> Result<i64, choice::Error> {
+        revision_at(segments.to_vec(), Known { revision: 10, time: at(100) }, at(second))
     }
 
     #[test]
-    fn a_moment_is_refused_while_nobody_listened_unless_nothing_was_changed_meanwhile() {
+    fn a_time_without_a_watcher_is_rejected_unless_nothing_changed() {
         let log = [segment(10, &[(11, 110, false), (12, 200, true), (13, 200, true), (14, 210, false)])];
-        assert_eq!(judged(&log, 105), Ok(10));
-        assert_eq!(judged(&log, 110), Ok(11));
+        assert_eq!(restorable_at(&log, 105), Ok(10));
+        assert_eq!(restorable_at(&log, 110), Ok(11));
         let (before, after) = (at(110), at(200));
         for second in [111, 199] {
-            assert_eq!(judged(&log, second), Err(choice::Error::Late { time: at(second), before, after }));
+            assert_eq!(restorable_at(&log, second), Err(choice::Error::Late { time: at(second), before, after }));
         }
-        // Both times that the error gives can be restored.
-        assert_eq!(judged(&log, 200), Ok(13));
-        assert_eq!(judged(&log, 209), Ok(13));
+        // Both times in the error can be restored.
+        assert_eq!(restorable_at(&log, 200), Ok(13));
+        assert_eq!(restorable_at(&log, 209), Ok(13));
     }
 
     #[test]
-    fn a_moment_is_known_if_another_process_listened() {
+    fn a_time_is_restorable_if_another_process_was_watching() {
         let late = segment(10, &[(11, 200, true), (12, 200, true)]);
         let in_time = segment(10, &[(11, 110, false), (12, 150, false)]);
         for log in [[late.clone(), in_time.clone()], [in_time, late]] {
-            assert_eq!([judged(&log, 105), judged(&log, 120), judged(&log, 160)], [Ok(10), Ok(11), Ok(12)]);
+            assert_eq!(
+                [restorable_at(&log, 105), restorable_at(&log, 120), restorable_at(&log, 160)],
+                [Ok(10), Ok(11), Ok(12)]
+            );
         }
     }
 }

@@ -1,9 +1,10 @@
-//! Backups in a bucket or a folder.
+//! Backups in an object storage bucket or a directory.
 //!
-//! A backup is the state of a cluster at one revision, in the rows of etcd's database. It is cut into **parts**, which are named by their
-//! content. So what has not changed since an earlier backup is already stored, and is not written again. A **manifest** lists the parts. It
-//! is written last, so a backup without a manifest does not exist. Between two backups there is the **log**: every change since, in
-//! segments. [`changes`] has that log, its timelines, and the restore to any point of it.
+//! A backup is the state of a cluster at one revision, as rows of etcd's database. It is split into **parts**, which
+//! are named by a hash of their content, so data that has not changed since an earlier backup is not written again. A
+//! **manifest** lists the parts. It is written last, so a backup without a manifest does not exist. The **log** holds
+//! every change between two backups, in segments. [`changes`] implements that log, its timelines, and point-in-time
+//! recovery.
 //!
 //! Backups: [`cut`] (where parts end), [`manifest`], [`create`], [`retention`] (what may be deleted), [`prune`] and [`bump`] (how far a
 //! restore raises revisions). Storage: [`place`] (a bucket or a directory), [`seal`] (compression, checksums, encryption), [`archive`] (the

@@ -1,8 +1,8 @@
-//! The log between backups: every change of keys, in segments whose names contain their first and last revision.
+//! The format of the legacy log: every key change between backups, in segments named by their first and last revision.
 //!
-//! A segment is a sequence of blocks, each after its length. It contains rows of the bucket `key` as in etcd's database. Before them there
-//! is the time by which they had been written, and at the end the changes of the small buckets. In these, a row without a value was
-//! deleted, and a row without a key means that all earlier rows are deleted.
+//! A segment is a sequence of length-prefixed blocks. It contains rows of the bucket `key` as in etcd's database,
+//! preceded by the time by which they had been written. The changes of the small buckets come last. There, a row
+//! without a value is a deletion, and a row without a key deletes all earlier rows.
 
 use std::collections::BTreeMap;
 
@@ -19,23 +19,23 @@ use crate::manifest::main_revision;
 pub const KEYS: &str = "key";
 /// The block of a segment with the time by which the following rows had been written, in milliseconds.
 const TIME: &str = "time";
-/// An empty block before changes that were received late ([`crate::late`]). Versions before pass over it.
+/// An empty block before changes that were received late ([`crate::late`]). Earlier versions skip it.
 pub(crate) const LATE: &str = "late";
 const LEASES: &str = "lease";
-/// The bucket that says whether authentication is on, with the revision of users and roles.
+/// The bucket that records whether authentication is enabled, and the revision of users and roles.
 const AUTH: &str = "auth";
 /// The buckets that a restore needs besides the keys. They are far smaller.
 pub const SMALL: [&str; 4] = [AUTH, "authRoles", "authUsers", LEASES];
-/// More revisions than any segment has: one ends at 4 MiB, its rows have 28 bytes at least, and a message of a watch brings at most a thousand
-/// revisions more. Merged ones ([`crate::merged`]) keep to it, too.
+/// Upper bound on the revisions in a segment: a segment ends at 4 MiB, a row has at least 28 bytes, and a watch
+/// response adds at most a thousand more revisions. Merged segments ([`crate::merged`]) also respect it.
 pub(crate) const SEGMENT_REVISIONS_MAX: i64 = 1 << 18;
-/// Smallest distance between two times in a segment. A restore cannot distinguish closer moments.
+/// Minimum interval between two timestamps in a segment. This is the time resolution of a restore.
 const TIMES_APART_MS: i64 = 100;
 
 /// Blocks of a segment, each with the time by which it had been written.
 pub type Blocks = Vec<(Timestamp, StateRows)>;
 
-/// Whether a block of this bucket says something of users or roles.
+/// Whether a block of this bucket concerns users or roles.
 pub(crate) fn is_of_users(bucket: &str) -> bool {
     bucket != LEASES && SMALL.contains(&bucket)
 }
@@ -48,7 +48,7 @@ impl Stretch {
         format!("{after:016x}-{last:016x}-{}{small}", until.as_millisecond())
     }
 
-    /// Where an archive has its segment.
+    /// The segment's path in an archive.
     pub(crate) fn path(&self) -> String {
         format!("log/{}", self.name())
     }
@@ -84,8 +84,9 @@ impl Small {
         }
     }
 
-    /// Like `take`, for a segment that continues after the wanted moment. Keys may already belong to a lease that was granted in this
-    /// segment, and leases that ended in it may still have existed. Users stay as they were before the segment.
+    /// Like `take`, for a segment that extends past the target time. Keys may already belong to a lease that was
+    /// granted in this segment, and leases that were revoked in it may still have existed. Users stay as they were
+    /// before the segment.
     pub fn take_beyond(&mut self, mut rows: StateRows) {
         rows.rows.retain(|row| !row.key.is_empty() && !row.value.is_empty());
         if rows.bucket == LEASES {
@@ -138,13 +139,13 @@ pub struct Segment {
     /// The number of changes of revision `last` in it.
     subs: u64,
     content: BytesMut,
-    told: Option<Timestamp>,
+    stamp: Option<Timestamp>,
 }
 
 impl Segment {
     /// A segment for the changes after this revision.
     pub fn after(revision: i64) -> Segment {
-        Segment { after: revision, last: revision, subs: 0, content: BytesMut::new(), told: None }
+        Segment { after: revision, last: revision, subs: 0, content: BytesMut::new(), stamp: None }
     }
 
     pub fn is_empty(&self) -> bool {
@@ -155,7 +156,7 @@ impl Segment {
         self.content.len()
     }
 
-    /// The newest revision in it, or the one after which it begins.
+    /// The newest revision in the segment, or the revision after which it starts.
     pub fn last(&self) -> i64 {
         self.last
     }
@@ -167,15 +168,15 @@ impl Segment {
 
     /// Adds events in the order of a watch of all keys; `now` is the time when they arrived.
     pub fn add(&mut self, events: Vec<Event>, now: Timestamp) {
-        self.add_heard(events, now, false);
+        self.add_received(events, now, false);
     }
 
-    /// The same for changes that may have been made long before they arrived.
+    /// Like `add`, for changes that may have been committed long before they arrived.
     pub fn add_late(&mut self, events: Vec<Event>, now: Timestamp) {
-        self.add_heard(events, now, true);
+        self.add_received(events, now, true);
     }
 
-    fn add_heard(&mut self, events: Vec<Event>, now: Timestamp, is_late: bool) {
+    fn add_received(&mut self, events: Vec<Event>, now: Timestamp, is_late: bool) {
         let mut rows = Vec::with_capacity(events.len());
         for event in events {
             let is_delete = event.r#type() == EventType::Delete;
@@ -200,11 +201,11 @@ impl Segment {
         if rows.is_empty() {
             return;
         }
-        let is_told = |told: Timestamp| now.as_millisecond() - told.as_millisecond() < TIMES_APART_MS;
-        if !self.told.is_some_and(is_told) {
+        let is_recent = |stamp: Timestamp| now.as_millisecond() - stamp.as_millisecond() < TIMES_APART_MS;
+        if !self.stamp.is_some_and(is_recent) {
             let time = StateRow { key: Bytes::new(), value: now.as_millisecond().to_be_bytes().to_vec().into() };
             self.push(TIME, vec![time]);
-            self.told = Some(now);
+            self.stamp = Some(now);
         }
         if is_late {
             self.push(LATE, Vec::new());
@@ -212,15 +213,16 @@ impl Segment {
         self.push(KEYS, rows);
     }
 
-    /// Ends it with the changes of the small buckets; `before` is their state in the log so far, if there is one.
+    /// Finishes the segment with the changes of the small buckets; `before` is their last logged state, if there is
+    /// one.
     pub fn end(mut self, before: Option<&Small>, now: &Small, until: Timestamp) -> (Stretch, Vec<u8>) {
         let changes = now.changes(before);
         let has_small = !changes.is_empty();
         for StateRows { bucket, rows } in changes {
             self.push(&bucket, rows);
         }
-        // The clock may have been set back.
-        let until = self.told.map_or(until, |told| told.max(until));
+        // The clock may have jumped backwards.
+        let until = self.stamp.map_or(until, |stamp| stamp.max(until));
         (Stretch { after: self.after, last: self.last, until, has_small }, self.content.into())
     }
 }
@@ -232,8 +234,8 @@ pub fn read(content: impl Into<Bytes>) -> Option<Blocks> {
     while !content.is_empty() {
         let block = StateRows::decode_length_delimited(&mut content).ok()?;
         if block.bucket == TIME {
-            let told = block.rows.first().and_then(|row| row.value.first_chunk().copied())?;
-            time = Timestamp::from_millisecond(i64::from_be_bytes(told)).ok()?;
+            let stamp = block.rows.first().and_then(|row| row.value.first_chunk().copied())?;
+            time = Timestamp::from_millisecond(i64::from_be_bytes(stamp)).ok()?;
         } else {
             blocks.push((time, block));
         }
@@ -259,13 +261,13 @@ mod tests {
         Event { r#type: i32::from(is_delete), kv: Some(kv), prev_kv: None }
     }
 
-    fn told(bucket: &str, rows: &[(&'static str, &'static str)]) -> StateRows {
+    fn bucket_rows(bucket: &str, rows: &[(&'static str, &'static str)]) -> StateRows {
         let rows = rows.iter().map(|(key, value)| StateRow { key: Bytes::from(*key), value: Bytes::from(*value) });
         StateRows { bucket: bucket.to_owned(), rows: rows.collect() }
     }
 
     fn leases(rows: &[(&'static str, &'static str)]) -> StateRows {
-        told(LEASES, rows)
+        bucket_rows(LEASES, rows)
     }
 
     #[test]
@@ -291,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn no_change_is_newer_than_its_segment_when_the_clock_is_set_back() {
+    fn no_change_is_newer_than_its_segment_when_the_clock_jumps_backwards() {
         let mut segment = Segment::after(5);
         segment.add(vec![event("a", 6, false)], at(2_000));
         let (stretch, content) = segment.end(None, &Small::default(), at(1_000));
@@ -299,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn a_segment_that_format_1_has_stored_is_read() {
+    fn a_segment_stored_in_format_1_is_readable() {
         let stored = "120a0474696d65120a120800000000000003e8210a036b6579121a0a1100000000000000075f000000000000000012050a016b1807110a\
              056c65617365120012060a0131120161";
         let blocks = read(hex::decode(stored).unwrap()).unwrap();
@@ -310,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_says_what_a_segment_leads_from_and_to() {
+    fn a_segment_name_round_trips_its_range() {
         for has_small in [true, false] {
             let stretch = Stretch { after: 255, last: 4_096, until: at(1_766_529_000_123), has_small };
             assert_eq!(Stretch::parse(&stretch.name()), Some(stretch));
@@ -319,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_of_leases_lead_from_one_moment_to_the_next() {
+    fn lease_changes_transform_one_state_into_the_next() {
         let mut before = Small::default();
         before.take(leases(&[("1", "a"), ("2", "b")]));
         let mut now = Small::default();
@@ -337,11 +339,11 @@ mod tests {
     }
 
     #[test]
-    fn users_are_those_of_the_log_whatever_a_backup_had_in_between() {
+    fn users_come_from_the_log_even_if_a_backup_in_between_had_others() {
         let small = |revision, enabled, user| {
             let mut small = Small::default();
-            small.take(told(AUTH, &[("authRevision", revision), ("authEnabled", enabled)]));
-            small.take(told("authUsers", &[(user, "x")]));
+            small.take(bucket_rows(AUTH, &[("authRevision", revision), ("authEnabled", enabled)]));
+            small.take(bucket_rows("authUsers", &[(user, "x")]));
             small
         };
         // As if authentication had been off for a while, with a user who was deleted again.

@@ -1,4 +1,4 @@
-//! The manifest of a backup: what it consists of.
+//! The manifest of a backup, which lists its parts and describes its state.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use crate::changes::timeline::Anchor;
 /// The format of manifests, and of rows in parts.
 pub const FORMAT: u32 = 1;
 
-/// What a backup consists of.
+/// The metadata of a backup and the list of its parts.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Manifest {
     pub format: u32,
@@ -86,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_manifest_reads_as_it_was_written_and_names_itself() {
+    fn a_manifest_round_trips_and_determines_the_backup_name() {
         let part =
             |bucket: &str, first_revision| Part { bucket: bucket.into(), id: "00ff".into(), bytes: 9, first_revision };
         let manifest = Manifest {

@@ -1,12 +1,14 @@
-//! Merged segments of the log. A small segment is written every few seconds, so that little is lost with all disks; but each one costs a
-//! restore a request. So those of ten minutes become one, and are deleted later ([`crate::merger`]).
+//! Merged segments of the legacy log. A small segment is written every few seconds to keep the RPO low, but each one
+//! costs a restore a request. So the segments of ten minutes are merged into one, and are deleted later
+//! ([`crate::merger`]).
 //!
-//! A merged segment is a segment like any other, with a name like any other. Its first block names its inputs, whose contents follow
-//! unchanged. Versions before pass over that block and read one large segment. This one finds each input in it, so it restores any moment as
-//! exactly as from the inputs, also if it has listed the log before they were deleted. Versions before need another attempt then.
+//! A merged segment has the format and name of an ordinary segment. Its first block names its inputs, whose contents
+//! follow unchanged. Earlier versions skip that block and read one large segment. This version finds each input in it,
+//! so it restores any time as exactly as from the inputs, even if it listed the log before they were deleted. Earlier
+//! versions need a retry in that case.
 //!
-//! Invariant: only the last input changes users or roles. Versions before restore them as they were before the segment in which the wanted
-//! moment is.
+//! Invariant: only the last input changes users or roles. Earlier versions restore them as they were before the segment
+//! that contains the target time.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,20 +23,21 @@ use crate::log::{self, Blocks, SEGMENT_REVISIONS_MAX};
 
 /// The block with the names of the inputs, each with the length of its content.
 const INPUTS: &str = "inputs";
-/// Time from the first input to the last one. After a backup every six hours, a restore reads 36 merged segments at most, and the small ones
-/// of the last ten minutes.
+/// Time from the first input to the last one. With a backup every six hours, a restore reads at most 36 merged
+/// segments, and the small segments of the last ten minutes.
 const SPAN_SECONDS: i64 = 600;
-/// Fewer inputs are not worth an object of their own.
+/// Fewer inputs are not worth another object.
 const INPUTS_MIN: usize = 4;
-/// Bounds the first block of a merged segment, where only leases change for a long time.
+/// Bounds the first block of a merged segment when only leases change for a long time.
 const INPUTS_MAX: usize = 1_000;
-/// A longer segment is no small one, and stays as it is.
+/// Larger segments are not merged.
 pub(crate) const INPUT_BYTES_MAX: usize = 2 << 20;
-/// About the size of the parts of a backup, because a restore reads as many at the same time.
+/// About the size of a part of a backup, because a restore reads the same number of both concurrently.
 const MERGED_BYTES_MAX: usize = 8 << 20;
-/// Objects that are read back after a restart have no more bytes than this.
+/// Limit on the total size of the objects that are read back after a restart.
 const READ_BACK_BYTES_MAX: u64 = 8 << 20;
-/// How long inputs stay after they were merged, because somebody may have listed them before. This is far longer than most restores take.
+/// How long inputs are kept after a merge, for restores that have already listed them. This is far longer than most
+/// restores take.
 const INPUTS_KEPT_SECONDS: i64 = 3_600;
 
 /// A segment of the log.
@@ -48,16 +51,16 @@ pub struct Written {
 #[derive(Debug, Clone, Copy)]
 pub struct Listed {
     pub stretch: Stretch,
-    /// By the place's clock.
+    /// By the destination's clock.
     pub modified: Timestamp,
     /// Size of the object.
     pub bytes: u64,
 }
 
-/// What stands in a segment: its inputs if it is a merged one, else the segment itself.
+/// The contents of a segment: its inputs if it is merged, otherwise the segment itself.
 pub type Contents = Vec<(Stretch, Blocks)>;
 
-/// Segments that will be merged. Each one begins where the one before ends.
+/// Contiguous segments that will be merged.
 #[derive(Debug, Default)]
 pub struct Span {
     inputs: Vec<Written>,
@@ -65,32 +68,32 @@ pub struct Span {
 }
 
 impl Span {
-    /// Adds a segment. Returns a merged one if that ends the span, with this segment or before it.
+    /// Adds a segment. Returns a merged segment if the span ends with this segment or just before it.
     pub fn add(&mut self, input: Written) -> Option<Written> {
         let blocks = log::read(input.content.clone()).filter(|blocks| {
             let is_merged = blocks.first().is_some_and(|(_, rows)| rows.bucket == INPUTS);
             !is_merged && input.content.len() <= INPUT_BYTES_MAX
         });
         let Some(blocks) = blocks else { return self.end() };
-        let before = if self.goes_on_with(&input) { None } else { self.end() };
+        let before = if self.is_continued_by(&input) { None } else { self.end() };
         if self.inputs.is_empty() && !changes_keys(&input.stretch) {
             return before;
         }
         self.bytes += input.content.len();
         self.inputs.push(input);
         if blocks.iter().any(|(_, rows)| log::is_of_users(&rows.bucket)) {
-            // If another span has just ended, this segment is alone, and alone it is not merged.
+            // If another span has just ended, this one has a single segment, which is not merged.
             return before.or(self.end());
         }
         before
     }
 
-    fn goes_on_with(&self, next: &Written) -> bool {
+    fn is_continued_by(&self, next: &Written) -> bool {
         let (Some(first), Some(last)) = (self.inputs.first(), self.inputs.last()) else { return true };
         let (first, last, next, bytes) = (first.stretch, last.stretch, next.stretch, next.content.len());
         let seconds = last.until.as_second() - first.until.as_second();
         let is_long = seconds >= SPAN_SECONDS && self.inputs.len() >= INPUTS_MIN;
-        // After a clock was set back, the order of times is not that of the changes.
+        // After a clock has jumped backwards, timestamps are not in the order of the changes.
         !(is_long && changes_keys(&next))
             && last.last == next.after
             && last.until <= next.until
@@ -112,8 +115,8 @@ impl Span {
     }
 }
 
-/// Whether a segment changes more than leases and users. Each span begins with one that does, so that the name of the merged one shows what it
-/// is made of: where no key changes, revisions do not go on.
+/// Whether a segment changes keys, and not only leases and users. Each span starts with such a segment, so that the
+/// merged segment's name identifies its inputs: the revision advances only when a key changes.
 fn changes_keys(stretch: &Stretch) -> bool {
     stretch.last > stretch.after
 }
@@ -155,7 +158,8 @@ fn inputs(stretch: Stretch, content: Bytes) -> Option<Vec<Written>> {
     rest.is_empty().then_some(inputs)
 }
 
-/// Whether a segment may be an input of another one, by their names. What ends where the other one begins was written before.
+/// Whether a segment may be an input of another one, judging by their names. A segment that ends where `merged` starts
+/// was written before it.
 pub fn covers(merged: &Stretch, input: &Stretch) -> bool {
     merged != input
         && merged.after <= input.after
@@ -164,14 +168,15 @@ pub fn covers(merged: &Stretch, input: &Stretch) -> bool {
         && input.until <= merged.until
 }
 
-/// Merged segments, each with the inputs that are still there.
+/// Merged segments, each with its remaining inputs.
 pub type Covered = BTreeMap<Stretch, Vec<Stretch>>;
 
-/// Tells merged segments by their names: each one ends exactly as its last input, which is deleted last. If two processes ship the log at the
-/// same time, some of these inputs may be segments of the other one.
+/// Identifies merged segments by their names: each one ends exactly where its last input ends, and that input is
+/// deleted last. If two processes ship the log concurrently, some of the apparent inputs may be segments of the other
+/// process.
 fn covered(mut log: Vec<Stretch>) -> Covered {
     log.sort_by_key(|stretch| (stretch.after, Reverse((stretch.last, stretch.until))));
-    // Those that may cover the next ones. There are few at any time: those that overlap.
+    // The segments that may cover later ones. Only overlapping ones accumulate, so there are few.
     let mut open: Vec<Stretch> = Vec::new();
     let mut covered = Covered::new();
     for stretch in log {
@@ -192,15 +197,15 @@ pub fn is_last_input(merged: &Stretch, input: &Stretch) -> bool {
     (input.last, input.until) == (merged.last, merged.until)
 }
 
-/// The segments that a restore needs: without inputs, which stand in merged ones, too. What another process has shipped at the same time stays,
-/// because that may have heard of the changes earlier.
+/// The segments that a restore needs, omitting inputs that a merged segment contains. Segments that another process
+/// shipped concurrently are kept, because that process may have received the changes earlier.
 pub fn needed(mut log: Vec<Stretch>) -> Vec<Stretch> {
     let (covered, mut inputs) = (covered(log.clone()), BTreeSet::new());
     for (merged, candidates) in &covered {
         let mut candidates: Vec<Stretch> =
             candidates.iter().copied().filter(|candidate| !covered.contains_key(candidate)).collect();
         candidates.sort_by_key(|candidate| Reverse((candidate.until, candidate.last, candidate.after)));
-        // From the last input back, each one ends where the next one begins.
+        // Walk back from the last input: each input ends where the next one starts.
         let mut begin = merged.last;
         for input in candidates {
             if input.last == begin {
@@ -213,8 +218,8 @@ pub fn needed(mut log: Vec<Stretch>) -> Vec<Stretch> {
     log
 }
 
-/// The merged segments whose inputs may go by now, each with those that are still there. Then comes the revision after which the first of the
-/// other merged ones begins.
+/// Returns the merged segments whose inputs may be deleted by `now`, each with its remaining inputs; and the revision
+/// after which the first of the other merged segments starts.
 pub fn due(log: &[Listed], now: Timestamp) -> (Covered, Option<i64>) {
     let is_young =
         |listed: &&Listed| now.as_second().saturating_sub(listed.modified.as_second()) <= INPUTS_KEPT_SECONDS;
@@ -224,7 +229,8 @@ pub fn due(log: &[Listed], now: Timestamp) -> (Covered, Option<i64>) {
     (due, later.first_key_value().map(|(merged, _)| merged.after))
 }
 
-/// The segments up to a revision that are still to be merged, in order: those behind the last merged one, as far as they belong to one span.
+/// The segments up to a revision that still need merging, in order: those after the last merged segment that belong to
+/// one span.
 pub fn unmerged(log: &[Listed], last: i64) -> Vec<Stretch> {
     let covered = covered(log.iter().map(|listed| listed.stretch).collect());
     let inputs: BTreeSet<Stretch> = covered.values().flatten().copied().collect();

@@ -1,8 +1,8 @@
-//! Merges the log while it is shipped ([`crate::merged`]), and deletes what was merged. Shipping never waits for this, and whatever fails or is
-//! interrupted here leaves a log that restores the same, only with more objects.
+//! Merges the legacy log while it is shipped ([`crate::merged`]), and deletes the inputs. Shipping never waits for
+//! merging. A failure or an interruption here leaves a log that restores the same state from more objects.
 //!
-//! Invariant: an input is deleted an hour after the merged segment was written or later, and only if that was read back from the place and is
-//! whole.
+//! Invariant: an input is deleted no earlier than an hour after the merged segment was written, and only if that
+//! segment was read back from the destination and is intact.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -17,18 +17,19 @@ use crate::log::SEGMENT_REVISIONS_MAX;
 use crate::merged::{INPUT_BYTES_MAX, Span, Written, due, is_last_input, unmerged};
 use crate::{Error, proof, state};
 
-/// Segments that may wait to be merged, each of up to [`INPUT_BYTES_MAX`]. More of them come while a merged one is written.
+/// Capacity of the queue of segments to merge, each of up to [`INPUT_BYTES_MAX`]. More arrive while a merged segment is
+/// being written.
 const WAITING_MAX: usize = 8;
-/// Time between two deletions of inputs: each one lists some of the log.
+/// Interval between passes that delete inputs. Each pass lists part of the log.
 const SETTLE_INTERVAL: Duration = Duration::from_secs(3_600);
-/// Segments that are read back or deleted at the same time.
+/// Number of segments that are read back or deleted concurrently.
 const REQUESTS_MAX: usize = 8;
 
-/// Takes segments that were written. Nobody waits for it.
+/// Receives written segments without blocking the shipper.
 pub(crate) struct Inbox(mpsc::Sender<Written>);
 
 impl Inbox {
-    /// A segment that is too long, or comes while too many wait, stays as it is.
+    /// A segment that is too large, or arrives while the queue is full, is not merged.
     pub fn take(&self, written: Written) {
         if written.content.len() <= INPUT_BYTES_MAX {
             let _ = self.0.try_send(written);
@@ -41,9 +42,9 @@ pub struct Merger {
     archive: Archive,
     waiting: mpsc::Receiver<Written>,
     span: Span,
-    /// The shipper goes on from this revision.
+    /// The shipper resumes after this revision.
     after: i64,
-    /// Inputs that begin before this revision were deleted, or are left to [`crate::prune`].
+    /// Inputs that start before this revision were deleted, or are left to [`crate::prune`].
     settled: i64,
     settled_at: Option<Instant>,
 }
@@ -55,20 +56,20 @@ impl Merger {
         (Inbox(sender), Merger { archive, waiting, span, after, settled: after, settled_at: None })
     }
 
-    /// Runs until the shipper is gone.
+    /// Runs until the shipper is dropped.
     pub async fn run(mut self) {
-        // What cannot be read back stays as it is.
+        // Segments that cannot be read back stay unmerged.
         let _ = self.resume().await;
         while let Some(written) = self.waiting.recv().await {
             self.add(written).await;
         }
     }
 
-    /// Goes on with what a former process has left: it reads back what is not merged yet.
+    /// Resumes the work of a previous process by reading back the segments that are not merged yet.
     async fn resume(&mut self) -> Result<(), Error> {
         let log = self.archive.log_from(self.after.saturating_sub(SEGMENT_REVISIONS_MAX)).await?;
         let left = unmerged(&log, self.after);
-        // At the beginning of time all merged segments are young.
+        // With `Timestamp::MIN` as the current time, no merged segment is due.
         let (_, merged) = due(&log, Timestamp::MIN);
         self.settled = merged.into_iter().chain(left.first().map(|stretch| stretch.after)).fold(self.after, i64::min);
         let archive = self.archive.clone();
@@ -87,7 +88,9 @@ impl Merger {
     async fn add(&mut self, written: Written) {
         let Some(merged) = self.span.add(written) else { return };
         if let Err(error) = self.write(merged).await {
-            self.archive.place.tell(&format!("Small objects of the log remain for now, which does no harm: {error}"));
+            self.archive
+                .place
+                .tell(&format!("Cannot merge small log segments for now; restores are not affected: {error}"));
         }
     }
 
@@ -100,10 +103,10 @@ impl Merger {
         Ok(())
     }
 
-    /// Deletes inputs that nobody needs any more.
+    /// Deletes the inputs that are no longer needed.
     async fn settle(&mut self) -> Result<(), Error> {
         let log = self.archive.log_from(self.settled).await?;
-        // The newest segment was written just now. So this is the present on the place's clock.
+        // The newest segment was just written, so this is the current time on the destination's clock.
         let now = log.iter().map(|listed| listed.modified).max().unwrap_or(Timestamp::MIN);
         let (due, later) = due(&log, now);
         let mut deleted = Ok(());
@@ -117,7 +120,7 @@ impl Merger {
                 break;
             }
         }
-        // Some places keep objects for a time. Then another attempt would be in vain: `prune` makes one later.
+        // Some destinations enforce a retention period, so an immediate retry would fail too. `prune` retries later.
         self.settled = later.unwrap_or(self.settled);
         deleted
     }
@@ -134,11 +137,12 @@ impl Merger {
     }
 }
 
-/// Those of some segments that a merged one was made of. They are to be deleted in two steps, because the last one shows that the other one is
-/// merged. That is read back from the place: nothing may be deleted for one that is not whole.
+/// The listed segments that are inputs of `merged`, in two batches to delete in order: the last input goes last,
+/// because it identifies `merged` as a merged segment. `merged` is read back from the destination first, and nothing is
+/// returned unless it is intact.
 ///
 /// # Errors
-/// The place's, or the merged segment is damaged.
+/// A request to the destination failed, or the merged segment is corrupt.
 pub(crate) async fn superfluous(
     archive: &Archive,
     merged: &Stretch,

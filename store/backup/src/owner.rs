@@ -1,8 +1,10 @@
-//! To which cluster a place belongs: to the one that has made the newest backup there, because that is what a restore of the newest state takes.
-//! A cluster that was restored from there goes on there as soon as that one has stopped. Any other one is refused.
+//! Destination ownership. A destination belongs to the cluster that took its newest backup, because a restore of the
+//! newest state uses that backup. A cluster that was restored from the destination takes it over once the owner has
+//! stopped. Any other cluster is rejected.
 //!
-//! A restore raises the revisions far above all that the place holds, which shows where a cluster comes from. And whoever ships the log of a cluster
-//! that lives leaves a sign there again and again, also while nothing changes.
+//! A restore bumps the revision far above all revisions in the destination, which shows where a cluster came from. A
+//! process that ships the log of a live cluster writes a periodic heartbeat to the destination, even while nothing
+//! changes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,44 +21,45 @@ use crate::history::{disks_of, has_known};
 use crate::prune::token;
 use crate::{Error, Manifest, Place};
 
-/// Time between two signs that somebody ships the log of a cluster. Buckets charge for each.
-const SIGN_INTERVAL: Duration = Duration::from_secs(60);
-/// Time between two looks whether another sign or change has come, and how many there are: 80 s.
-const LOOK_INTERVAL: Duration = Duration::from_secs(2);
-const LOOKS: u32 = 40;
-/// Where an archive has the signs.
-pub(crate) const SIGNS: &str = "following";
-/// How long a process that ends tries to remove its sign.
+/// Interval between heartbeats. Buckets charge for each request.
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(60);
+/// Interval and number of polls for a new heartbeat or change: 80 s in total.
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
+const POLLS: u32 = 40;
+/// The directory of an archive that holds the heartbeats.
+pub(crate) const HEARTBEATS: &str = "following";
+/// How long an exiting process tries to remove its heartbeat.
 const REMOVING_MAX: Duration = Duration::from_secs(3);
-/// Without anything for so long nobody ships the log any more, whatever the clocks say.
+/// After this long without a heartbeat or change, no process is shipping the log, even allowing for clock skew.
 const SILENT_SECONDS: i64 = 80 + CLOCKS_APART_SECONDS;
 
-/// The sign that somebody ships the log of a cluster.
+/// The heartbeat object of a process that ships a cluster's log.
 pub struct Sign {
     archive: Archive,
     path: String,
 }
 
 impl Sign {
-    /// Nothing is written yet.
+    /// Chooses the heartbeat's name, without writing it.
     ///
     /// # Errors
-    /// There are no random numbers.
+    /// The system's random number generator failed.
     pub fn new(archive: &Archive) -> Result<Sign, Error> {
-        Ok(Sign { archive: archive.clone(), path: format!("{SIGNS}/{}", token()?) })
+        Ok(Sign { archive: archive.clone(), path: format!("{HEARTBEATS}/{}", token()?) })
     }
 
-    /// Renews it for ever. Where the place does not take it, it does not take the log either, and that is told.
+    /// Renews the heartbeat indefinitely. Failures are ignored: the destination then also rejects the log, and that is
+    /// reported.
     pub async fn renew(&self) {
         loop {
             let _ = self.archive.place.put(&self.archive.path(&self.path), Vec::new()).await;
-            sleep(SIGN_INTERVAL).await;
+            sleep(HEARTBEAT_INTERVAL).await;
         }
     }
 
-    /// Nobody ships the log any more: another cluster need not wait.
+    /// Removes the heartbeat when shipping stops, so that another cluster need not wait.
     pub async fn remove(self) {
-        // If it stays, it soon counts for nothing.
+        // If the deletion fails, the heartbeat soon expires.
         let _ = timeout(REMOVING_MAX, self.archive.place.delete(&self.archive.path(&self.path))).await;
     }
 }
@@ -64,18 +67,19 @@ impl Sign {
 /// The backups of another cluster.
 struct Other {
     archive: Archive,
-    /// Time and revision of the newest one.
+    /// Time and revision of the newest backup.
     newest: (Timestamp, i64),
 }
 
-/// Refuses a place that belongs to another cluster than the one whose state has this beginning. If it goes on in the place of a cluster that makes
-/// no more backups there, `before` is the name of that one.
+/// Fails if the destination belongs to a cluster other than the one that sent `begin`. If this cluster takes over from
+/// one that no longer backs up there, `before` is that cluster's name.
 ///
 /// # Errors
-/// `Taken`, or an error of the place.
+/// `Taken`, or an error of the destination.
 pub async fn refuse_other(place: &Arc<Place>, begin: &StateBegin, before: Option<&str>) -> Result<(), Error> {
     let disks = disks_of(begin);
-    // By the clocks of those who made the backups, which may be wrong, and by that of the place, which forgets the order when it is copied.
+    // Backups are ordered in two ways: by their creators' clocks, which may be wrong, and by the destination's
+    // modification times, which copying resets.
     let (mut own, mut own_stored) = (None, None);
     let (mut others, mut others_stored) = (Vec::new(), None);
     for folder in place.folders().await?.iter().filter_map(|name| Folder::parse(name)) {
@@ -84,7 +88,7 @@ pub async fn refuse_other(place: &Arc<Place>, begin: &StateBegin, before: Option
         let Some(newest) = backups.iter().filter_map(|found| Manifest::read_name(&found.name)).max() else { continue };
         let stored = backups.iter().map(|found| found.modified).max();
         let known = place.list(&archive.path("disks")).await?;
-        // After a recovery of its quorum a cluster has another id, and still one of its disks.
+        // After quorum recovery a cluster has a new id, but still one of its disk ids.
         if before == Some(archive.cluster()) || has_known(&folder, &known, &disks) {
             (own, own_stored) = (own.max(Some(newest)), own_stored.max(stored));
         } else {
@@ -96,7 +100,7 @@ pub async fn refuse_other(place: &Arc<Place>, begin: &StateBegin, before: Option
     let Some(last) = others.into_iter().max_by_key(|other| other.newest) else { return Ok(()) };
     let is_free = match own {
         Some(own) => own > last.newest || own_stored > others_stored,
-        None => is_raised(begin.revision, highest) && !goes_on(&last, LOOK_INTERVAL).await?,
+        None => is_raised(begin.revision, highest) && !is_shipping(&last, POLL_INTERVAL).await?,
     };
     if is_free {
         return Ok(());
@@ -104,11 +108,11 @@ pub async fn refuse_other(place: &Arc<Place>, begin: &StateBegin, before: Option
     Err(Error::Taken { url: place.url().to_owned(), cluster: last.archive.cluster().to_owned() })
 }
 
-/// Stricter than [`refuse_other`]: refuses a place that has backups of other clusters and none of the one whose state has this beginning, also if it
-/// was restored from there or is a copy of one of them.
+/// Stricter than [`refuse_other`]: fails if the destination has backups of other clusters and none of the cluster that
+/// sent `begin`, even if this cluster was restored from there or is a copy of one of them.
 ///
 /// # Errors
-/// `Taken`, or an error of the place.
+/// `Taken`, or an error of the destination.
 pub async fn refuse_taken(place: &Place, begin: &StateBegin) -> Result<(), Error> {
     let (disks, mut others) = (disks_of(begin), Vec::new());
     for name in place.folders().await? {
@@ -123,15 +127,15 @@ pub async fn refuse_taken(place: &Place, begin: &StateBegin) -> Result<(), Error
         }
         others.push((backups.iter().filter_map(|found| Manifest::read_name(&found.name)).max(), folder.cluster()));
     }
-    // As in `refuse_other`, which is asked when somebody takes the place over.
+    // Name the same owner as `refuse_other`, which checks a takeover.
     match others.into_iter().max() {
         Some((_, cluster)) => Err(Error::Taken { url: place.url().to_owned(), cluster }),
         None => Ok(()),
     }
 }
 
-/// Whether somebody still ships the log of a cluster. One that has lost its quorum has none that goes on.
-async fn goes_on(other: &Other, pause: Duration) -> Result<bool, Error> {
+/// Whether a process is still shipping a cluster's log. The log of a cluster that has lost its quorum does not advance.
+async fn is_shipping(other: &Other, pause: Duration) -> Result<bool, Error> {
     let before = shipped_until(other).await?;
     let now = Timestamp::now().as_second();
     if before.is_none_or(|before| now - before.as_second() > SILENT_SECONDS) {
@@ -139,11 +143,11 @@ async fn goes_on(other: &Other, pause: Duration) -> Result<bool, Error> {
     }
     let (place, cluster) = (&other.archive.place, other.archive.cluster());
     place.tell(&format!(
-        "Cluster {cluster} sent its changes to {} until a moment ago: waiting up to {} s to see whether it still does",
+        "Cluster {cluster} was recently shipping its changes to {}: waiting up to {} s to see whether it still does",
         place.url(),
-        (pause * LOOKS).as_secs()
+        (pause * POLLS).as_secs()
     ));
-    for _ in 0..LOOKS {
+    for _ in 0..POLLS {
         sleep(pause).await;
         if shipped_until(other).await? > before {
             return Ok(true);
@@ -152,15 +156,16 @@ async fn goes_on(other: &Other, pause: Duration) -> Result<bool, Error> {
     Ok(false)
 }
 
-/// The time of the last sign, or of the last change in the log behind the newest backup. Merging changes nothing of it.
+/// The time of the last heartbeat, or of the last change in the log after the newest backup. Merging does not affect
+/// it.
 async fn shipped_until(other: &Other) -> Result<Option<Timestamp>, Error> {
     let log = other.archive.log_beyond(other.newest.1).await?;
-    let mut signs = other.archive.place.list(&other.archive.path(SIGNS)).await?;
-    if !signs.is_empty() {
-        // While changes arrive, a head is renewed more often than a sign.
-        signs.extend(other.archive.place.list(&other.archive.path(HEADS)).await?);
+    let mut heartbeats = other.archive.place.list(&other.archive.path(HEARTBEATS)).await?;
+    if !heartbeats.is_empty() {
+        // While changes arrive, a head is renewed more often than a heartbeat.
+        heartbeats.extend(other.archive.place.list(&other.archive.path(HEADS)).await?);
     }
-    Ok(log.iter().map(|stretch| stretch.until).chain(signs.iter().map(|found| found.modified)).max())
+    Ok(log.iter().map(|stretch| stretch.until).chain(heartbeats.iter().map(|found| found.modified)).max())
 }
 
 #[cfg(test)]
@@ -177,10 +182,10 @@ mod tests {
     use crate::choice::Stretch;
     use crate::history::{archive_of, enter};
 
-    /// Above all that a cluster writes by itself.
+    /// Higher than any revision that a cluster reaches by ordinary writes.
     const RAISED: i64 = 1_000_000_000;
 
-    /// A place that is a folder.
+    /// A destination in a local directory.
     struct Local {
         folder: TempDir,
         place: Arc<Place>,
@@ -201,7 +206,8 @@ mod tests {
             File::create(file).unwrap()
         }
 
-        /// Makes a backup as far as others see one. The clock of its cluster shows this day, and that of the place this hour.
+        /// Creates an empty manifest, which other clusters see as a backup. `day` is on the cluster's clock, and `hour`
+        /// on the destination's.
         async fn back_up(&self, cluster: &StateBegin, day: u32, hour: u64) -> Archive {
             let archive = archive_of(&self.place, None, cluster, Timestamp::now()).await.unwrap();
             enter(&archive, cluster).await.unwrap();
@@ -210,7 +216,7 @@ mod tests {
             archive
         }
 
-        /// The cluster to which the place belongs, if this one is refused.
+        /// The destination's owner, if this cluster is rejected.
         async fn owner(&self, cluster: &StateBegin, before: Option<&Archive>) -> Option<String> {
             match refuse_other(&self.place, cluster, before.map(Archive::cluster)).await {
                 Ok(()) => None,
@@ -225,7 +231,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_place_goes_from_one_cluster_to_the_first_one_that_was_restored_from_there() {
+    async fn ownership_passes_to_the_first_cluster_restored_from_the_destination() {
         let place = Local::new();
         let first = cluster(1, "a", 900);
         assert_eq!(place.owner(&first, None).await, None);
@@ -244,13 +250,13 @@ mod tests {
         for (who, expected) in [(&restored, None), (&first, Some(made.cluster())), (&twin, Some(made.cluster()))] {
             assert_eq!(place.owner(who, None).await.as_deref(), expected, "{who:?}");
         }
-        // Whoever deletes the backups of a cluster frees the place.
+        // Deleting a cluster's backups frees the destination.
         fs::remove_dir_all(place.folder.path().join(made.cluster())).unwrap();
         assert_eq!(place.owner(&first, None).await, None);
     }
 
     #[tokio::test]
-    async fn a_place_is_taken_by_the_cluster_with_the_newest_backup_whatever_others_are_called() {
+    async fn the_owner_is_the_cluster_with_the_newest_backup_regardless_of_names() {
         let place = Local::new();
         place.back_up(&cluster(1, "a", 900), 1, 1).await;
         let owner = place.back_up(&cluster(2, "b", RAISED + 900), 3, 3).await;
@@ -260,21 +266,21 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_cluster_keeps_its_place_when_its_quorum_was_recovered_or_all_its_disks_were_replaced() {
+    async fn a_cluster_keeps_its_destination_after_quorum_recovery_or_replacement_of_all_disks() {
         let place = Local::new();
         let made = place.back_up(&cluster(1, "a", 900), 1, 1).await;
         assert_eq!(place.owner(&cluster(2, "a", 890), None).await, None, "it has lost the last changes");
         let replaced = cluster(1, "b", 950);
         assert_eq!(place.owner(&replaced, None).await.as_deref(), Some(made.cluster()));
-        assert_eq!(place.owner(&replaced, Some(&made)).await, None, "somebody knows it");
+        assert_eq!(place.owner(&replaced, Some(&made)).await, None, "the takeover names the owner");
         let made_since = place.back_up(&replaced, 2, 2).await;
         assert_eq!(place.owner(&replaced, None).await, None);
-        // The word does not count any more when the place has gone on to a third one.
+        // Naming the former owner has no effect once the destination has a new owner.
         assert_eq!(place.owner(&cluster(3, "c", 5), Some(&made)).await.as_deref(), Some(made_since.cluster()));
     }
 
     #[tokio::test]
-    async fn a_cluster_keeps_its_place_and_its_archive_when_a_rule_of_the_bucket_has_deleted_old_marks() {
+    async fn a_cluster_keeps_its_archive_when_a_lifecycle_rule_deletes_old_markers() {
         let place = Local::new();
         let made = place.back_up(&cluster(1, "a", 900), 1, 1).await;
         let forget = || {
@@ -292,7 +298,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn neither_a_wrong_clock_nor_a_copy_of_the_place_takes_it_from_its_cluster() {
+    async fn neither_a_wrong_clock_nor_copying_the_destination_changes_its_owner() {
         for (days, hours) in [([9, 2], [1, 2]), ([1, 2], [2, 1])] {
             let place = Local::new();
             let (lost, restored) = (cluster(1, "a", 900), cluster(2, "b", RAISED + 900));
@@ -303,7 +309,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_cluster_whose_log_goes_on_keeps_its_place() {
+    async fn a_cluster_that_still_ships_its_log_keeps_its_destination() {
         let place = Local::new();
         let (alive, restored) = (cluster(1, "a", 900), cluster(2, "b", RAISED + 900));
         let archive = place.back_up(&alive, 1, 1).await;
@@ -317,7 +323,7 @@ mod tests {
         assert_eq!(place.owner(&restored, None).await, None, "it was silent for long");
         ship(0);
         let other = Other { archive: archive.clone(), newest: (began, 900) };
-        assert!(!goes_on(&other, Duration::ZERO).await.unwrap(), "it has just stopped");
+        assert!(!is_shipping(&other, Duration::ZERO).await.unwrap(), "it has just stopped");
         let shipping = async {
             for number in 1.. {
                 ship(number);
@@ -325,7 +331,7 @@ mod tests {
             }
         };
         let is_alive = tokio::select! {
-            found = goes_on(&other, Duration::ZERO) => found.unwrap(),
+            found = is_shipping(&other, Duration::ZERO) => found.unwrap(),
             () = shipping => false,
         };
         assert!(is_alive);
@@ -338,6 +344,6 @@ mod tests {
             () = async { while shipped_until(&other).await.unwrap().is_none() {} } => {}
         }
         sign.remove().await;
-        assert_eq!(shipped_until(&other).await.unwrap(), None, "it has ended");
+        assert_eq!(shipped_until(&other).await.unwrap(), None, "the process has exited");
     }
 }

@@ -1,9 +1,10 @@
-//! A bucket or a folder, given by its URL. Errors contain the path, and what to do.
+//! A backup destination: a bucket or a directory, given by its URL. Errors name the path and a remedy.
 //!
-//! [`s3`], [`gcs`] and [`azure`] find credentials; [`cloud`] is what they share. [`transport`] sends requests and detects stalled connections,
-//! [`attempts`] retries them, and [`download`] resumes interrupted reads. [`answer`] puts the cause of a failure into one line, and [`missing`]
-//! distinguishes a missing object from a denied request. [`leftovers`] removes what killed processes have left in a folder. [`large`] writes and
-//! reads objects that do not fit into memory, with [`multipart`] for buckets. [`local`] sees when the volume of a folder is gone.
+//! [`s3`], [`gcs`] and [`azure`] find credentials; [`cloud`] holds their shared code. [`transport`] sends requests and
+//! detects stalled connections, [`attempts`] retries them, and [`download`] resumes interrupted reads. [`answer`]
+//! summarizes the cause of a failure in one line, and [`missing`] distinguishes a missing object from a denied request.
+//! [`leftovers`] removes files that killed processes left in a directory. [`large`] writes and reads objects that do
+//! not fit into memory, with [`multipart`] for buckets. [`local`] detects that a directory's volume was unmounted.
 
 mod answer;
 mod attempts;
@@ -41,35 +42,36 @@ use local::Local;
 pub use answer::Answer;
 pub use large::Upload;
 
-/// How to access a place.
+/// Settings for accessing a destination.
 #[derive(Debug, Clone)]
 pub struct Access {
     /// The environment of the process, with `AWS_ACCESS_KEY_ID` and similar variables.
     pub environment: BTreeMap<String, String>,
-    /// Whether this machine's cloud may be asked for credentials.
+    /// Whether credentials may be requested from the cloud's instance metadata service.
     pub instance_credentials: bool,
     /// How long a failed request is retried, not counting the time spent transferring data; zero disables retries.
     pub patience: Duration,
-    /// Is called with what is wrong meanwhile, and with anything else that makes the user wait.
+    /// Called with failures that are being retried, and with other reasons why the user has to wait.
     pub tell: fn(&str),
 }
 
 impl Access {
-    /// A variable of the environment. An empty one counts as absent.
+    /// An environment variable. An empty one counts as unset.
     fn variable(&self, name: &str) -> Option<String> {
         self.environment.get(name).filter(|value| !value.is_empty()).cloned()
     }
 
-    /// The URL of a server in a variable.
+    /// The server URL in an environment variable.
     ///
     /// # Errors
-    /// It is none.
+    /// The value is not an HTTP or HTTPS URL.
     fn server(&self, name: &'static str) -> Result<Option<String>, Error> {
         self.variable(name).map(|url| server(name, &url)).transpose()
     }
 }
 
-/// The URL of a server that a setting names. Paths are appended to it, and some servers mind an empty part.
+/// Validates the server URL in a setting, and trims trailing slashes: paths are appended to it, and some servers reject
+/// an empty path segment.
 fn server(setting: &'static str, url: &str) -> Result<String, Error> {
     match Url::parse(url) {
         Ok(parsed) if ["http", "https"].contains(&parsed.scheme()) => Ok(url.trim_end_matches('/').to_owned()),
@@ -80,17 +82,19 @@ fn server(setting: &'static str, url: &str) -> Result<String, Error> {
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error(
-        "{url:?} is no place for backups: give s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, az://CONTAINER/PREFIX or file:///FOLDER"
+        "{url:?} is not a valid backup destination: use s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, \
+         az://CONTAINER/PREFIX or file:///DIRECTORY"
     )]
     Url { url: String },
     #[error(
-        "the URL of a place for backups has no user, password, port, `?` or `#`: credentials come from the environment, and in a folder's name these signs are %3F and %23"
+        "a destination URL must not contain a user, password, port, `?` or `#`: credentials come from the \
+         environment, and in a directory name these characters are written as %3F and %23"
     )]
     UrlParts,
-    #[error("there is no folder {}: make it, or mount what belongs there", .folder.display())]
+    #[error("directory {} does not exist: create it, or mount its volume", .folder.display())]
     NoFolder { folder: PathBuf },
     #[error(
-        "{} was there before and is gone: mount the volume that belongs there. If somebody has deleted it, start this again",
+        "{} has disappeared: mount its volume again. If the directory was deleted, run the command again",
         .folder.display()
     )]
     Gone { folder: PathBuf },
@@ -98,23 +102,24 @@ pub enum Error {
         "no credentials for {url}: set {needed}, or give --instance-credentials where this machine's cloud has them"
     )]
     NoCredentials { url: String, needed: &'static str },
-    #[error("the key for {url} is no JSON object: give it as Google made it, without quotes around it")]
+    #[error("the key for {url} is not a JSON object: pass it as Google issued it, without surrounding quotes")]
     GoogleKey { url: String },
     #[error(
-        "the credentials for {url} are of the type {kind:?}, which is not supported: give the key of a service account, or --instance-credentials on a machine of Google's cloud"
+        "the credentials for {url} have the unsupported type {kind:?}: use a service account key, or \
+         --instance-credentials on a Google Cloud machine"
     )]
     GoogleKind { url: String, kind: String },
-    #[error("{setting} is {url:?}: give the whole URL of the server, as https://HOST:PORT")]
+    #[error("{setting} is {url:?}: set it to the server's full URL, such as https://HOST:PORT")]
     Server { setting: &'static str, url: String },
     #[error("AWS_CA_BUNDLE names {file:?}, which cannot be used: {reason}")]
     CaBundle { file: String, reason: String },
     #[error("{url} cannot be used: {source}")]
     Settings { url: String, source: Failure },
-    #[error("{url} refuses{}: {answer}\n{}", at(.path), .answer.remedy())]
+    #[error("{url} denied a request{}: {answer}\n{}", at(.path), .answer.remedy())]
     Refused { url: String, path: String, answer: Box<Answer> },
     #[error("{path} is missing in {url}")]
     Missing { url: String, path: String },
-    #[error("{url} fails{}: {answer}\n{}", at(.path), .answer.remedy())]
+    #[error("a request to {url} failed{}: {answer}\n{}", at(.path), .answer.remedy())]
     Failed { url: String, path: String, answer: Box<Answer> },
 }
 
@@ -122,7 +127,7 @@ fn at(path: &str) -> String {
     if path.is_empty() { String::new() } else { format!(" at {path}") }
 }
 
-/// A bucket or a folder.
+/// A backup destination: a bucket or a directory.
 #[derive(Debug)]
 pub struct Place {
     store: Arc<dyn ObjectStore>,
@@ -131,7 +136,7 @@ pub struct Place {
     attempts: Arc<Attempts>,
     root: Path,
     url: String,
-    /// The folder, if it is not a bucket.
+    /// The directory, if the destination is not a bucket.
     folder: Option<Local>,
     tell: fn(&str),
 }
@@ -139,9 +144,9 @@ pub struct Place {
 /// An object in a listing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Found {
-    /// The name relative to the listed folder.
+    /// The name relative to the listed directory.
     pub name: String,
-    /// By the place's clock.
+    /// By the destination's clock.
     pub modified: Timestamp,
     pub bytes: u64,
 }
@@ -150,7 +155,7 @@ impl Place {
     /// Reads the URL and the variables. No request is sent yet.
     ///
     /// # Errors
-    /// The URL is not that of a place, or there are no credentials.
+    /// The URL is not a valid destination, or there are no credentials.
     pub fn open(url: &str, access: &Access) -> Result<Place, Error> {
         // A URL that may contain a password is not repeated in the error.
         let unknown = || if url.contains('@') { Error::UrlParts } else { Error::Url { url: url.to_owned() } };
@@ -196,14 +201,14 @@ impl Place {
         self.root.parts().chain(Path::from(path).parts()).collect()
     }
 
-    /// From now on every call fails if this folder does not exist in the place, provided that this is a folder, too.
+    /// Makes every later call fail if this subdirectory does not exist. Has no effect on a bucket.
     pub(crate) fn expect(&self, below: &str) {
         if let Some(folder) = &self.folder {
             folder.expect(below);
         }
     }
 
-    /// Fails if this is a folder whose volume is gone.
+    /// Fails if the destination is a directory whose volume was unmounted.
     async fn check(&self) -> Result<(), Error> {
         match &self.folder {
             Some(folder) => folder.check().await,
@@ -211,7 +216,7 @@ impl Place {
         }
     }
 
-    /// Tells the waiting user something.
+    /// Shows a notice to the waiting user.
     pub(crate) fn tell(&self, text: &str) {
         (self.tell)(text);
     }
@@ -225,34 +230,34 @@ impl Place {
         }
     }
 
-    /// Removes incomplete objects below a folder that killed processes have left, if they are older than `kept`.
+    /// Removes incomplete objects that killed processes left below a directory, if they are older than `kept`.
     pub(crate) async fn remove_leftovers(&self, below: &str, kept: Duration) {
         let Some(folder) = self.folder.as_ref().map(|local| local.folder.join(below)) else { return };
-        // What cannot be removed does no harm, except that it uses disk space.
+        // Files that cannot be removed only waste disk space.
         let _ = tokio::task::spawn_blocking(move || leftovers::remove(&folder, kept)).await;
     }
 
-    /// Writes an object durably, as a whole or not at all.
+    /// Writes an object durably and atomically.
     ///
     /// # Errors
-    /// An error of the place, as for all other calls.
+    /// A request to the destination failed, as for all other calls.
     pub async fn put(&self, path: &str, object: Vec<u8>) -> Result<(), Error> {
         self.check().await?;
         let (location, object) = (self.path(path), PutPayload::from(object));
         let put = self.attempts.run(|| self.store.put_opts(&location, object.clone(), PutOptions::default())).await;
-        // The volume may have gone meanwhile.
+        // The volume may have been unmounted during the write.
         self.check().await?;
         put.map(|_| ()).map_err(|error| self.failed(path, error))
     }
 
     /// # Errors
-    /// `Missing`, or another error of the place.
+    /// `Missing`, or another error of the destination.
     pub async fn get(&self, path: &str) -> Result<Bytes, Error> {
         self.read(path, None).await
     }
 
     /// # Errors
-    /// It is no error if the object does not exist.
+    /// A request to the destination failed. A missing object is not an error.
     pub async fn delete(&self, path: &str) -> Result<(), Error> {
         self.check().await?;
         let delete = || {
@@ -265,22 +270,22 @@ impl Place {
         }
     }
 
-    /// All objects below a folder, in the order of their names.
+    /// All objects below a directory, sorted by name.
     ///
     /// # Errors
-    /// It is no error if the folder does not exist; then the result is empty.
+    /// A request to the destination failed. A missing directory is not an error: the result is empty.
     pub async fn list(&self, folder: &str) -> Result<Vec<Found>, Error> {
         self.listed(folder, || self.store.list(Some(&self.path(folder)))).await
     }
 
-    /// Those of [`Place::list`] whose names come after this one. Buckets need not look at the others, however many there are.
+    /// Like [`Place::list`], but only names after this one. Buckets skip the earlier names, however many there are.
     ///
     /// # Errors
     /// As [`Place::list`].
     pub(crate) async fn list_after(&self, folder: &str, name: &str) -> Result<Vec<Found>, Error> {
         let after = self.path(&format!("{folder}/{name}"));
         let mut found = self.listed(folder, || self.store.list_with_offset(Some(&self.path(folder)), &after)).await?;
-        // Not every server knows this parameter.
+        // Not every server supports this parameter.
         found.retain(|found| found.name.as_str() > name);
         Ok(found)
     }
@@ -305,10 +310,10 @@ impl Place {
         Ok(listed)
     }
 
-    /// The folders at the top.
+    /// The top-level directories.
     ///
     /// # Errors
-    /// An error of the place.
+    /// A request to the destination failed.
     pub async fn folders(&self) -> Result<Vec<String>, Error> {
         let top = Some(&self.root).filter(|root| root.parts_count() > 0);
         let listed = self.attempts.run(|| self.store.list_with_delimiter(top)).await;
@@ -330,7 +335,7 @@ mod tests {
     const KEYS: [(&str, &str); 2] = [("AWS_ACCESS_KEY_ID", "a"), ("AWS_SECRET_ACCESS_KEY", "b")];
 
     #[test]
-    fn a_cloud_is_not_asked_for_credentials_unless_that_was_chosen() {
+    fn instance_credentials_are_used_only_on_request() {
         let container = ("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI", "/x");
         for variables in [&[][..], &KEYS[..1], &KEYS[1..], &[container]] {
             let error = Place::open("s3://bucket/prefix", &access(variables)).unwrap_err();
@@ -340,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn each_cloud_says_which_variables_it_lacks() {
+    fn each_cloud_reports_its_missing_variables() {
         let account = ("AZURE_STORAGE_ACCOUNT", "account");
         let key = ("AZURE_STORAGE_ACCOUNT_KEY", "a2V5");
         for (url, variables, lacks) in [
@@ -370,12 +375,12 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_place_is_refused_by_name() {
+    fn an_invalid_destination_is_rejected_and_named_in_the_error() {
         for (url, text) in [
-            ("bucket", "\"bucket\" is no place for backups"),
-            ("http://a/b", "\"http://a/b\" is no place for backups"),
-            ("s3:///a", "\"s3:///a\" is no place for backups"),
-            ("file:///nonexistent/folder", "there is no folder /nonexistent/folder: make it"),
+            ("bucket", "\"bucket\" is not a valid backup destination"),
+            ("http://a/b", "\"http://a/b\" is not a valid backup destination"),
+            ("s3:///a", "\"s3:///a\" is not a valid backup destination"),
+            ("file:///nonexistent/folder", "directory /nonexistent/folder does not exist: create it"),
         ] {
             let error = Place::open(url, &access(&KEYS)).unwrap_err().to_string();
             assert!(error.starts_with(text), "{error}");
@@ -396,7 +401,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_folder_keeps_lists_and_deletes_objects() {
+    async fn a_directory_stores_lists_and_deletes_objects() {
         let folder = tempfile::tempdir().unwrap();
         let place = Place::open(&format!("file://{}", folder.path().display()), &access(&[])).unwrap();
         assert_eq!((place.list("a").await.unwrap(), place.folders().await.unwrap()), (vec![], vec![]));

@@ -1,4 +1,5 @@
-//! Checks the log after a backup: every segment that a restore would read must be whole, and no revision may be missing.
+//! Verifies the legacy log after a backup: every segment that a restore would read must be intact, and no revision may
+//! be missing.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +16,7 @@ use crate::manifest::main_revision;
 use crate::merged::needed;
 use crate::{Error, state};
 
-/// Segments that are read at the same time.
+/// Number of segments that are read concurrently.
 const READS_MAX: usize = 4;
 
 /// The result of checking the log after a backup.
@@ -26,14 +27,14 @@ pub struct Proof {
     /// The revision that this restores, and its time.
     pub revision: i64,
     pub time: Timestamp,
-    /// What is wrong with the log, one line each.
+    /// The faults found in the log, one line each.
     pub faults: Vec<String>,
 }
 
 /// Reads the log after a backup, up to the next backup or to its end.
 ///
 /// # Errors
-/// The place's, or there is no such backup.
+/// A request to the destination failed, or there is no such backup.
 pub async fn prove(archive: &Archive, name: &str) -> Result<Proof, Error> {
     let (backups, mut noted, mut log) = (archive.fulls().await?, archive.damaged().await?, archive.log().await?);
     let found = backups.iter().find(|backup| backup.name == name);
@@ -43,25 +44,26 @@ pub async fn prove(archive: &Archive, name: &str) -> Result<Proof, Error> {
     let is_behind =
         |stretch: &Stretch| stretch.last > backup.revision && next.is_none_or(|revision| stretch.after < revision);
     let mut faults: Vec<String> = Vec::new();
-    // What was merged from memory since is whole again.
+    // A corrupt segment does not matter if it was later merged from memory.
     let mut before = needed(log.clone());
     before.retain(|stretch| is_behind(stretch) && noted.contains(&stretch.name()));
     for stretch in before {
         match state::segment(archive, &stretch).await {
-            // Somebody has put it back.
+            // The segment has been repaired.
             Ok(_) => {
                 archive.unmark(&format!("damaged/{}", stretch.name())).await;
                 noted.remove(&stretch.name());
             }
             Err(error) if error.is_damage() => {
-                faults.push(format!("{} was found to be damaged before", stretch.path()));
+                faults.push(format!("{} was previously found to be corrupt", stretch.path()));
             }
             Err(error) => return Err(error),
         }
     }
     log.retain(|stretch| !noted.contains(&stretch.name()));
     let mut read = BTreeSet::new();
-    // Each round leaves out what was unreadable in the previous one, because other segments may cover the same revisions.
+    // Each pass omits the segments that were unreadable in the previous one, because others may cover the same
+    // revisions.
     let chosen = loop {
         let chosen = lead(backup, &needed(log.clone()), next.map_or(End::Whole, End::Revision));
         let unread: BTreeSet<Stretch> = chosen.log.iter().chain(&chosen.small).copied().collect();
@@ -89,13 +91,13 @@ pub async fn prove(archive: &Archive, name: &str) -> Result<Proof, Error> {
         }
     };
     if let Some(last) = chosen.unreached {
-        faults.push(format!("it goes on to revision {last}, but something that leads there is missing"));
+        faults.push(format!("it continues to revision {last}, but an earlier segment is missing"));
     }
     let (revision, time) = chosen.log.last().map_or((backup.revision, backup.time), |last| (last.last, last.until));
     Ok(Proof { revision: next.map_or(revision, |next| revision.min(next)), time, chosen, faults })
 }
 
-/// Says what is missing in a segment. Every revision changes a key, and the changes of a revision are numbered.
+/// Describes what is missing in a segment. Every revision changes a key, and the changes of a revision are numbered.
 pub(crate) fn gap(stretch: &Stretch, blocks: impl Iterator<Item = StateRows>) -> Option<String> {
     let (mut last, mut changes) = (stretch.after, 0);
     for row in blocks.filter(|block| block.bucket == KEYS).flat_map(|block| block.rows) {
@@ -103,7 +105,7 @@ pub(crate) fn gap(stretch: &Stretch, blocks: impl Iterator<Item = StateRows>) ->
         let change = row.key.get(9..17).and_then(|sub| sub.first_chunk().copied()).map(u64::from_be_bytes);
         let is_next = (revision == last + 1 && change == Some(0)) || (revision == last && change == Some(changes));
         if !is_next || KeyValue::decode(row.value).is_err() {
-            return Some(format!("what follows revision {last} is no change that could"));
+            return Some(format!("the change after revision {last} is missing or invalid"));
         }
         changes = if revision == last { changes + 1 } else { 1 };
         last = revision;
@@ -117,7 +119,8 @@ mod tests {
     use crate::log::{Segment, Small, read};
     use quorate_api::mvccpb::Event;
 
-    /// Says what is missing in a segment that contains these revisions, and should contain all between its first and last one.
+    /// Describes what is missing in a segment that contains `revisions`, and should contain all revisions after `after`
+    /// up to `last`.
     fn missing(after: i64, revisions: &[i64], last: i64) -> Option<String> {
         let mut segment = Segment::after(after);
         let event = |revision: &i64| {
@@ -130,11 +133,11 @@ mod tests {
     }
 
     #[test]
-    fn a_segment_without_a_revision_is_noticed() {
+    fn a_missing_revision_in_a_segment_is_detected() {
         assert_eq!(missing(5, &[6, 7, 7, 8], 8), None);
         assert_eq!(missing(5, &[], 5), None);
-        assert_eq!(missing(5, &[6, 8], 8).unwrap(), "what follows revision 6 is no change that could");
-        assert_eq!(missing(5, &[7], 7).unwrap(), "what follows revision 5 is no change that could");
+        assert_eq!(missing(5, &[6, 8], 8).unwrap(), "the change after revision 6 is missing or invalid");
+        assert_eq!(missing(5, &[7], 7).unwrap(), "the change after revision 5 is missing or invalid");
         assert_eq!(missing(5, &[6], 7).unwrap(), "it ends at revision 6");
     }
 }

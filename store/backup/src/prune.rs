@@ -1,5 +1,5 @@
-//! Deletes what is not needed any more: backups according to their [`Retention`], parts that no backup uses, the log before the first backup,
-//! and segments that were merged.
+//! Deletes objects that are no longer needed: backups according to their [`Retention`], parts that no backup uses, the
+//! log before the first backup, and segments that were merged.
 
 use std::collections::HashSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,21 +17,21 @@ use crate::changes::{merge, segment};
 use crate::choice::Stretch;
 use crate::merged::{Listed, due};
 use crate::merger::superfluous;
-use crate::owner::SIGNS;
+use crate::owner::HEARTBEATS;
 use crate::retention::{Known, Retention};
 use crate::{Error, Manifest, Verdict, place, seal};
 
-/// Longest time for deleting after the manifests were read; the rest waits for the next time. A process that makes a backup waits as long
-/// for one that was killed while it deleted.
+/// Time limit for deletions after the manifests were read; the rest waits for the next prune. A process that creates a
+/// backup waits this long for a prune that was killed.
 pub const CLEANING_MAX: Duration = Duration::from_secs(600);
-/// How long parts are kept that belong to no backup: to one that is being made, perhaps, or that was interrupted and will be continued. Those of a
-/// deleted backup go with it. Whoever relies on them while making another one notices that, and writes them again. Incomplete files may still be
-/// written to.
+/// How long parts that belong to no backup are kept: they may belong to a backup in progress, or to an interrupted one
+/// that will be resumed. The parts of a deleted backup are deleted with it; a concurrent backup that relies on them
+/// detects that, and writes them again. Incomplete files are kept as long, because they may still be written to.
 pub(crate) const UNUSED_KEPT: Duration = Duration::from_secs(24 * 3_600);
-/// Objects that are deleted at the same time.
+/// Number of objects that are deleted concurrently.
 const DELETES_MAX: usize = 8;
 
-/// What was deleted.
+/// The result of a prune.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Pruned {
     pub backups: Vec<String>,
@@ -39,10 +39,11 @@ pub struct Pruned {
     pub segments: usize,
 }
 
-/// Deletes what is not needed in an archive. After `stops` is set, it begins no further deletion.
+/// Deletes the unneeded objects in an archive. Once `stops` is set, it starts no further deletion.
 ///
 /// # Errors
-/// An error of the place, or an unreadable manifest of a backup that is kept: nobody knows which parts it needs.
+/// A request to the destination failed, or a retained backup has an unreadable manifest, so the parts that it needs are
+/// unknown.
 pub async fn prune(archive: &Archive, retention: Retention, stops: &AtomicBool) -> Result<Pruned, Error> {
     let token = token()?;
     let mark = format!("cleaning/{token}");
@@ -53,14 +54,14 @@ pub async fn prune(archive: &Archive, retention: Retention, stops: &AtomicBool) 
     cleaned
 }
 
-/// The name of a mark that no other process has.
+/// A marker name that is unique to this process.
 pub(crate) fn token() -> Result<String, Error> {
     let mut token = [0; 8];
     SystemRandom::new().fill(&mut token).map_err(|_| seal::Error::Random)?;
     Ok(hex::encode(token))
 }
 
-/// Whether whoever wrote an object has given up by now, on the place's clock.
+/// Whether an object is old enough, on the destination's clock, that its writer must have abandoned it.
 fn is_old(modified: Timestamp, now: Timestamp) -> bool {
     now.as_second().saturating_sub(modified.as_second()) > UNUSED_KEPT.as_secs().cast_signed()
 }
@@ -84,25 +85,26 @@ impl Cleaner<'_> {
         let archive = self.archive;
         archive.place.remove_leftovers(&archive.path(""), UNUSED_KEPT).await;
         let marks = archive.place.list(&archive.path("cleaning")).await?;
-        // The present time on the place's clock.
+        // The current time on the destination's clock.
         let Some(now) = marks.iter().find(|found| found.name == token).map(|found| found.modified) else {
             return Ok(Pruned::default());
         };
-        // Marks and signs of processes that were killed.
-        let signs = archive.place.list(&archive.path(SIGNS)).await?;
-        let left = marks.iter().map(|found| ("cleaning", found)).chain(signs.iter().map(|found| (SIGNS, found)));
+        // Markers and heartbeats of processes that were killed.
+        let heartbeats = archive.place.list(&archive.path(HEARTBEATS)).await?;
+        let left =
+            marks.iter().map(|found| ("cleaning", found)).chain(heartbeats.iter().map(|found| (HEARTBEATS, found)));
         let left = left.filter(|(_, found)| is_old(found.modified, now));
-        let mut given_up: Vec<String> = left.map(|(folder, found)| format!("{folder}/{}", found.name)).collect();
-        // Backups that are being made are read first. If one is finished meanwhile, it is among the others.
-        let mut needed = self.being_made(now, &mut given_up).await?;
-        let (gone, manifests, given_back) = self.sorted_out(retention, now).await?;
+        let mut abandoned: Vec<String> = left.map(|(folder, found)| format!("{folder}/{}", found.name)).collect();
+        // Read the backups in progress first. One that finishes in between then appears among the finished ones.
+        let mut needed = self.parts_in_progress(now, &mut abandoned).await?;
+        let (gone, manifests, released) = self.apply_retention(retention, now).await?;
         needed.extend(manifests.iter().flat_map(|manifest| &manifest.parts).map(|part| part.id.clone()));
         let mut parts = archive.place.list(&archive.path("parts")).await?;
         parts.retain(|found| {
             let id = found.name.rsplit('/').next().unwrap_or_default();
-            !needed.contains(id) && (given_back.contains(id) || is_old(found.modified, now))
+            !needed.contains(id) && (released.contains(id) || is_old(found.modified, now))
         });
-        // Some places keep each object for a time. So those come first that may go.
+        // Some destinations enforce a retention period on each object, so delete the oldest first.
         parts.sort_by_key(|found| found.modified);
         let parts = parts.iter().map(|found| format!("parts/{}", found.name)).collect();
         let is_needed = |stretch: &Stretch| {
@@ -117,7 +119,7 @@ impl Cleaner<'_> {
         let deleted: Vec<String> = gone.into_iter().filter(|name| deleted.contains(&format!("full/{name}"))).collect();
         let beside = deleted.iter().flat_map(|name| [format!("verified/{name}"), format!("etcd/{name}.db")]);
         self.sweep(beside.collect()).await;
-        self.sweep(given_up).await;
+        self.sweep(abandoned).await;
         let parts = self.sweep(parts).await;
         let segments = self.sweep(log).await + self.delete_merged(&kept, now).await;
         let segments = segments + self.clean_timelines(now).await?;
@@ -157,13 +159,13 @@ impl Cleaner<'_> {
         Ok(deleted)
     }
 
-    /// The parts of backups that are being made. Adds those that were given up to `given_up`.
-    async fn being_made(&self, now: Timestamp, given_up: &mut Vec<String>) -> Result<HashSet<String>, Error> {
+    /// The parts of backups in progress. Adds the manifests of abandoned backups to `abandoned`.
+    async fn parts_in_progress(&self, now: Timestamp, abandoned: &mut Vec<String>) -> Result<HashSet<String>, Error> {
         let (archive, mut needed) = (self.archive, HashSet::new());
         for found in archive.place.list(&archive.path("making")).await? {
             let path = format!("making/{}", found.name);
             if is_old(found.modified, now) {
-                given_up.push(path);
+                abandoned.push(path);
                 continue;
             }
             match archive.manifest_at(&path).await {
@@ -175,8 +177,8 @@ impl Cleaner<'_> {
         Ok(needed)
     }
 
-    /// The names of the backups that go, the manifests of the others, and the parts of those that go.
-    async fn sorted_out(
+    /// The names of the backups to delete, the manifests of the retained ones, and the parts of those to delete.
+    async fn apply_retention(
         &self,
         retention: Retention,
         now: Timestamp,
@@ -194,7 +196,8 @@ impl Cleaner<'_> {
                     known.push(Known { name: name.clone(), time, revision, verdict });
                     manifests.push((name, manifest));
                 }
-                // Its name says whether it would go if it were good. Then nobody has to know its parts.
+                // Its name decides whether it would be deleted if it were good. In that case its parts need not be
+                // known.
                 (Err(source), Some((time, revision))) => {
                     known.push(Known { name: name.clone(), time, revision, verdict: Verdict::Unknown });
                     unread.push((name, source));
@@ -207,12 +210,12 @@ impl Cleaner<'_> {
             return Err(Error::Unreadable { name, source: Box::new(source) });
         }
         let (others, kept): (Vec<_>, Vec<_>) = manifests.into_iter().partition(|(name, _)| gone.contains(name));
-        let given_back = others.into_iter().flat_map(|(_, manifest)| manifest.parts).map(|part| part.id).collect();
-        Ok((gone, kept.into_iter().map(|(_, manifest)| manifest).collect(), given_back))
+        let released = others.into_iter().flat_map(|(_, manifest)| manifest.parts).map(|part| part.id).collect();
+        Ok((gone, kept.into_iter().map(|(_, manifest)| manifest).collect(), released))
     }
 
-    /// Deletes what was merged and is still there, because the place kept it for a time or whoever merged it was killed. Returns how many
-    /// segments these were.
+    /// Deletes merge inputs that remain because the destination retained them or the merging process was killed.
+    /// Returns their number.
     async fn delete_merged(&self, log: &[Listed], now: Timestamp) -> usize {
         let mut deleted = 0;
         for (merged, inputs) in due(log, now).0 {
@@ -232,29 +235,29 @@ impl Cleaner<'_> {
         deleted
     }
 
-    /// The time for further deletions.
+    /// The time left for further deletions.
     fn left(&self) -> Duration {
         if self.stops.load(Ordering::Relaxed) {
             return Duration::ZERO;
         }
-        // The other half of the time is for requests that a server still carries out after the client has given up.
+        // The other half of the time is for requests that a server still executes after the client has timed out.
         (CLEANING_MAX / 2).saturating_sub(self.began.elapsed())
     }
 
-    /// Deletes what no backup needs, and returns how much of it is gone. The next time deletes what is left, which does no harm. So this is no
-    /// failure.
+    /// Deletes objects that no backup needs, and returns how many were deleted. A failure is only reported: leftovers
+    /// are harmless, and the next prune deletes them.
     async fn sweep(&self, paths: Vec<String>) -> usize {
         match self.delete(paths).await {
             Ok(deleted) => deleted.len(),
             Err(error) => {
-                self.archive.place.tell(&format!("Superfluous objects stay for now: {error}"));
+                self.archive.place.tell(&format!("Cannot delete unneeded objects for now: {error}"));
                 0
             }
         }
     }
 
-    /// Deletes objects while there is time, and returns those that are deleted. Every deletion that has begun is awaited, because a process
-    /// that makes a backup checks its parts as soon as the mark is gone.
+    /// Deletes objects while time is left, and returns those that were deleted. Every started deletion is awaited,
+    /// because a process that creates a backup checks its parts as soon as the marker is removed.
     async fn delete(&self, paths: Vec<String>) -> Result<Vec<String>, Error> {
         let has_failed = &AtomicBool::new(false);
         let deletes = stream::iter(paths).map(|path| async move {

@@ -6,16 +6,16 @@ use jiff::Timestamp;
 
 use crate::Verdict;
 
-/// Which backups are kept. A backup stays if one of the two rules keeps it; without any rule, all stay.
+/// The retention policy. A backup is kept if either rule keeps it; without any rule, all backups are kept.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Retention {
-    /// Keeps so many of the newest good backups.
+    /// Keeps this number of the newest good backups.
     pub count: Option<usize>,
     /// Keeps backups that are not older than this.
     pub age: Option<Duration>,
 }
 
-/// What is known about a backup.
+/// The facts about a backup that retention depends on.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Known {
     pub name: String,
@@ -25,9 +25,8 @@ pub struct Known {
 }
 
 impl Retention {
-    /// The names of the backups that may be deleted. The newest one, the newest good one and the newest verified one always stay.
-    /// Nothing is deleted while
-    /// no good backup is known.
+    /// The names of the backups that may be deleted. The newest backup, the newest good one and the newest verified one
+    /// are always kept. Nothing is deleted while no good backup is known.
     pub fn superfluous(self, backups: Vec<Known>, now: Timestamp) -> Vec<String> {
         self.superfluous_by(backups, now, |_| 0)
     }
@@ -48,7 +47,8 @@ impl Retention {
         backups.sort_by_cached_key(|backup| {
             std::cmp::Reverse((generation(backup), backup.revision, backup.time, backup.name.clone()))
         });
-        // Its objects may be put back, and no other backup may lead to the newest state.
+        // Keep the newest backup even if it is corrupt: it may be repaired, and may be the only way to the newest
+        // state.
         let mut is_newest = true;
         let (mut good, mut verified) = (0, 0);
         backups.retain(|backup| {
@@ -70,7 +70,7 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    /// Backups of the last hours, the newest first: `g` is good, `v` verified, `d` damaged; their names are their ages in hours.
+    /// Hourly backups, newest first: `g` is good, `v` verified, `d` corrupt. Each is named after its age in hours.
     fn gone(verdicts: &str, count: Option<usize>, hours: Option<u64>) -> Vec<String> {
         let now = Timestamp::from_second(1_000_000).unwrap();
         let backups = verdicts.chars().enumerate().map(|(age, verdict)| Known {
@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn count_and_age_each_keep_what_they_name() {
+    fn count_and_age_each_keep_their_backups() {
         for (verdicts, count, hours, expected) in [
             ("ggggg", None, None, &[][..]),
             ("ggggg", Some(2), None, &["2", "3", "4"]),

@@ -1,7 +1,7 @@
-//! How every object is stored: compressed, with a checksum or encrypted, and bound to its path, so that no object can take the place of
-//! another.
+//! The envelope of every stored object: compressed, checksummed or encrypted, and bound to its path, so that no object
+//! can be substituted for another.
 //!
-//! An object begins with eight bytes for the format and one for the kind. Then follow
+//! An object starts with eight bytes for the format and one for the kind, followed by:
 //! - plain: the SHA-256 of path and body, and the body;
 //! - encrypted: the id of the key, nonce, and the body in AES-256-GCM under a separate key, which is derived from the path.
 //!
@@ -19,28 +19,29 @@ const ENCRYPTED: u8 = 1;
 const KEY_BYTES: usize = 32;
 const KEY_ID_BYTES: usize = 4;
 const DIGEST_BYTES: usize = 32;
-/// Greater than the longest row in etcd's file format. A greater length means damage.
+/// Greater than the longest row in etcd's file format. A greater length indicates corruption.
 const CONTENT_BYTES_MAX: u64 = 1 << 30;
-/// The level of zstd: one second of a processor for about 400 MiB.
+/// The zstd level: one CPU second for about 400 MiB.
 const LEVEL: i32 = 1;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("cannot read the key in {}: {source}", .path.display())]
     KeyFile { path: PathBuf, source: std::io::Error },
-    #[error("{} holds no key: it takes 64 hexadecimal digits, as `openssl rand -hex 32` prints them", .path.display())]
+    #[error("{} holds no key: expected 64 hexadecimal digits, as printed by `openssl rand -hex 32`", .path.display())]
     Key { path: PathBuf },
-    #[error("{path} is damaged: {reason}")]
+    #[error("{path} is corrupt: {reason}")]
     Damaged { path: String, reason: &'static str },
-    #[error("{path} was written by a later version: use that one")]
+    #[error("{path} was written by a newer version: use that version")]
     Later { path: String },
     #[error(
-        "{path} is encrypted with the key {id}: give this one, with --encryption-key-file or as encryptionKeySecret of the destination"
+        "{path} is encrypted with the key {id}: pass that key with --encryption-key-file, or as \
+         encryptionKeySecret of the destination"
     )]
     NeedsKey { path: String, id: String },
-    #[error("{path} is not encrypted, though everything beside it is: somebody has put it there")]
+    #[error("{path} is not encrypted, although the rest of the archive is: it was put there by something else")]
     NotEncrypted { path: String },
-    #[error("the system gives no random numbers")]
+    #[error("the system's random number generator failed")]
     Random,
 }
 
@@ -75,7 +76,7 @@ impl Key {
     }
 }
 
-/// Closes and opens objects. Without a key they get a checksum and are not encrypted.
+/// Seals and opens objects. Without a key, objects get a checksum and are not encrypted.
 #[derive(Clone, Default)]
 pub struct Seal(pub Option<Key>);
 
@@ -106,12 +107,13 @@ impl Seal {
     }
 
     /// # Errors
-    /// The system provides no random numbers.
+    /// The system's random number generator failed.
     pub fn close(&self, path: &str, content: &[u8]) -> Result<Vec<u8>, Error> {
         let mut body = vec![0; size_of::<u64>() + zstd_safe::compress_bound(content.len())];
         let (length, compressed) = body.split_at_mut(size_of::<u64>());
         length.copy_from_slice(&(content.len() as u64).to_le_bytes());
-        let bytes = zstd_safe::compress(compressed, content, LEVEL).expect("the space is what zstd says it needs");
+        let bytes =
+            zstd_safe::compress(compressed, content, LEVEL).expect("the buffer has the size of zstd's compress bound");
         body.truncate(size_of::<u64>() + bytes);
         let mut object = FORMAT.to_vec();
         let Some(key) = &self.0 else {
@@ -125,7 +127,7 @@ impl Seal {
         let cipher = Seal::cipher(key, path);
         cipher
             .seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), Aad::empty(), &mut body)
-            .expect("objects are far shorter than what AES-GCM takes");
+            .expect("objects are far below the size limit of AES-GCM");
         object.push(ENCRYPTED);
         object.extend_from_slice(&key.derive("id", b"").as_ref()[..KEY_ID_BYTES]);
         object.extend_from_slice(&nonce);
@@ -136,7 +138,7 @@ impl Seal {
     /// The content of an object.
     ///
     /// # Errors
-    /// It is damaged, was stored under another path, or needs another key.
+    /// The object is corrupt, was stored under another path, or needs another key.
     pub fn open(&self, path: &str, object: &[u8]) -> Result<Vec<u8>, Error> {
         let (format, rest) = object.split_first_chunk::<8>().ok_or_else(|| damaged(path, "it is too short"))?;
         if *format != FORMAT {
@@ -144,7 +146,7 @@ impl Seal {
             return Err(if is_later {
                 Error::Later { path: path.to_owned() }
             } else {
-                damaged(path, "it is none of ours")
+                damaged(path, "it is not in Quorate's backup format")
             });
         }
         match (rest.split_first(), &self.0) {
@@ -153,7 +155,7 @@ impl Seal {
                 let (expected, body) =
                     rest.split_at_checked(DIGEST_BYTES).ok_or_else(|| damaged(path, "it is too short"))?;
                 if checksum(path, body).as_ref() != expected {
-                    return Err(damaged(path, "its checksum is not the one that was written with it"));
+                    return Err(damaged(path, "its checksum does not match"));
                 }
                 unpack(path, body)
             }
@@ -166,7 +168,7 @@ impl Seal {
                     rest.split_first_chunk::<NONCE_LEN>().ok_or_else(|| damaged(path, "it is too short"))?;
                 let (nonce, mut body) = (Nonce::assume_unique_for_key(*nonce), body.to_vec());
                 let opened = Seal::cipher(key, path).open_in_place(nonce, Aad::empty(), &mut body);
-                unpack(path, opened.map_err(|_| damaged(path, "it is not what was encrypted"))?)
+                unpack(path, opened.map_err(|_| damaged(path, "it fails authenticated decryption"))?)
             }
             _ => Err(damaged(path, "its kind is unknown")),
         }
@@ -177,7 +179,7 @@ fn unpack(path: &str, body: &[u8]) -> Result<Vec<u8>, Error> {
     let (length, compressed) = body.split_first_chunk::<8>().ok_or_else(|| damaged(path, "it is too short"))?;
     let length = u64::from_le_bytes(*length);
     let length = usize::try_from(length).ok().filter(|_| length <= CONTENT_BYTES_MAX);
-    let mut content = vec![0; length.ok_or_else(|| damaged(path, "its length is impossible"))?];
+    let mut content = vec![0; length.ok_or_else(|| damaged(path, "its length is out of range"))?];
     match zstd_safe::decompress(&mut content[..], compressed) {
         Ok(bytes) if bytes == content.len() => Ok(content),
         _ => Err(damaged(path, "it cannot be decompressed")),
@@ -193,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_closed_opens_under_its_own_path_alone() {
+    fn a_sealed_object_opens_only_under_its_own_path() {
         for seal in seals() {
             for content in [&b""[..], b"some text", &[7; 100_000]] {
                 let object = seal.close("full/a", content).unwrap();
@@ -204,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn what_format_1_has_stored_opens() {
+    fn an_object_stored_in_format_1_opens() {
         let stored = [
             "71756f7262616b310030e930cacd66f1b118ac695ada3f9d6bf822c9be84fc72b7392d75906d82fd16090000000000000028b52ffd0048\
              490000736f6d652074657874",
@@ -217,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn a_changed_bit_or_a_missing_end_is_seen() {
+    fn a_flipped_bit_or_truncation_is_detected() {
         for seal in seals() {
             let object = seal.close("a", b"some text").unwrap();
             for bit in 0..object.len() * 8 {
@@ -230,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn another_key_none_or_one_too_many_is_told_as_such() {
+    fn a_wrong_missing_or_unexpected_key_is_reported() {
         let [plain, ours] = seals();
         let other = Seal(Key::parse(&"1f".repeat(32)));
         let object = ours.close("a", b"secret text").unwrap();

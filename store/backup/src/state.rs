@@ -1,4 +1,4 @@
-//! Reads what a restore needs: the state at the chosen moment, in the order that `quorate snapshot restore -` expects.
+//! Reads the state at a restore's target, in the order that `quorate snapshot restore -` expects.
 
 use bytes::Bytes;
 use futures::stream::{self, BoxStream, Stream, StreamExt, TryStreamExt};
@@ -13,9 +13,10 @@ use crate::manifest::{Manifest, main_revision};
 use crate::merged::{self, Contents};
 use crate::{Error, place, seal};
 
-/// Parts and segments that are read at the same time.
+/// Number of parts and segments that are read concurrently.
 pub(crate) const READS_MAX: usize = 4;
-/// TTL for a lease that had already ended when the leases were read, although keys still belonged to it at the restored moment.
+/// TTL for a lease that had already expired when the leases were read, although keys were still attached to it at the
+/// target.
 const LOST_LEASE_SECONDS: i64 = 60;
 /// This bucket is needed first, and is read by its keys.
 const META: &str = "meta";
@@ -37,23 +38,23 @@ pub(crate) fn block(content: Content) -> StateBlock {
 /// Reads the small buckets, and returns the rest as a stream.
 ///
 /// # Errors
-/// An error of the place, or something is missing or damaged. The stream can have the same errors.
+/// A request to the destination failed, or an object is missing or corrupt. The stream can yield the same errors.
 pub async fn read(
     archive: &Archive,
     manifest: &Manifest,
     chosen: &Chosen,
 ) -> Result<BoxStream<'static, Result<StateBlock, Error>>, Error> {
-    let Chosen { log, small: told, end, .. } = chosen.clone();
+    let Chosen { log, small: small_log, end, .. } = chosen.clone();
     let (mut small, meta) = small_buckets(archive, manifest).await?;
-    let is_told = !told.is_empty();
-    let mut told =
-        stream::iter(told).map(|stretch| async move { segment(archive, &stretch).await }).buffered(READS_MAX);
-    while let Some(contents) = told.next().await {
+    let has_small_log = !small_log.is_empty();
+    let mut small_log =
+        stream::iter(small_log).map(|stretch| async move { segment(archive, &stretch).await }).buffered(READS_MAX);
+    while let Some(contents) = small_log.next().await {
         take_small(&mut small, contents?, end);
     }
     // If the state ends before the backup's revision, its hash is not known.
     let is_whole = !matches!(end, End::Revision(end) if end < manifest.revision);
-    let lost_lease_seconds = if is_whole && log.is_empty() && !is_told { 0 } else { LOST_LEASE_SECONDS };
+    let lost_lease_seconds = if is_whole && log.is_empty() && !has_small_log { 0 } else { LOST_LEASE_SECONDS };
     let first = first_blocks(StateBegin { lost_lease_seconds, ..begin(manifest) }, meta, &small);
     let last = self::end(manifest, is_whole);
     let keys = keys(archive.clone(), manifest, end);
@@ -101,7 +102,7 @@ pub(crate) fn end(manifest: &Manifest, has_all_keys: bool) -> StateEnd {
     if has_all_keys { StateEnd { hash_revision: revision, hash, keys, check: None } } else { StateEnd::default() }
 }
 
-/// Whether a stretch continues after the wanted moment.
+/// Whether a segment extends past the target.
 fn is_beyond(stretch: &Stretch, end: End) -> bool {
     match end {
         End::Whole => false,
@@ -110,7 +111,7 @@ fn is_beyond(stretch: &Stretch, end: End) -> bool {
     }
 }
 
-/// Takes what a segment says of leases and users up to the wanted moment.
+/// Applies a segment's changes of leases and users up to the target.
 pub(crate) fn take_small(small: &mut Small, contents: Contents, end: End) {
     for (stretch, blocks) in contents {
         let is_beyond = is_beyond(&stretch, end);
@@ -121,19 +122,20 @@ pub(crate) fn take_small(small: &mut Small, contents: Contents, end: End) {
             }
         }
         if is_beyond {
-            // The inputs behind this one say nothing of that moment.
+            // Later inputs are entirely after the target.
             return;
         }
     }
 }
 
-/// The rows of keys in a segment that changed after revision `reached`, up to the wanted moment. Raises `reached` to the last one: the next segment
-/// may have the same changes.
+/// The key rows in a segment after revision `reached`, up to the target. Advances `reached` to the last of them,
+/// because the next segment may have the same changes.
 pub(crate) fn wanted(contents: Contents, reached: &mut i64, end: End) -> Vec<StateRow> {
     let before = *reached;
     let blocks = contents.into_iter().flat_map(|(_, blocks)| blocks).filter(|(_, found)| found.bucket == KEYS);
     let rows = blocks.flat_map(|(time, found)| log::behind(found.rows, before).map(move |row| (time, row)));
-    // If the clock was set back, later changes may have earlier times. None may come back without those before it.
+    // If the clock jumped backwards, later changes may have earlier times. A change is never restored without its
+    // predecessors.
     let rows = rows.take_while(|(time, (revision, _))| end.holds(*revision, *time));
     let rows = rows.map(|(_, (revision, row))| {
         *reached = revision;
@@ -142,7 +144,7 @@ pub(crate) fn wanted(contents: Contents, reached: &mut i64, end: End) -> Vec<Sta
     rows.collect()
 }
 
-/// Reads a segment. Damage is noted.
+/// Reads a segment, and marks it as corrupt if it is.
 pub(crate) async fn segment(archive: &Archive, stretch: &Stretch) -> Result<Contents, Error> {
     let mut read = read_segment(archive, stretch).await;
     let is_missing = matches!(read, Err(Error::Place(place::Error::Missing { .. })));
@@ -161,7 +163,7 @@ async fn read_segment(archive: &Archive, stretch: &Stretch) -> Result<Contents, 
     contents.ok_or_else(|| Error::Seal(seal::Error::Damaged { path, reason: "its rows cannot be read" }))
 }
 
-/// A segment that was deleted since it was listed, out of the one that it was merged into.
+/// Reads a segment that was deleted since it was listed from the merged segment that contains it.
 async fn within_merged(archive: &Archive, stretch: &Stretch) -> Result<Option<Blocks>, Error> {
     let mut candidates = archive.log_beyond(stretch.after).await?;
     candidates.retain(|candidate| merged::covers(candidate, stretch));
@@ -172,7 +174,7 @@ async fn within_merged(archive: &Archive, stretch: &Stretch) -> Result<Option<Bl
                     return Ok(Some(blocks));
                 }
             }
-            // There may be another one.
+            // Another merged segment may contain it.
             Err(error) if error.is_damage() => {}
             Err(error) => return Err(error),
         }
@@ -180,7 +182,7 @@ async fn within_merged(archive: &Archive, stretch: &Stretch) -> Result<Option<Bl
     Ok(None)
 }
 
-/// The rows of keys in the backup, up to the wanted revision.
+/// The key rows in the backup, up to the target revision.
 pub(crate) fn keys(
     archive: Archive,
     manifest: &Manifest,
@@ -200,7 +202,7 @@ pub(crate) fn keys(
     read.buffered(READS_MAX)
 }
 
-/// The changes after the backup, up to the wanted moment.
+/// The changes after the backup, up to the target.
 fn changes(
     archive: Archive,
     mut reached: i64,
@@ -226,10 +228,10 @@ mod tests {
     use crate::log::Segment;
 
     #[test]
-    fn a_moment_is_that_of_whoever_heard_of_it_in_time_and_no_change_comes_twice() {
+    fn a_time_is_restored_from_the_prompt_shipper_and_no_change_is_restored_twice() {
         let at = |second| Timestamp::from_second(second).unwrap();
-        // A segment with the revisions from 1 on, each heard of in one of these seconds.
-        let heard = |seconds: [i64; 3]| -> Contents {
+        // A segment with revisions 1, 2 and 3, received at these seconds.
+        let received = |seconds: [i64; 3]| -> Contents {
             let mut segment = Segment::after(0);
             for (revision, second) in (1..).zip(seconds) {
                 let kv = KeyValue { key: "k".into(), mod_revision: revision, ..KeyValue::default() };
@@ -242,7 +244,7 @@ mod tests {
             let mut reached = 0;
             contents.map(|contents| wanted(contents, &mut reached, end).len())
         };
-        let (in_time, late) = (|| heard([1, 2, 3]), || heard([3, 3, 3]));
+        let (in_time, late) = (|| received([1, 2, 3]), || received([3, 3, 3]));
         assert_eq!(restored([late(), in_time()], End::Time(at(2))), [0, 2]);
         assert_eq!(restored([in_time(), late()], End::Time(at(2))), [2, 0]);
         assert_eq!(restored([in_time(), late()], End::Whole), [3, 0]);

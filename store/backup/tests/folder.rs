@@ -1,4 +1,4 @@
-//! Backups of made-up states in a folder: what is written, what is restored, and what is kept.
+//! Tests of creating, restoring and pruning backups of synthetic states in a local directory.
 #![allow(clippy::unwrap_used)]
 
 use std::collections::BTreeMap;
@@ -24,20 +24,20 @@ use quorate_backup::prune::prune;
 use quorate_backup::{Access, Archive, Error, Place, Retention, Target, state};
 use tempfile::TempDir;
 
-/// For calls that nobody interrupts.
-static GOES_ON: AtomicBool = AtomicBool::new(false);
+/// A stop flag that is never set.
+static NOT_STOPPED: AtomicBool = AtomicBool::new(false);
 const CLUSTER: u64 = 0x0123_4567_89ab_cdef;
 
-fn folder() -> (TempDir, Arc<Place>) {
-    let folder = tempfile::tempdir().unwrap();
+fn dir() -> (TempDir, Arc<Place>) {
+    let dir = tempfile::tempdir().unwrap();
     let access = Access {
         environment: BTreeMap::new(),
         instance_credentials: false,
         patience: Duration::from_secs(1),
         tell: |_| {},
     };
-    let place = Place::open(&format!("file://{}", folder.path().display()), &access).unwrap();
-    (folder, Arc::new(place))
+    let place = Place::open(&format!("file://{}", dir.path().display()), &access).unwrap();
+    (dir, Arc::new(place))
 }
 
 fn row_key(revision: i64) -> Vec<u8> {
@@ -77,8 +77,9 @@ async fn make(place: &Arc<Place>, last: i64, value_bytes: usize) -> Created {
     create(place, None, Timestamp::now(), blocks(sent(last, value_bytes)), |_| {}).await.unwrap()
 }
 
-/// What a restore to this target receives: its beginning, the buckets in order with their keys, and its end.
-async fn handed(place: &Arc<Place>, target: Target) -> (StateBegin, Vec<(String, Vec<Vec<u8>>)>, StateEnd) {
+/// The blocks that a restore to this target receives: the first block, the buckets in order with their keys, and the
+/// last block.
+async fn restored_blocks(place: &Arc<Place>, target: Target) -> (StateBegin, Vec<(String, Vec<Vec<u8>>)>, StateEnd) {
     let (archive, chosen) = find(place, None, &target).await.unwrap();
     let manifest = archive.manifest(&chosen.name).await.unwrap();
     let blocks: Vec<StateBlock> = state::read(&archive, &manifest, &chosen).await.unwrap().try_collect().await.unwrap();
@@ -101,28 +102,28 @@ async fn handed(place: &Arc<Place>, target: Target) -> (StateBegin, Vec<(String,
 
 /// The revisions of the keys that a restore receives.
 async fn revisions(place: &Arc<Place>, target: Target) -> Vec<i64> {
-    let (_, buckets, _) = handed(place, target).await;
+    let (_, buckets, _) = restored_blocks(place, target).await;
     let keys = buckets.into_iter().filter(|(bucket, _)| bucket == "key").flat_map(|(_, keys)| keys);
     keys.map(|key| i64::from_be_bytes(key[..8].try_into().unwrap())).collect()
 }
 
-/// The folder of the only archive.
-fn archive_folder(folder: &Path) -> PathBuf {
-    let mut found = std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
+/// The directory of the only archive.
+fn archive_dir(dir: &Path) -> PathBuf {
+    let mut found = std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
     let first = found.next().unwrap();
     assert!(found.next().is_none());
     first
 }
 
-fn files(folder: &Path, below: &str) -> Vec<PathBuf> {
+fn files(dir: &Path, below: &str) -> Vec<PathBuf> {
     let mut found = Vec::new();
-    let mut folders = vec![archive_folder(folder).join(below)];
-    while let Some(folder) = folders.pop() {
-        for entry in std::fs::read_dir(folder).into_iter().flatten() {
+    let mut dirs = vec![archive_dir(dir).join(below)];
+    while let Some(dir) = dirs.pop() {
+        for entry in std::fs::read_dir(dir).into_iter().flatten() {
             let path = entry.unwrap().path();
             // Files that are being written have a `#` in their name.
             if path.is_dir() {
-                folders.push(path);
+                dirs.push(path);
             } else if !path.to_string_lossy().contains('#') {
                 found.push(path);
             }
@@ -132,97 +133,97 @@ fn files(folder: &Path, below: &str) -> Vec<PathBuf> {
 }
 
 #[tokio::test]
-async fn a_state_comes_back_in_the_order_in_which_it_is_taken() {
-    let (_folder, place) = folder();
+async fn a_state_is_read_back_in_the_order_that_a_restore_expects() {
+    let (_folder, place) = dir();
     make(&place, 9, 10).await;
-    let (begin, buckets, end) = handed(&place, Target::Newest).await;
+    let (begin, buckets, end) = restored_blocks(&place, Target::Newest).await;
     let names: Vec<&str> = buckets.iter().map(|(name, _)| name.as_str()).collect();
     assert_eq!(names, ["meta", "auth", "lease", "key"]);
     assert_eq!((begin.revision, begin.lost_lease_seconds, end.hash_revision, end.hash), (9, 0, 9, 7));
     assert_eq!(revisions(&place, Target::Newest).await, (2..=9).collect::<Vec<_>>());
     // A state that ends earlier has another hash.
-    let (begin, _, end) = handed(&place, Target::Revision(5)).await;
+    let (begin, _, end) = restored_blocks(&place, Target::Revision(5)).await;
     assert_eq!((begin.lost_lease_seconds, end.hash_revision), (60, 0));
     assert_eq!(revisions(&place, Target::Revision(5)).await, [2, 3, 4, 5]);
 }
 
 #[tokio::test]
-async fn an_interrupted_backup_is_none_and_the_next_one_goes_on_from_it() {
-    let (folder, place) = folder();
+async fn an_interrupted_backup_is_not_listed_and_the_next_one_reuses_its_parts() {
+    let (dir, place) = dir();
     let mut contents = sent(41, 1 << 20);
     contents.truncate(4);
     let interrupted = create(&place, None, Timestamp::now(), blocks(contents), |_| {}).await;
     assert!(matches!(interrupted, Err(Error::Unfinished)));
     let archive = Archive::all(&place, None).await.unwrap().remove(0);
     assert!(archive.backups().await.unwrap().is_empty());
-    let written = files(folder.path(), "parts").len();
+    let written = files(dir.path(), "parts").len();
     assert!(written > 1, "{written}");
     let made = make(&place, 41, 1 << 20).await;
     assert!(made.manifest.parts.len() - made.parts_written >= written, "{} parts, {written}", made.parts_written);
 }
 
 #[tokio::test]
-async fn parts_that_vanish_while_a_backup_relies_on_them_are_noticed() {
-    let (folder, place) = folder();
+async fn parts_deleted_during_a_backup_are_detected() {
+    let (dir, place) = dir();
     make(&place, 13, 1 << 20).await;
-    let path = folder.path().to_owned();
+    let path = dir.path().to_owned();
     let last = sent(14, 1 << 20).len() - 1;
-    let meanwhile = blocks(sent(14, 1 << 20)).enumerate().map(move |(index, block)| {
+    let concurrent = blocks(sent(14, 1 << 20)).enumerate().map(move |(index, block)| {
         if index == last {
             files(&path, "parts").iter().for_each(|part| std::fs::remove_file(part).unwrap());
         }
         block
     });
-    let made = create(&place, None, Timestamp::now(), meanwhile, |_| {}).await;
+    let made = create(&place, None, Timestamp::now(), concurrent, |_| {}).await;
     assert!(matches!(made, Err(Error::Vanished { .. })), "{:?}", made.map(|made| made.name));
-    assert_eq!(files(folder.path(), "full").len(), 1, "the first one alone");
+    assert_eq!(files(dir.path(), "full").len(), 1, "the first one alone");
 }
 
 #[tokio::test]
-async fn a_backup_counts_after_its_parts_were_looked_at_and_keeps_them_until_then() {
-    let (folder, place) = folder();
+async fn a_backup_in_progress_protects_its_parts_and_is_listed_only_after_checking_them() {
+    let (dir, place) = dir();
     let first = make(&place, 12, 1 << 20).await;
     // Another process is deleting, so this one waits.
-    let cleaning = archive_folder(folder.path()).join("cleaning");
+    let cleaning = archive_dir(dir.path()).join("cleaning");
     std::fs::create_dir_all(&cleaning).unwrap();
     std::fs::write(cleaning.join("other"), "").unwrap();
-    let meanwhile = async {
-        while files(folder.path(), "making").is_empty() {
+    let concurrent = async {
+        while files(dir.path(), "making").is_empty() {
             tokio::task::yield_now().await;
         }
         let long_ago = SystemTime::now() - Duration::from_secs(48 * 3_600);
-        for part in files(folder.path(), "parts") {
+        for part in files(dir.path(), "parts") {
             std::fs::File::options().append(true).open(part).unwrap().set_modified(long_ago).unwrap();
         }
-        let pruned = prune(&first.archive, Retention { count: Some(1), age: None }, &GOES_ON).await.unwrap();
-        assert_eq!((pruned.parts, files(folder.path(), "full").len()), (0, 1));
+        let pruned = prune(&first.archive, Retention { count: Some(1), age: None }, &NOT_STOPPED).await.unwrap();
+        assert_eq!((pruned.parts, files(dir.path(), "full").len()), (0, 1));
         std::fs::remove_file(cleaning.join("other")).unwrap();
     };
-    tokio::join!(make(&place, 30, 1 << 20), meanwhile);
-    assert_eq!((files(folder.path(), "making").len(), files(folder.path(), "full").len()), (0, 2));
+    tokio::join!(make(&place, 30, 1 << 20), concurrent);
+    assert_eq!((files(dir.path(), "making").len(), files(dir.path(), "full").len()), (0, 2));
     assert_eq!(revisions(&place, Target::Newest).await.len(), 29);
 }
 
 #[tokio::test]
-async fn a_mark_that_cannot_be_deleted_makes_no_backup_a_failure() {
-    let (folder, place) = folder();
+async fn an_undeletable_marker_does_not_fail_a_backup() {
+    let (dir, place) = dir();
     make(&place, 9, 10).await;
     // Another process is deleting, so this one waits.
-    let cleaning = archive_folder(folder.path()).join("cleaning");
+    let cleaning = archive_dir(dir.path()).join("cleaning");
     std::fs::create_dir_all(&cleaning).unwrap();
     std::fs::write(cleaning.join("other"), "").unwrap();
-    let meanwhile = async {
-        while files(folder.path(), "making").is_empty() {
+    let concurrent = async {
+        while files(dir.path(), "making").is_empty() {
             tokio::task::yield_now().await;
         }
-        // A folder is not deleted as an object is.
-        let mark = files(folder.path(), "making").remove(0);
+        // Replace the marker with a directory, which cannot be deleted as an object.
+        let mark = files(dir.path(), "making").remove(0);
         std::fs::remove_file(&mark).unwrap();
         std::fs::create_dir(&mark).unwrap();
         std::fs::remove_file(cleaning.join("other")).unwrap();
     };
-    tokio::join!(make(&place, 10, 10), meanwhile);
-    assert_eq!(files(folder.path(), "full").len(), 2);
+    tokio::join!(make(&place, 10, 10), concurrent);
+    assert_eq!(files(dir.path(), "full").len(), 2);
     assert_eq!(revisions(&place, Target::Newest).await.len(), 9);
 }
 
@@ -236,8 +237,8 @@ async fn make_on(place: &Arc<Place>, disks: &[&str], last: i64) -> Result<Create
 }
 
 #[tokio::test]
-async fn clusters_with_the_same_id_and_other_disks_have_archives_of_their_own() {
-    let (_folder, place) = folder();
+async fn clusters_with_the_same_id_and_different_disks_get_separate_archives() {
+    let (_folder, place) = dir();
     let mut clusters = Vec::new();
     // Members are replaced one by one, and then all at once.
     for (disks, last) in [(&["a", "b", "c"][..], 9), (&["b", "c", "d"], 10), (&["d", "e", "f"], 11), (&["g"], 3)] {
@@ -249,8 +250,8 @@ async fn clusters_with_the_same_id_and_other_disks_have_archives_of_their_own() 
 }
 
 #[tokio::test]
-async fn a_place_with_backups_of_other_clusters_alone_is_taken() {
-    let (_folder, place) = folder();
+async fn a_destination_with_only_other_clusters_backups_is_in_use() {
+    let (_folder, place) = dir();
     let begin = |cluster_id, disk: &str| {
         let disks = vec![disk.to_owned()];
         StateBegin { cluster_id, disks, ..StateBegin::default() }
@@ -268,11 +269,11 @@ async fn a_place_with_backups_of_other_clusters_alone_is_taken() {
 }
 
 #[tokio::test]
-async fn following_goes_on_where_the_log_ends_however_long_it_is() {
-    let (folder, place) = folder();
+async fn following_resumes_at_the_end_of_a_log_of_any_length() {
+    let (dir, place) = dir();
     let archive = make(&place, 9, 10).await.archive;
     assert_eq!(reached(&archive).await.unwrap(), Some(9));
-    let log = archive_folder(folder.path()).join("log");
+    let log = archive_dir(dir.path()).join("log");
     std::fs::create_dir_all(&log).unwrap();
     let write = |after, last| {
         let stretch = Stretch { after, last, until: Timestamp::now(), has_small: false };
@@ -281,7 +282,7 @@ async fn following_goes_on_where_the_log_ends_however_long_it_is() {
     write(9, 5_000_000);
     write(5_000_000, 5_000_100);
     assert_eq!(reached(&archive).await.unwrap(), Some(5_000_100));
-    // From a later backup on, the first stretch is not even looked at any more.
+    // After a later backup, the first segment is no longer listed.
     let mut contents = sent(9, 10);
     if let Content::Begin(begin) = &mut contents[0] {
         begin.revision = 5_000_050;
@@ -292,11 +293,11 @@ async fn following_goes_on_where_the_log_ends_however_long_it_is() {
 
 #[tokio::test]
 async fn a_gap_in_the_log_is_noticed_until_a_backup_covers_it() {
-    let (folder, place) = folder();
+    let (dir, place) = dir();
     let archive = make(&place, 9, 10).await.archive;
     ship(&archive, 10..=14, false).await;
     refuse_gap(&archive, 14).await.unwrap();
-    let mut log = files(folder.path(), "log");
+    let mut log = files(dir.path(), "log");
     log.sort();
     std::fs::remove_file(&log[2]).unwrap();
     refuse_gap(&archive, 11).await.unwrap();
@@ -306,10 +307,10 @@ async fn a_gap_in_the_log_is_noticed_until_a_backup_covers_it() {
 }
 
 #[tokio::test]
-async fn a_cluster_whose_disks_were_set_back_is_told_to_take_another_prefix() {
-    let (folder, place) = folder();
+async fn a_rolled_back_cluster_is_rejected() {
+    let (dir, place) = dir();
     make(&place, 9, 10).await;
-    let log = archive_folder(folder.path()).join("log");
+    let log = archive_dir(dir.path()).join("log");
     std::fs::create_dir_all(&log).unwrap();
     let until = Timestamp::from_second(Timestamp::now().as_second() - 3_600).unwrap();
     std::fs::write(log.join(Stretch { after: 9, last: 99, until, has_small: false }.name()), "").unwrap();
@@ -319,12 +320,12 @@ async fn a_cluster_whose_disks_were_set_back_is_told_to_take_another_prefix() {
 }
 
 #[tokio::test]
-async fn a_backup_is_of_the_time_when_its_state_came_however_long_the_place_takes() {
-    let (folder, place) = folder();
+async fn a_backup_has_the_time_of_its_state_even_with_a_slow_destination() {
+    let (dir, place) = dir();
     make(&place, 9, 10).await;
-    let log = archive_folder(folder.path()).join("log");
+    let log = archive_dir(dir.path()).join("log");
     std::fs::create_dir_all(&log).unwrap();
-    // Meanwhile somebody has shipped newer changes.
+    // Another process has shipped newer changes since the state was read.
     let before = |seconds| Timestamp::from_second(Timestamp::now().as_second() - seconds).unwrap();
     std::fs::write(log.join(Stretch { after: 9, last: 99, until: before(90), has_small: false }.name()), "").unwrap();
     let time = before(120);
@@ -333,65 +334,65 @@ async fn a_backup_is_of_the_time_when_its_state_came_however_long_the_place_take
 }
 
 #[tokio::test]
-async fn a_damaged_backup_is_passed_over_after_it_was_noticed() {
-    let (folder, place) = folder();
+async fn a_backup_is_skipped_once_it_is_known_to_be_corrupt() {
+    let (dir, place) = dir();
     let first = make(&place, 12, 1 << 20).await;
     let second = make(&place, 30, 1 << 20).await;
     let old: Vec<&str> = first.manifest.parts.iter().map(|part| part.id.as_str()).collect();
     let new = second.manifest.parts.iter().find(|part| !old.contains(&part.id.as_str())).unwrap();
-    let part = files(folder.path(), "parts").into_iter().find(|path| path.ends_with(&new.id)).unwrap();
+    let part = files(dir.path(), "parts").into_iter().find(|path| path.ends_with(&new.id)).unwrap();
     std::fs::write(part, "").unwrap();
     let (archive, chosen) = find(&place, None, &Target::Newest).await.unwrap();
     assert_eq!(chosen.name, second.name);
     let blocks = state::read(&archive, &second.manifest, &chosen).await.unwrap();
     assert!(blocks.try_collect::<Vec<_>>().await.unwrap_err().is_damage());
     let (_, chosen) = find(&place, None, &Target::Newest).await.unwrap();
-    assert_eq!((chosen.name, chosen.unreached), (first.name, Some(30)), "and it says what is lacking");
+    assert_eq!((chosen.name, chosen.unreached), (first.name, Some(30)), "the unreached revision is reported");
 }
 
 #[tokio::test]
-async fn a_manifest_that_cannot_be_read_holds_up_deletions_only_while_its_backup_is_kept() {
-    let (folder, place) = folder();
+async fn an_unreadable_manifest_blocks_pruning_only_while_its_backup_is_retained() {
+    let (dir, place) = dir();
     let (first, archive) = (make(&place, 9, 10).await.name, make(&place, 10, 10).await.archive);
-    std::fs::write(archive_folder(folder.path()).join("full").join(&first), "").unwrap();
+    std::fs::write(archive_dir(dir.path()).join("full").join(&first), "").unwrap();
     let keep = |count| Retention { count: Some(count), age: None };
-    let kept = prune(&archive, keep(2), &GOES_ON).await;
+    let kept = prune(&archive, keep(2), &NOT_STOPPED).await;
     assert!(matches!(&kept, Err(Error::Unreadable { name, .. }) if *name == first), "{kept:?}");
-    assert_eq!(prune(&archive, keep(1), &GOES_ON).await.unwrap().backups, [first]);
+    assert_eq!(prune(&archive, keep(1), &NOT_STOPPED).await.unwrap().backups, [first]);
 }
 
 #[tokio::test]
-async fn parts_go_with_the_last_backup_that_has_them_and_those_of_none_a_day_later() {
-    let (folder, place) = folder();
+async fn parts_are_deleted_with_their_last_backup_and_orphans_after_a_day() {
+    let (dir, place) = dir();
     // No part ends with this row, so the last part is different in the next backup.
     let first = make(&place, 12, 1 << 20).await;
     make(&place, 30, 1 << 20).await;
-    let of_none = archive_folder(folder.path()).join("parts/aa/aaa");
-    std::fs::create_dir_all(of_none.parent().unwrap()).unwrap();
-    std::fs::write(&of_none, "").unwrap();
-    let before = files(folder.path(), "parts").len();
+    let orphan = archive_dir(dir.path()).join("parts/aa/aaa");
+    std::fs::create_dir_all(orphan.parent().unwrap()).unwrap();
+    std::fs::write(&orphan, "").unwrap();
+    let before = files(dir.path(), "parts").len();
     let keep_one = Retention { count: Some(1), age: None };
-    let pruned = prune(&first.archive, keep_one, &GOES_ON).await.unwrap();
-    assert!(pruned.backups == [first.name] && pruned.parts > 0 && of_none.exists(), "{} parts", pruned.parts);
+    let pruned = prune(&first.archive, keep_one, &NOT_STOPPED).await.unwrap();
+    assert!(pruned.backups == [first.name] && pruned.parts > 0 && orphan.exists(), "{} parts", pruned.parts);
     let before = before - pruned.parts;
-    assert_eq!(files(folder.path(), "parts").len(), before);
+    assert_eq!(files(dir.path(), "parts").len(), before);
 
     let long_ago = SystemTime::now() - Duration::from_secs(48 * 3_600);
-    for part in files(folder.path(), "parts") {
+    for part in files(dir.path(), "parts") {
         std::fs::File::options().append(true).open(part).unwrap().set_modified(long_ago).unwrap();
     }
-    let pruned = prune(&first.archive, keep_one, &GOES_ON).await.unwrap();
-    assert!(pruned.parts == 1 && pruned.backups.is_empty() && !of_none.exists());
-    assert_eq!(files(folder.path(), "parts").len(), before - pruned.parts);
+    let pruned = prune(&first.archive, keep_one, &NOT_STOPPED).await.unwrap();
+    assert!(pruned.parts == 1 && pruned.backups.is_empty() && !orphan.exists());
+    assert_eq!(files(dir.path(), "parts").len(), before - pruned.parts);
     assert_eq!(revisions(&place, Target::Newest).await.len(), 29);
-    assert_eq!(files(folder.path(), "cleaning").len(), 0);
+    assert_eq!(files(dir.path(), "cleaning").len(), 0);
 }
 
 #[tokio::test]
-async fn what_a_killed_process_left_half_written_goes_with_the_next_backup_or_cleaning() {
-    let (folder, place) = folder();
+async fn incomplete_files_of_a_killed_process_are_removed_by_the_next_backup_or_prune() {
+    let (dir, place) = dir();
     let archive = make(&place, 9, 10).await.archive;
-    let parts = archive_folder(folder.path()).join("parts/aa");
+    let parts = archive_dir(dir.path()).join("parts/aa");
     std::fs::create_dir_all(&parts).unwrap();
     let leave = |name: &str, hours: u64| {
         let left = parts.join(name);
@@ -403,24 +404,24 @@ async fn what_a_killed_process_left_half_written_goes_with_the_next_backup_or_cl
     make(&place, 10, 10).await;
     assert!(!old.exists() && young.exists());
     let old = leave("aaa#1", 48);
-    prune(&archive, Retention::default(), &GOES_ON).await.unwrap();
+    prune(&archive, Retention::default(), &NOT_STOPPED).await.unwrap();
     assert!(!old.exists() && young.exists());
 }
 
 #[tokio::test]
-async fn who_is_asked_to_end_deletes_nothing_more_and_leaves_no_mark() {
-    let (folder, place) = folder();
+async fn an_interrupted_prune_deletes_nothing_more_and_removes_its_marker() {
+    let (dir, place) = dir();
     make(&place, 9, 10).await;
     let archive = make(&place, 10, 10).await.archive;
     let keep_one = Retention { count: Some(1), age: None };
     assert_eq!(prune(&archive, keep_one, &AtomicBool::new(true)).await.unwrap().backups, [""; 0]);
-    assert_eq!((files(folder.path(), "full").len(), files(folder.path(), "cleaning").len()), (2, 0));
-    assert_eq!(prune(&archive, keep_one, &GOES_ON).await.unwrap().backups.len(), 1);
+    assert_eq!((files(dir.path(), "full").len(), files(dir.path(), "cleaning").len()), (2, 0));
+    assert_eq!(prune(&archive, keep_one, &NOT_STOPPED).await.unwrap().backups.len(), 1);
 }
 
 #[tokio::test]
-async fn the_log_behind_a_backup_is_proven_and_what_is_wrong_with_it_is_told() {
-    let (folder, place) = folder();
+async fn the_log_after_a_backup_is_verified_and_its_faults_are_reported() {
+    let (dir, place) = dir();
     let Created { archive, name, .. } = make(&place, 9, 10).await;
     let proof = prove(&archive, &name).await.unwrap();
     assert_eq!((proof.revision, proof.faults.len(), proof.chosen.log.len()), (9, 0, 0));
@@ -434,17 +435,17 @@ async fn the_log_behind_a_backup_is_proven_and_what_is_wrong_with_it_is_told() {
     assert_eq!((proof.revision, proof.faults.len(), proof.chosen.log.len()), (13, 0, 4));
     assert_eq!(highest_revision(&place).await.unwrap(), 13);
 
-    let segments = files(folder.path(), "log");
+    let segments = files(dir.path(), "log");
     let third = segments.iter().find(|path| path.to_string_lossy().contains("/000000000000000b-")).unwrap();
     let mut bytes = std::fs::read(third).unwrap();
     *bytes.last_mut().unwrap() ^= 1;
     std::fs::write(third, bytes).unwrap();
-    // This is also so the next time, when the part is not read any more.
+    // The second verification reports the same, although it skips the marked segment.
     for _ in 0..2 {
         let proof = prove(&archive, &name).await.unwrap();
         let faults = proof.faults.join("\n");
         assert!(
-            proof.revision == 11 && faults.contains("damaged") && faults.contains("goes on to revision 13"),
+            proof.revision == 11 && faults.contains("corrupt") && faults.contains("continues to revision 13"),
             "{faults}"
         );
     }
@@ -455,12 +456,12 @@ async fn the_log_behind_a_backup_is_proven_and_what_is_wrong_with_it_is_told() {
 }
 
 #[tokio::test]
-async fn what_somebody_has_put_back_counts_again_when_it_was_verified() {
-    let (folder, place) = folder();
+async fn repaired_objects_are_used_again_after_a_verification() {
+    let (dir, place) = dir();
     let Created { archive, name, manifest, .. } = make(&place, 9, 10).await;
     ship(&archive, 10..=12, false).await;
     let mut taken = Vec::new();
-    for path in [files(folder.path(), "parts"), files(folder.path(), "log")].concat() {
+    for path in [files(dir.path(), "parts"), files(dir.path(), "log")].concat() {
         taken.push((path.clone(), std::fs::read(&path).unwrap()));
         std::fs::write(path, "").unwrap();
     }
@@ -468,7 +469,7 @@ async fn what_somebody_has_put_back_counts_again_when_it_was_verified() {
     let (_, chosen) = find(&place, None, &Target::Newest).await.unwrap();
     assert!(state::read(&archive, &manifest, &chosen).await.is_err_and(|error| error.is_damage()));
     taken.iter().for_each(|(path, whole)| std::fs::write(path, whole).unwrap());
-    assert!(find(&place, None, &Target::Newest).await.is_err(), "nobody has looked at it since");
+    assert!(find(&place, None, &Target::Newest).await.is_err(), "the repaired objects are not verified yet");
     archive.note(&name, &Verification { time: Timestamp::now(), seconds: 1.0, damage: None }).await.unwrap();
     let proof = prove(&archive, &name).await.unwrap();
     assert_eq!((proof.revision, proof.faults), (12, Vec::<String>::new()));
@@ -476,14 +477,14 @@ async fn what_somebody_has_put_back_counts_again_when_it_was_verified() {
 }
 
 #[tokio::test]
-async fn the_log_leads_on_from_a_backup_to_any_revision_and_time() {
-    let (folder, place) = folder();
+async fn the_log_restores_any_revision_and_time_after_a_backup() {
+    let (dir, place) = dir();
     let archive = make(&place, 9, 10).await.archive;
     let event = |revision: i64| {
         let kv = KeyValue { key: "k".into(), mod_revision: revision, ..KeyValue::default() };
         Event { kv: Some(kv), ..Event::default() }
     };
-    // It began before the backup was made, so it contains changes that are in the backup, too.
+    // Shipping started before the backup, so the log also contains changes that are in the backup.
     let mut shipper = Shipper::new(archive.clone(), 7);
     let mut small = Small::default();
     let mut between = Vec::new();
@@ -501,22 +502,22 @@ async fn the_log_leads_on_from_a_backup_to_any_revision_and_time() {
     assert_eq!(revisions(&place, Target::Newest).await, (2..=12).collect::<Vec<_>>());
     assert_eq!(revisions(&place, Target::Revision(11)).await, (2..=11).collect::<Vec<_>>());
     assert_eq!(revisions(&place, Target::Time(between[2])).await, (2..=10).collect::<Vec<_>>());
-    let (_, buckets, _) = handed(&place, Target::Revision(11)).await;
+    let (_, buckets, _) = restored_blocks(&place, Target::Revision(11)).await;
     let leases = buckets.into_iter().find(|(bucket, _)| bucket == "lease").unwrap().1;
     assert_eq!(leases, [8_u8, 9, 10, 11].map(|id| vec![id]));
 
     // A segment before all backups, written long before them, is of no use.
-    let log = archive_folder(folder.path()).join("log");
+    let log = archive_dir(dir.path()).join("log");
     for (last, seconds) in [(7, 3_600), (8, 0), (11, 3_600)] {
         let until = Timestamp::from_second(Timestamp::now().as_second() - seconds).unwrap();
         let stretch = Stretch { after: 1, last, until, has_small: false };
         std::fs::write(log.join(stretch.name()), "").unwrap();
     }
-    assert_eq!(prune(&archive, Retention { count: Some(1), age: None }, &GOES_ON).await.unwrap().segments, 1);
-    assert_eq!(files(folder.path(), "log").len(), 7);
+    assert_eq!(prune(&archive, Retention { count: Some(1), age: None }, &NOT_STOPPED).await.unwrap().segments, 1);
+    assert_eq!(files(dir.path(), "log").len(), 7);
 }
 
-/// Ships these revisions one by one, the last one with another user. With `merges` the segments are merged beside that.
+/// Ships these revisions one at a time, the last one with a new user. With `merges`, a merger runs concurrently.
 async fn ship(archive: &Archive, revisions: RangeInclusive<i64>, merges: bool) {
     let mut shipper = Shipper::new(archive.clone(), revisions.start() - 1);
     let merger = merges.then(|| shipper.merger());
@@ -542,11 +543,11 @@ async fn ship(archive: &Archive, revisions: RangeInclusive<i64>, merges: bool) {
 }
 
 #[tokio::test]
-async fn small_segments_become_one_and_go_when_nobody_needs_them() {
-    let (folder, place) = folder();
+async fn small_segments_are_merged_and_deleted_when_no_longer_needed() {
+    let (dir, place) = dir();
     let archive = make(&place, 9, 10).await.archive;
-    let log = || files(folder.path(), "log");
-    // As if it had been merged two days ago.
+    let log = || files(dir.path(), "log");
+    // Pretend that the segment was merged two days ago.
     let age = |after: i64, last: i64| {
         let prefix = format!("/{after:016x}-{last:016x}-");
         let merged = log().into_iter().find(|path| path.to_string_lossy().contains(&prefix)).unwrap();
@@ -556,7 +557,8 @@ async fn small_segments_become_one_and_go_when_nobody_needs_them() {
     ship(&archive, 10..=14, false).await;
     let (_, listed) = find(&place, None, &Target::Newest).await.unwrap();
     assert_eq!((log().len(), listed.log.len()), (5, 5));
-    // The next process merges what that one has left. Each begins with all users, so its first segment is merged with none behind it.
+    // The next process merges the segments that the first one left. Each process starts by logging all users, so its
+    // first segment is not merged with later ones.
     ship(&archive, 15..=16, true).await;
     assert_eq!(log().len(), 8);
     let (_, chosen) = find(&place, None, &Target::Newest).await.unwrap();
@@ -569,7 +571,7 @@ async fn small_segments_become_one_and_go_when_nobody_needs_them() {
     age(10, 14);
     ship(&archive, 17..=21, true).await;
     assert_eq!(log().len(), 10, "four inputs are gone, and six segments are new");
-    // Whoever has listed them before finds them all the same.
+    // A restore that listed the inputs earlier still finds them.
     let manifest = archive.manifest(&listed.name).await.unwrap();
     let blocks: Vec<StateBlock> = state::read(&archive, &manifest, &listed).await.unwrap().try_collect().await.unwrap();
     let keys = blocks.into_iter().filter_map(|block| match block.content {
@@ -579,7 +581,7 @@ async fn small_segments_become_one_and_go_when_nobody_needs_them() {
     assert_eq!(keys.sum::<usize>(), (2..=14).count());
 
     age(17, 21);
-    let pruned = prune(&archive, Retention { count: Some(1), age: None }, &GOES_ON).await.unwrap();
+    let pruned = prune(&archive, Retention { count: Some(1), age: None }, &NOT_STOPPED).await.unwrap();
     assert_eq!((pruned.segments, log().len()), (4, 6));
     assert_eq!(revisions(&place, Target::Newest).await, (2..=21).collect::<Vec<_>>());
     let proof = prove(&archive, &listed.name).await.unwrap();

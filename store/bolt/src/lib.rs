@@ -1,15 +1,17 @@
-//! bbolt's file format, which is that of etcd's database and its snapshots: written from front to back in one pass, read by positions.
+//! bbolt's file format, used by etcd's database and snapshots: a sequential single-pass writer and a random-access
+//! reader.
 //!
-//! A file is pages of one size. The first two hold the [`meta`] data, all others belong to B+ trees: one whose rows are the names of the
-//! buckets, and one for each bucket. Numbers are little-endian. No bucket stands inside of another, as in etcd.
+//! A file consists of pages of one size. The first two are the [`meta`] pages; all others belong to B+ trees: one whose
+//! rows are the bucket names, and one for each bucket. Numbers are little-endian. As in etcd, buckets are not nested.
 //!
-//! Writing: the first page already says where the root is and how long the file gets. So all rows are told to a [`Plan`] first, with the
-//! lengths of their values alone, and then written by a [`Writer`]; both hold one page for each level of a tree, however large it is.
+//! Writing: the first page records the root and the length of the file. So all rows are first passed to a [`Plan`],
+//! with only the lengths of their values, and then written by a [`Writer`]. Both hold one page for each level of a
+//! tree, however large the tree is.
 //!
-//! Reading: a [`Database`] over anything that reads at a position. Nothing in a file is believed: a damaged one gives an error, never a
-//! panic, an endless walk or an allocation that the file does not fill.
+//! Reading: a [`Database`] works on any source with positional reads. The file is untrusted: corruption causes an
+//! error, never a panic, an endless walk or an allocation larger than the file.
 //!
-//! Either takes long with a large file: a command tells its [`Progress`].
+//! Both take long with a large file, so commands show a [`Progress`] line.
 
 mod error;
 mod meta;
@@ -27,18 +29,19 @@ pub use read::{Bucket, Database, ReadAt};
 pub use walk::{Row, Rows};
 pub use write::{Layout, Plan, Writer};
 
-/// Size of the pages that are written: etcd's on most machines. Any is read.
+/// Page size for writing: etcd's on most machines. The reader accepts other sizes too.
 pub const PAGE_BYTES: usize = 4096;
-/// The longest key that bbolt takes.
+/// The longest key that bbolt accepts.
 pub const KEY_BYTES_MAX: usize = 32_768;
-/// The longest value that is read or written, far above what etcd lets a request have; a page that claims more is damaged.
+/// The longest value that is read or written, far above etcd's request size limit. A page that declares more is
+/// corrupt.
 pub const VALUE_BYTES_MAX: usize = 512 << 20;
-/// Length of the SHA-256 that a saved snapshot has behind its pages.
+/// Length of the SHA-256 that follows the pages of a saved snapshot.
 pub const HASH_BYTES: u64 = 32;
-/// It divides the length of every file of pages.
+/// The total length of a file's pages is always a multiple of this.
 const SECTOR_BYTES: u64 = 512;
 
-/// Whether a file of this length has its checksum behind its pages.
+/// Whether a file of this length has a checksum after its pages.
 pub fn has_hash(bytes: u64) -> bool {
     bytes % SECTOR_BYTES == HASH_BYTES
 }

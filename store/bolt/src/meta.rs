@@ -1,11 +1,12 @@
-//! What the first two pages say of the file. bbolt writes them in turn: the valid one with the higher transaction counts.
+//! The two meta pages at the start of the file. bbolt writes them alternately: the valid one with the higher
+//! transaction id is current.
 
 use crate::Error;
 use crate::page::{u32_at, u64_at};
 
 const MAGIC: u32 = 0xed0c_daed;
 const VERSION: u32 = 2;
-/// What the checksum covers.
+/// Number of bytes that the checksum covers.
 const CHECKED_BYTES: usize = 56;
 pub(crate) const META_BYTES: usize = 64;
 
@@ -15,7 +16,7 @@ pub(crate) struct Meta {
     /// Root of the tree of buckets.
     pub root: u64,
     pub freelist: u64,
-    /// Pages of the file that were ever used: the first one that was not.
+    /// The high-water mark: the id of the first page that was never used.
     pub pages: u64,
     pub transaction: u64,
 }
@@ -35,7 +36,7 @@ impl Meta {
     }
 
     /// # Errors
-    /// No database, of another version, or damaged.
+    /// The bytes are not a meta page, have another version, or are corrupt.
     pub fn decode(bytes: &[u8]) -> Result<Meta, Error> {
         let whole = || -> Option<(u32, u32, Meta, u64)> {
             let meta = Meta {
@@ -66,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_changed_bit_anywhere_is_seen() {
+    fn a_flipped_bit_anywhere_is_detected() {
         let meta = Meta { page_bytes: 4096, root: 9, freelist: 2, pages: 10, transaction: 1 };
         let mut bytes = Vec::new();
         meta.encode(&mut bytes);

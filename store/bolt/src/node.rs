@@ -1,12 +1,12 @@
-//! A page of a tree while it grows. In a plan it has all keys and no value: only their lengths count.
+//! A tree page under construction. In a plan it holds the keys but only the lengths of the values.
 
 use crate::PAGE_BYTES;
 use crate::page::{BRANCH, ELEMENT_BYTES, HEADER_BYTES, Header, IS_BUCKET, LEAF};
 
-/// What a row holds beside its key.
+/// The content of a row, other than its key.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Content<'a> {
-    /// A value of so many bytes, which are not given in a plan.
+    /// A value of `bytes` bytes. In a plan, `value` is empty.
     Value {
         bytes: usize,
         value: &'a [u8],
@@ -26,12 +26,12 @@ struct Element {
 #[derive(Debug, Default)]
 pub(crate) struct Node {
     elements: Vec<Element>,
-    /// Keys and values one after the other.
+    /// The concatenated keys and values.
     content: Vec<u8>,
     content_bytes: usize,
 }
 
-/// Of one row.
+/// The space that one row needs in a page.
 fn row_bytes(key: &[u8], value_bytes: usize) -> usize {
     ELEMENT_BYTES + key.len() + value_bytes
 }
@@ -49,7 +49,7 @@ impl Node {
         HEADER_BYTES + ELEMENT_BYTES * self.elements.len() + self.content_bytes
     }
 
-    /// Pages that it takes.
+    /// The number of pages that the node occupies.
     pub fn pages(&self) -> usize {
         self.bytes().div_ceil(PAGE_BYTES)
     }
@@ -75,7 +75,7 @@ impl Node {
         self.content_bytes += key.len() + value_bytes;
     }
 
-    /// Of a branch with one row.
+    /// The child of a branch that has exactly one row.
     pub fn only_child(&self) -> Option<u64> {
         match self.elements[..] {
             [only] => Some(only.child),
@@ -83,7 +83,7 @@ impl Node {
         }
     }
 
-    /// Takes all rows out but the last `left`. Of a branch only, whose rows have no values.
+    /// Removes and returns all rows except the last `left`. Only for branches, whose rows have no values.
     pub fn split(&mut self, left: usize) -> Node {
         let last = self.elements.split_off(self.elements.len() - left);
         let bytes: usize = last.iter().map(|element| element.key_bytes).sum();
@@ -100,13 +100,13 @@ impl Node {
         self.content_bytes = 0;
     }
 
-    /// The pages, whole.
+    /// Encodes the node, padded to whole pages.
     pub fn encode(&self, id: u64, is_leaf: bool, out: &mut Vec<u8>) {
         debug_assert_eq!(self.content.len(), self.content_bytes, "a plan is not written");
         let count = u16::try_from(self.elements.len()).expect("a page of 4 KiB holds fewer than 256 rows");
         let overflow = u32::try_from(self.pages() - 1).expect("rows have a limit far below 2^32 pages");
         Header { id, kind: if is_leaf { LEAF } else { BRANCH }, count, overflow }.encode(out);
-        // From the element to its key.
+        // The offset from the element to its key.
         let mut position = ELEMENT_BYTES * self.elements.len();
         let number =
             |bytes: usize| u32::try_from(bytes).expect("keys and values have limits far below 4 GiB").to_le_bytes();

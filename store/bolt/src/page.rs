@@ -1,6 +1,6 @@
-//! What every page begins with, and the kinds of pages.
+//! The page header and the page types.
 
-/// Length of a page's header, and also that of the element which each row of a page has.
+/// Length of a page header, and of the element that describes each row in a page.
 pub(crate) const HEADER_BYTES: usize = 16;
 pub(crate) const ELEMENT_BYTES: usize = 16;
 
@@ -10,18 +10,19 @@ pub(crate) const LEAF: u16 = 0x02;
 pub(crate) const META: u16 = 0x04;
 pub(crate) const FREELIST: u16 = 0x10;
 
-/// Mark of a leaf's row whose value is a bucket.
+/// Flag of a leaf row whose value is a bucket.
 pub(crate) const IS_BUCKET: u32 = 0x01;
-/// What the value of such a row begins with: the root page (0 = the bucket's only page follows) and a sequence that etcd does not use.
+/// Length of the header in such a value: the root page (0 for an inline bucket, whose only page follows) and a sequence
+/// that etcd does not use.
 pub(crate) const BUCKET_BYTES: usize = 16;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Header {
     pub id: u64,
     pub kind: u16,
-    /// Rows of the page.
+    /// Number of rows in the page.
     pub count: u16,
-    /// Pages that follow and belong to this one, because its rows do not fit in one.
+    /// Number of following pages that belong to this one, because its rows do not fit in one page.
     pub overflow: u32,
 }
 
@@ -33,7 +34,7 @@ impl Header {
         out.extend(self.overflow.to_le_bytes());
     }
 
-    /// `None` of less than a header.
+    /// `None` if `page` is shorter than a header.
     pub fn decode(page: &[u8]) -> Option<Header> {
         Some(Header {
             id: u64_at(page, 0)?,

@@ -1,4 +1,4 @@
-//! Opens a file and reads its pages, each checked before anything in it is used.
+//! Opens a bbolt file and reads its pages, validating each before use.
 
 use std::io;
 use std::os::unix::fs::FileExt;
@@ -8,20 +8,20 @@ use crate::meta::{META_BYTES, Meta};
 use crate::page::{BRANCH, BUCKET_BYTES, ELEMENT_BYTES, HEADER_BYTES, Header, IS_BUCKET, LEAF, META, u32_at, u64_at};
 use crate::{Error, KEY_BYTES_MAX, Row, Rows, VALUE_BYTES_MAX};
 
-/// Sizes of pages that are looked for: bbolt takes that of the machine which made the file.
+/// The range of accepted page sizes: bbolt uses the page size of the machine that created the file.
 const PAGE_BYTES_MIN: u64 = 1 << 10;
 const PAGE_BYTES_MAX: u64 = 1 << 24;
 
-/// Reads at any position.
+/// A source that supports positional reads.
 pub trait ReadAt {
     /// # Errors
-    /// Also where the bytes end before `bytes` is full.
+    /// An I/O error, or the source ends before `bytes` is full.
     fn read_exact_at(&self, bytes: &mut [u8], position: u64) -> io::Result<()>;
 
-    /// How many there are.
+    /// The size of the source in bytes.
     ///
     /// # Errors
-    /// The system's.
+    /// An I/O error.
     fn size(&self) -> io::Result<u64>;
 }
 
@@ -56,22 +56,22 @@ pub struct Database<R> {
     pub(crate) pages: u64,
 }
 
-/// Where a bucket's rows are.
+/// The location of a bucket's rows.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Bucket(pub(crate) Root);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Root {
     Page(u64),
-    /// A small bucket's only page, which stood beside its name.
+    /// The only page of a small bucket, which is stored inline next to its name.
     Inline(Vec<u8>),
 }
 
 impl<R: ReadAt> Database<R> {
-    /// Finds the newest valid description of the file. What follows the pages, as a snapshot's checksum, is not looked at.
+    /// Finds the newest valid meta page. Data after the pages, such as a snapshot's checksum, is ignored.
     ///
     /// # Errors
-    /// No database, a damaged one, or one that was cut off.
+    /// The file is not a bbolt database, is corrupt, or is truncated.
     pub fn open(source: R) -> Result<Database<R>, Error> {
         let size = source.size()?;
         let meta_at = |position: u64| -> Result<Meta, Error> {
@@ -89,7 +89,7 @@ impl<R: ReadAt> Database<R> {
             std::iter::successors(Some(PAGE_BYTES_MIN), |size| Some(size * 2))
                 .take_while(|size| *size <= PAGE_BYTES_MAX)
         };
-        // The second one stands behind a first page of the size that it says.
+        // The second meta page starts at the offset that equals the page size it declares.
         let second = |page_bytes| meta_at(page_bytes).ok().filter(|meta| u64::from(meta.page_bytes) == page_bytes);
         let (first, second) = match meta_at(0) {
             Ok(first) if sizes().any(|size| size == u64::from(first.page_bytes)) => {
@@ -112,7 +112,7 @@ impl<R: ReadAt> Database<R> {
         Ok(Database { source, page_bytes, root: meta.root, pages: meta.pages })
     }
 
-    /// Bytes of all pages, without what follows them.
+    /// The total size of the pages, excluding any trailing data.
     pub fn bytes(&self) -> u64 {
         self.pages * self.page_bytes
     }
@@ -120,7 +120,7 @@ impl<R: ReadAt> Database<R> {
     /// The buckets by name, in order.
     ///
     /// # Errors
-    /// A damaged page.
+    /// A page is corrupt.
     pub fn buckets(&self) -> Result<Vec<(Vec<u8>, Bucket)>, Error> {
         let mut buckets = Vec::new();
         let mut rows = Rows::new(self, &Root::Page(self.root), true)?;
@@ -139,7 +139,7 @@ impl<R: ReadAt> Database<R> {
     /// The rows of a bucket, in order.
     ///
     /// # Errors
-    /// A damaged page.
+    /// A page is corrupt.
     pub fn rows(&self, bucket: &Bucket) -> Result<Rows<'_, R>, Error> {
         Rows::new(self, &bucket.0, false)
     }
@@ -147,22 +147,22 @@ impl<R: ReadAt> Database<R> {
     pub(crate) fn page(&self, id: u64) -> Result<Page, Error> {
         let bad = |reason| Error::Page { page: id, reason };
         if id < 2 || id >= self.pages {
-            return Err(bad("it is named, but the file has no such page"));
+            return Err(bad("it is referenced, but the file has no such page"));
         }
         let mut bytes = vec![0; usize::try_from(self.page_bytes).expect("a page has 16 MiB at most")];
         self.source.read_exact_at(&mut bytes, id * self.page_bytes)?;
         let header = Header::decode(&bytes).ok_or(bad("it is shorter than its header"))?;
         if header.id != id {
-            return Err(bad("another page stands in its place"));
+            return Err(bad("its header has a different page id"));
         }
         if header.overflow > 0 {
             let pages = u64::from(header.overflow) + 1;
             let length = pages.checked_mul(self.page_bytes).filter(|_| pages <= self.pages - id);
             let length = length.and_then(|length| usize::try_from(length).ok());
-            // The longest row, and the page that begins with it.
+            // The limit is the longest row plus the page in which it starts.
             let length_max = VALUE_BYTES_MAX + KEY_BYTES_MAX + 2 * bytes.len();
             let length =
-                length.filter(|length| *length <= length_max).ok_or(bad("it claims to be longer than it can be"))?;
+                length.filter(|length| *length <= length_max).ok_or(bad("its overflow count is out of range"))?;
             let first = bytes.len();
             bytes.resize(length, 0);
             self.source.read_exact_at(&mut bytes[first..], (id + 1) * self.page_bytes)?;
@@ -171,7 +171,7 @@ impl<R: ReadAt> Database<R> {
     }
 }
 
-/// A leaf or branch. That a row lies within it is checked when the row is asked for.
+/// A leaf or branch page. Each row's bounds are checked when the row is accessed.
 #[derive(Debug, Default)]
 pub(crate) struct Page {
     pub id: u64,
@@ -187,11 +187,11 @@ impl Page {
         let is_leaf = match header.kind {
             LEAF => true,
             BRANCH => false,
-            _ => return Err(bad("it is neither leaf nor branch of a tree")),
+            _ => return Err(bad("it is neither a leaf nor a branch page")),
         };
         let count = usize::from(header.count);
         if HEADER_BYTES + ELEMENT_BYTES * count > bytes.len() {
-            return Err(bad("it claims to have more rows than it can hold"));
+            return Err(bad("its row count exceeds its size"));
         }
         Ok(Page { id, is_leaf, count, bytes })
     }
@@ -200,7 +200,7 @@ impl Page {
         let begin = element.checked_add(position);
         let end = begin.and_then(|begin| begin.checked_add(length));
         let slice = begin.zip(end).and_then(|(begin, end)| self.bytes.get(begin..end));
-        slice.ok_or(Error::Page { page: self.id, reason: "one of its rows does not lie within it" })
+        slice.ok_or(Error::Page { page: self.id, reason: "one of its rows is out of bounds" })
     }
 
     fn numbers(&self, element: usize) -> [usize; 4] {
@@ -218,12 +218,12 @@ impl Page {
         Ok((self.slice(element, position, key_bytes)?, child))
     }
 
-    /// Key and value of a leaf's row, which is a bucket or is not.
+    /// Key and value of a leaf row. `is_bucket` is the kind of row that the caller expects.
     pub fn row(&self, index: usize, is_bucket: bool) -> Result<Row<'_>, Error> {
         let element = HEADER_BYTES + ELEMENT_BYTES * index;
         let [flags, position, key_bytes, value_bytes] = self.numbers(element);
         if flags != (if is_bucket { IS_BUCKET as usize } else { 0 }) {
-            return Err(Error::Page { page: self.id, reason: "buckets and values do not stand beside each other" });
+            return Err(Error::Page { page: self.id, reason: "it mixes buckets and values" });
         }
         let key = self.slice(element, position, key_bytes)?;
         let value = self.slice(element, position.saturating_add(key_bytes), value_bytes)?;

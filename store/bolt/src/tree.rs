@@ -1,26 +1,26 @@
-//! Builds B+ trees from sorted rows, from the leaves up, in one pass: a page is complete when the next row does not fit, and its place in
-//! the file is the next one. A branch follows the last of its children. So one page for each level is all that is held.
+//! Builds B+ trees from sorted rows, bottom-up, in one pass. A page is complete when the next row does not fit, and is
+//! then appended to the file. A branch follows its last child. So only one page for each level is held in memory.
 
 use crate::error::shown;
 use crate::node::{Content, Node};
 use crate::{Error, KEY_BYTES_MAX, VALUE_BYTES_MAX};
 
-/// Rows that a branch keeps back when it is written: the next one then has two at least, as bbolt wants it.
-const KEPT_BACK: usize = 2;
+/// Rows that move from a full branch to the next one, so that it has at least two, as bbolt requires.
+const CARRIED_OVER: usize = 2;
 
-/// Takes complete pages.
+/// Receives completed pages.
 pub(crate) trait Output {
     fn page(&mut self, id: u64, node: &Node, is_leaf: bool) -> Result<(), Error>;
 }
 
 pub(crate) struct Trees<O> {
     pub output: O,
-    /// The page after the last one that is complete.
+    /// The id of the next page to write.
     pub next: u64,
     leaf: Node,
     /// From the lowest level up.
     branches: Vec<Node>,
-    /// Of the tree that grows; empty before its first row.
+    /// The last key of the current tree; empty before its first row.
     last_key: Vec<u8>,
 }
 
@@ -29,7 +29,7 @@ impl<O: Output> Trees<O> {
         Trees { output, next, leaf: Node::default(), branches: Vec::new(), last_key: Vec::new() }
     }
 
-    /// Adds a row to the tree that grows.
+    /// Adds a row to the current tree.
     pub fn row(&mut self, key: &[u8], content: Content<'_>) -> Result<(), Error> {
         let value_bytes = match content {
             Content::Value { bytes, .. } => bytes,
@@ -54,7 +54,7 @@ impl<O: Output> Trees<O> {
         Ok(())
     }
 
-    /// Ends the tree and returns its root; the next row begins another one.
+    /// Finishes the tree and returns its root. The next row starts a new tree.
     pub fn finish(&mut self) -> Result<u64, Error> {
         if !self.leaf.is_empty() || self.branches.is_empty() {
             self.end_leaf()?;
@@ -87,8 +87,8 @@ impl<O: Output> Trees<O> {
             self.branches.push(Node::default());
         }
         let branch = &mut self.branches[level];
-        let is_full = branch.len() >= 2 * KEPT_BACK && branch.is_full_for(first_key, 0);
-        let complete = is_full.then(|| branch.split(KEPT_BACK));
+        let is_full = branch.len() >= 2 * CARRIED_OVER && branch.is_full_for(first_key, 0);
+        let complete = is_full.then(|| branch.split(CARRIED_OVER));
         if let Some(complete) = complete {
             self.complete(level, &complete)?;
         }

@@ -4,16 +4,16 @@ use crate::error::shown;
 use crate::read::{Page, ReadAt, Root};
 use crate::{Database, Error};
 
-/// Levels of a tree; bbolt's have ten at most.
+/// Depth limit of a tree; bbolt's trees have at most ten levels.
 const LEVELS_MAX: usize = 32;
 
 /// Key and value.
 pub type Row<'a> = (&'a [u8], &'a [u8]);
 
-/// Rows of one bucket in the order of their keys. What comes is in order, or an error.
+/// Iterates over the rows of one bucket in key order. A row that is out of order is an error.
 pub struct Rows<'d, R> {
     database: &'d Database<R>,
-    /// Branches on the way to the leaf, each with the next child to go to.
+    /// The branches on the path to the leaf, each with the index of its next child.
     branches: Vec<(Page, usize)>,
     leaf: Page,
     /// The next row of the leaf.
@@ -21,7 +21,7 @@ pub struct Rows<'d, R> {
     /// Whether the rows are buckets.
     are_buckets: bool,
     last_key: Vec<u8>,
-    /// Pages that were read; a tree has each once.
+    /// Number of pages read, to detect cycles: a tree contains each page once.
     read: u64,
 }
 
@@ -41,8 +41,8 @@ impl<'d, R: ReadAt> Rows<'d, R> {
     /// The next row; `None` after the last one.
     ///
     /// # Errors
-    /// A damaged page.
-    #[expect(clippy::should_implement_trait, reason = "a row is borrowed from the page that it stands on")]
+    /// A page is corrupt.
+    #[expect(clippy::should_implement_trait, reason = "a row is borrowed from its page")]
     pub fn next(&mut self) -> Result<Option<Row<'_>>, Error> {
         while self.next == self.leaf.count {
             let Some((branch, child)) = self.branches.last_mut() else { return Ok(None) };
@@ -68,7 +68,7 @@ impl<'d, R: ReadAt> Rows<'d, R> {
     fn read(&mut self, id: u64) -> Result<Page, Error> {
         self.read += 1;
         if self.read > self.database.pages {
-            return Err(Error::Page { page: id, reason: "it is reached in more than one way" });
+            return Err(Error::Page { page: id, reason: "it is referenced more than once" });
         }
         self.database.page(id)
     }
@@ -77,10 +77,7 @@ impl<'d, R: ReadAt> Rows<'d, R> {
     fn descend(&mut self, mut page: Page) -> Result<(), Error> {
         while !page.is_leaf {
             if self.branches.len() == LEVELS_MAX || page.count == 0 {
-                return Err(Error::Page {
-                    page: page.id,
-                    reason: "it is no branch of a tree: it is empty or too deep",
-                });
+                return Err(Error::Page { page: page.id, reason: "it is not a valid branch: it is empty or too deep" });
             }
             let (_, child) = page.child(0)?;
             let below = self.read(child)?;

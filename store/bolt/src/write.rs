@@ -1,4 +1,4 @@
-//! Writes a file from front to back: first the [`Plan`], then the same rows again to a [`Writer`].
+//! Writes a bbolt file sequentially in two passes: the rows go to a [`Plan`] first, and then again to a [`Writer`].
 
 use std::io::Write;
 
@@ -9,11 +9,11 @@ use crate::page::{BUCKET_BYTES, FREELIST, Header, META};
 use crate::tree::{Output, Trees};
 use crate::{Error, PAGE_BYTES};
 
-/// The page that lists free pages: none.
+/// The freelist page, which is always empty.
 const FREELIST_PAGE: u64 = 2;
 const FIRST_PAGE: u64 = 3;
 
-/// What a file's first page says of the rest.
+/// The root and the page count, which the meta pages record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Layout {
     root: u64,
@@ -27,10 +27,10 @@ impl Layout {
     }
 }
 
-/// The buckets of a file, one after the other.
+/// Builds the buckets of a file, one at a time.
 struct Buckets<O> {
     trees: Trees<O>,
-    /// The bucket whose rows come.
+    /// The name of the current bucket.
     open: Option<Vec<u8>>,
     /// Names and roots.
     complete: Vec<(Vec<u8>, u64)>,
@@ -80,7 +80,7 @@ impl Output for Nothing {
     }
 }
 
-/// Told every bucket and row in order, it knows the layout of the file.
+/// Computes the layout of a file from all its buckets and rows, given in order.
 pub struct Plan(Buckets<Nothing>);
 
 impl Default for Plan {
@@ -90,25 +90,25 @@ impl Default for Plan {
 }
 
 impl Plan {
-    /// The bucket that the next rows are of. Names ascend.
+    /// Starts the bucket for the following rows. Names must ascend.
     ///
     /// # Errors
-    /// A name out of order.
+    /// The name is out of order.
     pub fn bucket(&mut self, name: &[u8]) -> Result<(), Error> {
         self.0.begin(name)
     }
 
-    /// Keys ascend within a bucket.
+    /// Adds a row. Keys must ascend within a bucket.
     ///
     /// # Errors
-    /// A key out of order, or a length that the format does not hold.
+    /// The key is out of order, or a length exceeds the format's limits.
     pub fn row(&mut self, key: &[u8], value_bytes: usize) -> Result<(), Error> {
         assert!(self.0.open.is_some(), "rows come after the name of their bucket");
         self.0.trees.row(key, Content::Value { bytes: value_bytes, value: &[] })
     }
 
     /// # Errors
-    /// A name that the format does not hold.
+    /// A bucket name is empty or too long.
     pub fn finish(mut self) -> Result<Layout, Error> {
         self.0.finish()
     }
@@ -116,7 +116,7 @@ impl Plan {
 
 struct Pages<W> {
     out: W,
-    /// The page that is being written; kept for its space.
+    /// A reusable buffer for the page that is being written.
     page: Vec<u8>,
 }
 
@@ -129,7 +129,7 @@ impl<W: Write> Output for Pages<W> {
     }
 }
 
-/// Told the same buckets and rows as the plan, it writes the file.
+/// Writes the file. It must be given the same buckets and rows as the plan.
 pub struct Writer<W> {
     buckets: Buckets<Pages<W>>,
     layout: Layout,
@@ -137,7 +137,7 @@ pub struct Writer<W> {
 
 impl<W: Write> Writer<W> {
     /// # Errors
-    /// Those of `out`, here as in every other call.
+    /// Writing to `out` failed. All other calls can fail in the same way.
     pub fn new(mut out: W, layout: Layout) -> Result<Writer<W>, Error> {
         let mut pages = Vec::with_capacity(FIRST_PAGE as usize * PAGE_BYTES);
         for id in 0..FREELIST_PAGE {
@@ -156,7 +156,7 @@ impl<W: Write> Writer<W> {
     /// As [`Plan::bucket`].
     ///
     /// # Errors
-    /// A name out of order.
+    /// The name is out of order.
     pub fn bucket(&mut self, name: &[u8]) -> Result<(), Error> {
         self.buckets.begin(name)
     }
@@ -164,16 +164,16 @@ impl<W: Write> Writer<W> {
     /// As [`Plan::row`].
     ///
     /// # Errors
-    /// A key out of order, or a length that the format does not hold.
+    /// The key is out of order, or a length exceeds the format's limits.
     pub fn row(&mut self, key: &[u8], value: &[u8]) -> Result<(), Error> {
         assert!(self.buckets.open.is_some(), "rows come after the name of their bucket");
         self.buckets.trees.row(key, Content::Value { bytes: value.len(), value })
     }
 
-    /// Writes the rest and gives `out` back.
+    /// Writes the remaining pages and returns `out`.
     ///
     /// # Errors
-    /// `NotAsPlanned`: what was written is of no use then.
+    /// `NotAsPlanned`, in which case the output is unusable.
     pub fn finish(mut self) -> Result<W, Error> {
         let written = self.buckets.finish()?;
         if written != self.layout {

@@ -1,4 +1,4 @@
-//! What is written is read back, whatever its shape; what is damaged gives an error.
+//! Files of any shape round-trip, and corrupt files cause errors.
 #![allow(clippy::unwrap_used)] // clippy's allow-unwrap-in-tests does not reach files in tests/
 
 use proptest::prelude::*;
@@ -80,9 +80,9 @@ proptest! {
         check(&vec![("first", rows), ("second", numbered(more, 100))]);
     }
 
-    /// Bits may also turn in values, which a file of bbolt does not protect.
+    /// The corruption may hit values, which bbolt does not checksum, so the read need not fail.
     #[test]
-    fn no_damage_panics_or_never_ends(
+    fn corruption_never_causes_a_panic_or_a_hang(
         turned in proptest::collection::vec((0usize..40 * PAGE_BYTES, any::<u8>()), 1..6),
         cut in proptest::option::of(0usize..40 * PAGE_BYTES),
     ) {
@@ -97,7 +97,7 @@ proptest! {
 }
 
 #[test]
-fn rows_out_of_order_and_a_second_pass_with_others_are_refused() {
+fn unordered_rows_and_a_second_pass_with_different_rows_are_rejected() {
     let mut plan = Plan::default();
     plan.bucket(b"b").unwrap();
     plan.row(b"2", 1).unwrap();
@@ -114,7 +114,7 @@ fn rows_out_of_order_and_a_second_pass_with_others_are_refused() {
 }
 
 #[test]
-fn the_second_description_of_the_file_counts_when_the_first_is_damaged() {
+fn the_other_meta_page_is_used_when_one_is_corrupt() {
     let whole = write(&vec![("a", numbered(9, 9))]);
     for page in [0, 1] {
         let mut file = whole.clone();
@@ -130,9 +130,9 @@ fn the_second_description_of_the_file_counts_when_the_first_is_damaged() {
 }
 
 #[test]
-fn a_page_that_leads_back_to_itself_ends_the_walk() {
+fn a_page_that_references_itself_is_an_error() {
     let mut file = write(&vec![("a", numbered(600, 1_000))]);
-    // The children of the last branch but the root's leaf.
+    // The root branch of the bucket. Only the leaf with the bucket names follows it.
     let branch = file.len() / PAGE_BYTES - 2;
     let start = branch * PAGE_BYTES;
     assert_eq!(file[start + 8], 1, "a branch");

@@ -1,4 +1,4 @@
-//! Backups that are stored, but not at hand, and those that a wrong clock has dated.
+//! Tests of backups in cold storage, and of backups dated by a wrong clock.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -20,7 +20,7 @@ fn opened(folder: &TempDir) -> Place {
     Place::open(&format!("file://{}", folder.path().display()), &access).unwrap()
 }
 
-/// Makes a backup of a cluster without keys, and returns where its manifest is.
+/// Backs up an empty cluster. Returns the backup's name and the path of its manifest.
 async fn make(place: &Arc<Place>, revision: i64) -> (String, String) {
     make_at(place, "disk", revision, Timestamp::now()).await
 }
@@ -35,7 +35,7 @@ async fn make_at(place: &Arc<Place>, disk: &str, revision: i64, time: Timestamp)
 }
 
 #[tokio::test]
-async fn a_backup_in_a_cold_storage_class_hides_none_but_those_before_it() {
+async fn a_backup_in_cold_storage_does_not_hide_newer_backups() {
     let folder = tempfile::tempdir().unwrap();
     let place = Arc::new(opened(&folder));
     let (first, second) = (make(&place, 5).await, make(&place, 9).await);
@@ -55,7 +55,7 @@ async fn a_backup_in_a_cold_storage_class_hides_none_but_those_before_it() {
 }
 
 #[tokio::test]
-async fn the_newest_state_is_that_of_the_last_cluster_though_the_clock_of_the_one_before_was_ahead() {
+async fn the_newest_state_comes_from_the_last_cluster_even_if_an_earlier_clock_was_ahead() {
     let folder = tempfile::tempdir().unwrap();
     let place = Arc::new(opened(&folder));
     let (_, before) = make_at(&place, "before", 5, Timestamp::now() + Duration::from_secs(86_400)).await;

@@ -12,16 +12,17 @@ use super::segment::{SEGMENTS, SegmentName};
 use super::timeline::{HEADS, Head, Mark, TimelineId};
 use crate::{Archive, Error, Key, Manifest, Place};
 
-/// The timelines in a destination, and what it holds apart from them.
+/// The timelines in a destination, and its backups without a timeline.
 #[derive(Default)]
 pub struct Catalog {
-    /// The current one first: that with the highest generation. A timeline is listed once for each archive that has a part of it: after all
-    /// data directories of a cluster were replaced, its timeline continues in another archive.
+    /// Sorted by descending generation, so the current timeline is first. A timeline is listed once for each archive
+    /// that has a part of it: after all data directories of a cluster were replaced, its timeline continues in another
+    /// archive.
     pub timelines: Vec<Stored>,
     archives: BTreeMap<String, Archive>,
     /// Time and revision of the newest backup without a timeline, with its cluster.
     pub(crate) legacy: Option<(Timestamp, i64, String)>,
-    /// The same for the end of the legacy log. A `follow` of an earlier release may continue it next to a timeline.
+    /// The same for the end of the legacy log. A `follow` of an earlier release may extend it alongside a timeline.
     pub(crate) legacy_log: Option<(Timestamp, i64, String)>,
 }
 
@@ -29,7 +30,7 @@ impl Catalog {
     /// Reads all archives that the key can read.
     ///
     /// # Errors
-    /// The destination's, or it has no such archive.
+    /// A request to the destination failed, or the destination has no such archive.
     pub async fn load(place: &Arc<Place>, key: Option<&Key>) -> Result<Catalog, Error> {
         Catalog::of(&Archive::all(place, key).await?).await
     }
@@ -72,7 +73,8 @@ impl Catalog {
         self.timelines.first().map_or(1, |current| current.generation + 1)
     }
 
-    /// Heads are read first. They are written after what they name, so that is in the listings unless it was lost.
+    /// Reads the heads first. A head is written after the objects that it refers to, so the later listings contain them
+    /// unless they were lost.
     async fn add(&mut self, archive: &Archive) -> Result<(), Error> {
         let mut timelines: BTreeMap<TimelineId, Stored> = BTreeMap::new();
         let new = |head: Head| Stored::new(head, archive.cluster());

@@ -1,4 +1,5 @@
-//! Chooses the timeline of a target that names none, and fails where the stored objects allow two answers. Nothing here does I/O.
+//! Chooses the timeline for a target that does not name one, and fails if the choice is ambiguous. Nothing here does
+//! I/O.
 
 use jiff::Timestamp;
 
@@ -118,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn a_child_with_a_slow_clock_does_not_take_the_times_of_its_parent() {
+    fn a_child_timeline_with_a_slow_clock_is_not_chosen_for_its_parents_times() {
         let catalog = catalog([stored(2, (3, 9), Some(5)), stored(1, (0, 5), None)]);
         let chosen = |hours| {
             catalog.timeline_for(&Target::Time(time(hours * HOUR))).ok().flatten().map(|stored| stored.timeline.id.0)

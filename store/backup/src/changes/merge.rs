@@ -13,17 +13,17 @@ use crate::{Archive, Error};
 
 /// Fewer inputs are not worth another object.
 const INPUTS_MIN: usize = 4;
-/// A larger object stays as it is.
+/// Larger objects are not merged.
 const INPUT_BYTES_MAX: u64 = 1 << 20;
 /// About the size of a part of a backup.
 const MERGED_BYTES_MAX: usize = 8 << 20;
-/// How long inputs stay, for restores that have listed them.
+/// How long inputs are kept after a merge, for restores that have already listed them.
 const INPUTS_KEPT_SECONDS: i64 = 3_600;
 
 /// Merges the small segments after a sequence number. Returns the sequence number after which the next call starts.
 ///
 /// # Errors
-/// The destination's.
+/// A request to the destination failed.
 pub async fn merge(archive: &Archive, timeline: TimelineId, after: u64) -> Result<u64, Error> {
     let listed = segment::list(archive, timeline, after).await?;
     let names: Vec<SegmentName> = listed.iter().map(|listed| listed.name).collect();
@@ -103,7 +103,7 @@ pub(crate) async fn replaced(archive: &Archive, mut listed: Vec<Listed>, now: Ti
 /// Deletes the replaced segments after a sequence number. Returns the sequence number after which the next call starts.
 ///
 /// # Errors
-/// The destination's.
+/// A request to the destination failed.
 pub async fn delete_replaced(archive: &Archive, timeline: TimelineId, after: u64) -> Result<u64, Error> {
     let listed = segment::list(archive, timeline, after).await?;
     let Some(now) = listed.iter().map(|listed| listed.modified).max() else { return Ok(after) };

@@ -1,7 +1,7 @@
 //! Chooses the backup that restores a target. Nothing here does I/O.
 //!
-//! A revision or a time is restored only if the log shows the change after it, or if it is the last thing that the timeline has stored.
-//! Otherwise leases or users may have changed in between without a trace.
+//! A revision or a time is restored only if the log shows the change after it, or if it is the timeline's last stored
+//! position. Otherwise leases or users may have changed in between without being recorded.
 
 use jiff::Timestamp;
 
@@ -72,7 +72,7 @@ pub struct Plan<'c> {
 pub enum Error {
     #[error("there is no timeline {0}: `quoratectl backup list` shows the timelines")]
     NoTimeline(TimelineId),
-    #[error("{target} cannot be restored{on}. These can: {windows}")]
+    #[error("{target} cannot be restored{on}. These can be restored: {windows}")]
     NotCovered { target: String, on: String, windows: String },
     #[error(
         "{time} is in the future. If you meant another time zone, write it as 2026-12-24T03:00:00+01:00; for the newest state, omit the \
@@ -148,7 +148,7 @@ impl Stored {
         self.has_head && self.unreadable_revision.is_none()
     }
 
-    /// Says what is lost after a position.
+    /// Describes the data that is lost after a position.
     pub(crate) fn loss_after(&self, end: Mark) -> String {
         let (id, Mark { revision, sequence, .. }) = (self.timeline.id, end);
         if end == self.tip && !self.has_head {
@@ -191,7 +191,7 @@ impl Stored {
         backups.chain(self.segments.iter().map(|name| name.last)).chain([self.tip])
     }
 
-    /// What can be restored, the oldest first.
+    /// The restorable ranges, oldest first.
     pub fn windows(&self) -> Vec<Window> {
         let segments = self.good_segments();
         let mut spans: Vec<(Anchor, Mark)> =
@@ -238,7 +238,7 @@ fn reach(base: &Base, segments: &[SegmentName]) -> Mark {
 }
 
 impl Window {
-    /// The revisions and the times, for people.
+    /// The revisions and the times, formatted for display.
     pub fn describe(&self) -> (String, String) {
         let Window { revisions: (first, last), times: (from, until) } = *self;
         let revisions = if first <= last { format!("{first} to {last}") } else { "none".to_owned() };

@@ -108,7 +108,8 @@ impl Replay {
     /// Finds the state at the target.
     ///
     /// # Errors
-    /// The destination's; or objects on the way are missing or corrupt, and the request does not allow that.
+    /// A request to the destination failed; or required objects are missing or corrupt, and the request does not allow
+    /// an incomplete restore.
     pub async fn resolve(archive: &Archive, plan: Plan<'_>, request: &Request) -> Result<Replay, Error> {
         let mut replay = Replay::of_backup(archive, plan).await?;
         let (target, stored) = (&request.target, plan.stored);
@@ -135,7 +136,7 @@ impl Replay {
     /// Replays the log after a backup for a verification: up to the next good backup, or to the tip.
     ///
     /// # Errors
-    /// The destination's, or the backup itself is corrupt.
+    /// A request to the destination failed, or the backup itself is corrupt.
     pub async fn whole_log(archive: &Archive, plan: Plan<'_>) -> Result<Replay, Error> {
         let mut replay = Replay::of_backup(archive, plan).await?;
         // No replay reads the change records, but a rewind needs them.
@@ -160,10 +161,10 @@ impl Replay {
         Ok(replay)
     }
 
-    /// The backup as it is.
+    /// The backup alone, with no changes replayed or rewound.
     ///
     /// # Errors
-    /// As `whole_log`.
+    /// The same as for `whole_log`.
     pub async fn of_backup(archive: &Archive, Plan { stored, base }: Plan<'_>) -> Result<Replay, Error> {
         let manifest = archive.manifest(&base.name).await?;
         // A backup of the same second and revision may have replaced the listed one.
@@ -185,7 +186,8 @@ impl Replay {
         self.faults.push(stored.loss_after(self.position.into()));
     }
 
-    /// Applies entries up to the target. Returns `None` if it has seen the change after the target, or else the faults on the way.
+    /// Applies entries up to the target. Returns `None` if it has seen the change after the target, and otherwise the
+    /// faults that it found.
     async fn advance(&mut self, plan: Plan<'_>, target: &Target, until: u64) -> Result<Option<Vec<String>>, Error> {
         let mut walk = Walk::new(&self.archive, &self.segments, self.position, until);
         while let Some((name, entries)) = walk.next().await? {

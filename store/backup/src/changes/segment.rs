@@ -12,7 +12,7 @@ use super::timeline::{Mark, TimelineId};
 use crate::{Archive, Error, seal};
 
 pub(crate) const SEGMENTS: &str = "changes";
-/// An entry that changes more, such as the deletion of ten million keys, is not stored: an object holds at most 1 GiB.
+/// A larger entry, such as the deletion of ten million keys, is not stored: an object holds at most 1 GiB.
 const ENTRY_BYTES_MAX: usize = 512 << 20;
 
 /// The name of a segment. Names sort by their last position.
@@ -22,7 +22,7 @@ pub struct SegmentName {
     pub last: Mark,
     /// The sequence number before its first entry.
     pub after: u64,
-    /// Whether the log starts here, so that a gap before it is no loss.
+    /// Whether the log starts here, so that a gap before it does not indicate lost data.
     pub is_first: bool,
 }
 
@@ -148,7 +148,7 @@ pub struct Segment {
 
 impl Segment {
     /// # Errors
-    /// The destination's.
+    /// A request to the destination failed.
     pub async fn store(&self, archive: &Archive) -> Result<(), Error> {
         archive.put(&self.name.path(), self.content.clone()).await
     }
@@ -168,7 +168,7 @@ pub struct Builder {
 }
 
 impl Builder {
-    /// Starts after a position. `is_first` says that no stored segment leads there.
+    /// Starts after a position. `is_first` means that no stored segment ends at that position.
     pub fn new(after: Position, is_first: bool) -> Builder {
         Builder { after, is_first, committed: after, position: after, content: Vec::new(), committed_bytes: 0 }
     }
@@ -212,7 +212,7 @@ impl Builder {
         changes.iter().chain([&commit]).try_for_each(|change| self.push(change))
     }
 
-    /// Takes the whole entries out, if there are any.
+    /// Returns the complete entries as a segment, if there are any, and removes them from the builder.
     pub fn finish(&mut self) -> Option<Segment> {
         if self.committed_bytes == 0 {
             return None;

@@ -9,7 +9,7 @@ use super::segment::{self, Builder, chain};
 use super::timeline::{Head, Mark, Timeline};
 use crate::{Archive, Error, Key, Place};
 
-/// What a cluster says about a position of its timeline (`Backup.ReadChanges`).
+/// The cluster's response to a lookup of a position on its timeline (`Backup.ReadChanges`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Lookup {
     /// The cluster was at this position, and has the changes after it.
@@ -26,7 +26,7 @@ pub struct Resume {
     pub builder: Builder,
     /// Whether the stored backups and segments lead to the builder's position. If not, the log needs a new backup.
     pub is_restorable: bool,
-    /// The head to store, with the tip as it is now.
+    /// The head to store, with the current tip.
     pub head: Head,
 }
 
@@ -95,7 +95,7 @@ pub async fn audit(archive: &Archive, head: &Head, after: u64) -> Result<Mark, E
 /// The sequence number of the newest good backup of a timeline; 0 if there is none.
 ///
 /// # Errors
-/// The destination's.
+/// A request to the destination failed.
 pub async fn newest_backup(archive: &Archive, head: &Head) -> Result<u64, Error> {
     let catalog = Catalog::of(std::slice::from_ref(archive)).await?;
     let base = catalog.get(head.timeline.id).and_then(|stored| stored.bases.iter().rfind(|base| !base.is_corrupt));

@@ -1,4 +1,4 @@
-//! Timelines and positions as manifests, names of segments and head objects store them.
+//! The stored form of timelines and positions, as used in manifests, segment names and head objects.
 
 use std::fmt;
 
@@ -123,7 +123,7 @@ impl Timeline {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Anchor {
     pub timeline: Timeline,
-    /// Higher than that of everything that the destination had before. It orders timelines without a clock.
+    /// Higher than every earlier generation in the destination. It orders timelines without a clock.
     pub generation: u64,
     #[serde(with = "StoredPosition")]
     pub position: Position,
@@ -133,7 +133,7 @@ pub struct Anchor {
     pub oldest_revision: i64,
 }
 
-/// How far a timeline was stored, at least. Without it, the loss of the newest objects could not be detected.
+/// A lower bound on how far a timeline was stored. Without it, the loss of the newest objects could not be detected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Head {
     pub timeline: Timeline,
@@ -154,7 +154,7 @@ impl Head {
         }
     }
 
-    /// `None` if it is missing, corrupt or archived.
+    /// `None` if the head is missing, corrupt or in cold storage.
     pub(crate) async fn load(archive: &Archive, id: TimelineId) -> Result<Option<Head>, Error> {
         match archive.get(&Head::path(id)).await {
             Ok(json) => Ok(serde_json::from_slice(&json).ok()),

@@ -1,4 +1,4 @@
-//! Which segments become one, and what is read from it. The model is in [`model`].
+//! Tests of which segments are merged, and of reading merged segments. The model test is in [`model`].
 
 mod model;
 
@@ -19,7 +19,7 @@ fn event(revision: i64) -> Event {
     Event { kv: Some(kv), ..Event::default() }
 }
 
-/// Leases and users, as a cluster tells them. The only user is called by this number, which is also the revision of users.
+/// Leases and users as a cluster reports them. `user` is both the name of the only user and the auth revision.
 fn small(leases: &BTreeSet<u64>, user: u64) -> Small {
     let row = |key: u64| StateRow { key: key.to_string().into(), value: user.to_string().into() };
     let rows = |bucket: &str, rows| StateRows { bucket: bucket.to_owned(), rows };
@@ -46,7 +46,7 @@ fn plain(n: i64) -> Written {
     written(n, n + 1, n, false)
 }
 
-/// From where to where the merged segments lead that come of these.
+/// The revision ranges of the merged segments that these inputs produce.
 fn spans(inputs: impl IntoIterator<Item = Written>) -> Vec<(i64, i64)> {
     let mut span = Span::default();
     let merged = inputs.into_iter().filter_map(|input| span.add(input));
@@ -58,13 +58,13 @@ fn small_segments_of_ten_minutes_become_one() {
     let every = |seconds: i64, count: i64| spans((0..count).map(|n| written(n, n + 1, n * seconds, false)));
     assert_eq!(every(5, 120), NONE);
     assert_eq!(every(5, 300), [(0, 121), (121, 242)]);
-    // Where little happens, a few become one later.
+    // At a low write rate, a span stays open until it has enough inputs.
     assert_eq!(every(400, 5), [(0, 4)]);
     assert_eq!(every(3_600, 5), [(0, 4)]);
 }
 
 #[test]
-fn a_change_of_users_a_gap_and_a_clock_that_was_set_back_end_a_span() {
+fn a_user_change_a_gap_or_a_backward_clock_jump_ends_a_span() {
     let five = || (0..5).map(plain);
     assert_eq!(spans(five().chain([written(5, 6, 6, true)])), [(0, 6)]);
     assert_eq!(spans(five().chain([plain(6)])), [(0, 5)]);
@@ -72,11 +72,11 @@ fn a_change_of_users_a_gap_and_a_clock_that_was_set_back_end_a_span() {
     assert_eq!(spans([plain(0), plain(1), written(2, 3, 3, true)]), NONE, "these are too few");
     let Written { stretch, content } = plain(5);
     let far = Written { stretch: Stretch { last: SEGMENT_REVISIONS_MAX + 1, ..stretch }, content };
-    assert_eq!(spans(five().chain([far])), [(0, 5)], "whoever lists the end of the log would miss it");
+    assert_eq!(spans(five().chain([far])), [(0, 5)], "a listing of the end of the log would miss it");
 }
 
 #[test]
-fn long_segments_and_merged_ones_stay_as_they_are() {
+fn large_and_already_merged_segments_are_not_merged() {
     let long = |n: i64, bytes: usize| {
         let kv = KeyValue { mod_revision: n + 1, value: vec![7; bytes].into(), ..KeyValue::default() };
         let mut segment = Segment::after(n);
@@ -92,7 +92,7 @@ fn long_segments_and_merged_ones_stay_as_they_are() {
 }
 
 #[test]
-fn changes_of_leases_alone_belong_to_the_keys_before_them() {
+fn lease_only_segments_are_merged_with_the_preceding_key_changes() {
     let leases = |count: i64| (1..=count).map(|second| written(5, 5, second, false));
     let next = || [written(5, 6, 10_000, false)];
     assert_eq!(spans(leases(900).chain(next())), NONE);
@@ -101,7 +101,7 @@ fn changes_of_leases_alone_belong_to_the_keys_before_them() {
 }
 
 #[test]
-fn a_merged_segment_has_its_inputs_unchanged_and_is_one_for_those_who_do_not_know_it() {
+fn a_merged_segment_keeps_its_inputs_and_reads_as_one_segment_in_older_versions() {
     let mut span = Span::default();
     let merged = (0..4).chain([8]).find_map(|n| span.add(plain(n))).unwrap();
     let whole = Stretch { after: 0, last: 4, until: at(3_000), has_small: true };
@@ -119,7 +119,7 @@ fn a_merged_segment_has_its_inputs_unchanged_and_is_one_for_those_who_do_not_kno
 }
 
 #[test]
-fn a_merged_segment_that_format_1_has_stored_is_read() {
+fn a_merged_segment_stored_in_format_1_is_readable() {
     let stored = "720a06696e7075747312320a26303030303030303030303030303030352d303030303030303030303030303030362d313030301208000000\
                   000000003512340a28303030303030303030303030303030362d303030303030303030303030303030362d323030302d73120800000000\
                   00000010120a0474696d65120a120800000000000003e8210a036b6579121a0a1100000000000000065f000000000000000012050a016b\
@@ -142,7 +142,7 @@ fn names_show_what_a_restore_needs_and_what_is_still_to_be_merged() {
     let merged = stretch(0, 30, 30);
     let inputs = [stretch(0, 10, 10), stretch(10, 10, 15), stretch(10, 20, 20), stretch(20, 30, 30)];
     let next = [stretch(30, 30, 35), stretch(30, 40, 40), stretch(40, 50, 50)];
-    // Somebody else has shipped this, too.
+    // A second process has also shipped this range.
     let other = stretch(33, 38, 39);
     let log = [&[merged, other][..], &inputs, &next].concat();
     assert_eq!(needed(log.clone()), [&[merged, other][..], &next].concat());

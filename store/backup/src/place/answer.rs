@@ -1,5 +1,5 @@
-//! Puts the cause of a failure into one line. Buckets answer with XML, and servers that give tokens with JSON. The client wraps both several
-//! times.
+//! Summarizes the cause of a failed request in one line. Buckets respond with XML, and token services with JSON. The
+//! client wraps both in several layers of errors.
 
 use std::fmt;
 
@@ -8,38 +8,38 @@ use object_store::Error as Failure;
 use quorate_api::error::innermost;
 use serde_json::Value;
 
-/// How the client's text for a server's answer begins: the status follows, then `: ` and the body.
+/// The prefix of a server's response in the client's error text. The status follows, then `: ` and the body.
 const STATUS: &str = "status code: ";
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Answer {
-    /// The status of HTTP, such as `403 Forbidden`; empty if there was no answer, and for a folder.
+    /// The HTTP status, such as `403 Forbidden`; empty if there was no response, and for a directory.
     status: String,
     /// The error code, such as `AccessDenied`; empty if the server sent none.
     code: String,
     message: String,
-    /// Whether a server that gives tokens does not take the credentials.
+    /// Whether a token service rejected the credentials.
     is_denied: bool,
 }
 
-/// How the messages of Azure's authority for applications begin.
-const AUTHORITY: &str = "AADSTS";
-/// Codes for credentials that have ended. Their status is that of any wrong request.
-const ENDED: [&str; 4] = ["ExpiredToken", "InvalidToken", "TokenRefreshRequired", "InvalidAuthenticationInfo"];
+/// The prefix of error messages from Microsoft Entra ID.
+const ENTRA_PREFIX: &str = "AADSTS";
+/// Codes for expired credentials. Their HTTP status is that of any bad request.
+const EXPIRED: [&str; 4] = ["ExpiredToken", "InvalidToken", "TokenRefreshRequired", "InvalidAuthenticationInfo"];
 /// Codes with which STS rejects a web identity token.
 const REJECTED_IDENTITY: [&str; 3] = ["InvalidIdentityToken", "ExpiredTokenException", "IDPRejectedClaim"];
 /// Parts of Azure's messages for a blob that cannot be deleted. The client drops the error codes of a batch, so only the text is available.
 const PROTECTED: [&str; 3] = ["blob is immutable", "blob has snapshots", "currently a lease on the blob"];
-/// What the `error` of a server that gives tokens is when it does not take the credentials, such as a key that was deleted (RFC 6749).
+/// Values of `error` with which a token service rejects credentials, such as a deleted key (RFC 6749).
 const DENIALS: [&str; 3] = ["invalid_grant", "invalid_client", "unauthorized_client"];
-/// Codes for objects in a storage class from which they cannot be read at once.
+/// Codes for objects in a cold storage class, which cannot be read immediately.
 const COLD: [&str; 2] = ["InvalidObjectState", "BlobArchived"];
 
 /// The text of an XML element.
 fn element(body: &str, name: &str) -> Option<String> {
     let (_, rest) = body.split_once(&format!("<{name}>"))?;
     let (text, _) = rest.split_once(&format!("</{name}>"))?;
-    let signs = [
+    let entities = [
         ("&lt;", "<"),
         ("&gt;", ">"),
         ("&quot;", "\""),
@@ -48,10 +48,10 @@ fn element(body: &str, name: &str) -> Option<String> {
         ("&#39;", "'"),
         ("&amp;", "&"),
     ];
-    Some(signs.into_iter().fold(text.trim().to_owned(), |text, (sign, meant)| text.replace(sign, meant)))
+    Some(entities.into_iter().fold(text.trim().to_owned(), |text, (entity, meant)| text.replace(entity, meant)))
 }
 
-/// The text of an error in JSON.
+/// The message in a JSON error body.
 fn described(body: &Value) -> Option<String> {
     let texts = [body.get("error_description"), body.pointer("/error/message"), body.get("error")];
     texts.into_iter().flatten().find_map(Value::as_str).map(str::to_owned)
@@ -74,7 +74,7 @@ impl Answer {
                 let (status, body) = answer.split_once(": ").unwrap_or((answer, ""));
                 Answer::read(status, body)
             }
-            // Some servers begin with a successful status, and send the error afterwards.
+            // Some servers respond with a success status, and send the error afterwards.
             None if text.contains("<Code>") => Answer::read("", &text),
             None => {
                 let message = innermost(failure);
@@ -87,8 +87,8 @@ impl Answer {
         let text = |name| element(body, name).filter(|text| !text.is_empty());
         let json: Value = serde_json::from_str(body.trim()).unwrap_or_default();
         let is_denied = json.get("error").and_then(Value::as_str).is_some_and(|error| DENIALS.contains(&error));
-        // Google's message is only that access is denied; the details say to whom, and what for. Azure's has the id of the request and the
-        // time in further lines.
+        // Google's message says only that access is denied; the details name the principal and the permission. Azure's
+        // message has the request id and the time in further lines.
         let message = text("Details").or_else(|| text("Message")).or_else(|| described(&json)).unwrap_or_default();
         let message = message.lines().next().unwrap_or_default().to_owned();
         Answer { status: status.trim().to_owned(), code: text("Code").unwrap_or_default(), message, is_denied }
@@ -97,11 +97,11 @@ impl Answer {
     /// Whether the credentials are the problem.
     pub fn is_refusal(&self) -> bool {
         let is_forbidden = ["401", "403"].iter().any(|status| self.status.starts_with(status));
-        // Some servers have the same status for a quota, and for an object that is not at hand.
+        // Some servers use the same status for an exceeded quota, and for an object in cold storage.
         (is_forbidden && !self.is_full() && !self.is_cold())
             || self.is_denied
-            || self.message.starts_with(AUTHORITY)
-            || ENDED.contains(&self.code.as_str())
+            || self.message.starts_with(ENTRA_PREFIX)
+            || EXPIRED.contains(&self.code.as_str())
             || REJECTED_IDENTITY.contains(&self.code.as_str())
             || self.is_protected()
     }
@@ -126,39 +126,39 @@ impl Answer {
         ["NoSuchBucket", "ContainerNotFound"].contains(&self.code.as_str())
     }
 
-    /// Whether the place has no room.
+    /// Whether the destination is out of space.
     pub fn is_full(&self) -> bool {
         let says = |text: &str| self.message.contains(text);
         let has_code = ["QuotaExceeded", "XMinioStorageFull"].contains(&self.code.as_str());
         has_code || says("No space left on device") || says("quota exceeded")
     }
 
-    /// Whether this user may not write into a folder.
+    /// Whether this user may not write to the directory.
     pub fn is_read_only(&self) -> bool {
         self.message.contains("Permission denied") || self.message.contains("Read-only file system")
     }
 
-    /// Whether the object was moved to a storage class from which it first has to be brought back.
+    /// Whether the object was moved to a cold storage class, from which it must be retrieved first.
     pub fn is_cold(&self) -> bool {
         COLD.contains(&self.code.as_str())
     }
 
-    /// What the user can do.
+    /// The advice to show to the user.
     pub fn remedy(&self) -> &'static str {
         let says = |text: &str| self.message.contains(text);
         match self.code.as_str() {
-            "NoSuchBucket" | "ContainerNotFound" => "Make the bucket, or correct its name",
+            "NoSuchBucket" | "ContainerNotFound" => "Create the bucket, or correct its name",
             "InvalidAccessKeyId" | "SignatureDoesNotMatch" => {
-                "Correct AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY: the server knows others"
+                "Correct AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY: the server does not accept them"
             }
             "AuthenticationFailed" | "InvalidAuthenticationInfo" | "AuthenticationRequired" => {
-                "Correct the credentials: the server knows others"
+                "Correct the credentials: the server does not accept them"
             }
             "AuthorizationFailure" => {
-                "Correct the credentials, or let this machine through the firewall of the account"
+                "Correct the credentials, or allow this machine in the storage account's firewall"
             }
-            "ExpiredToken" | "InvalidToken" | "TokenRefreshRequired" => "Get new credentials: these have ended",
-            "RequestTimeTooSkewed" => "Set the clock of this machine",
+            "ExpiredToken" | "InvalidToken" | "TokenRefreshRequired" => "Get new credentials: these have expired",
+            "RequestTimeTooSkewed" => "Correct this machine's clock",
             "AuthorizationHeaderMalformed" | "PermanentRedirect" | "IllegalLocationConstraintException" => {
                 "Set AWS_REGION to the region of the bucket"
             }
@@ -172,17 +172,21 @@ impl Answer {
             _ if self.is_protected() => {
                 "Keep backups for longer than the immutability policy requires, or remove the blob's legal hold, lease or snapshots"
             }
-            _ if says("failed to authenticate the request") => "Correct the credentials: the server knows others",
-            _ if self.is_cold() => {
-                "Bring it back from its storage class, and let no rule of the bucket move or delete these objects"
+            _ if says("failed to authenticate the request") => {
+                "Correct the credentials: the server does not accept them"
             }
-            _ if self.message.starts_with(AUTHORITY) => "Correct the credentials, or let this application use them",
-            _ if self.is_denied => "Correct the credentials: the server knows others",
-            _ if self.is_refusal() => "Let these credentials list, read, write and delete below the prefix",
-            _ if self.is_full() => "Make room there",
-            _ if self.is_read_only() => "Let this user read and write there",
-            _ if self.status.is_empty() => "See whether the place can be reached",
-            _ => "Run it again when the server is well",
+            _ if self.is_cold() => {
+                "Retrieve the object from cold storage, and do not let lifecycle rules move or delete these objects"
+            }
+            _ if self.message.starts_with(ENTRA_PREFIX) => {
+                "Correct the credentials, or allow this application to use them"
+            }
+            _ if self.is_denied => "Correct the credentials: the server does not accept them",
+            _ if self.is_refusal() => "Allow these credentials to list, read, write and delete below the prefix",
+            _ if self.is_full() => "Free up space in the destination",
+            _ if self.is_read_only() => "Give this user read and write access to the directory",
+            _ if self.status.is_empty() => "Check that the destination is reachable",
+            _ => "Retry when the server has recovered",
         }
     }
 }
@@ -204,7 +208,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_answer_in_xml_is_a_line_with_its_code_and_a_remedy() {
+    fn an_xml_response_becomes_one_line_with_its_code_and_a_remedy() {
         let body = "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<Error><Code>SignatureDoesNotMatch</Code><Message>Check your key &amp; \
                     signing method.</Message><Resource>/b/k</Resource><RequestId>1</RequestId></Error>";
         let text = format!(
@@ -216,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn what_other_clouds_say_is_a_line_as_well() {
+    fn responses_of_other_clouds_also_become_one_line() {
         let denied = "<?xml version='1.0' encoding='UTF-8'?><Error><Code>AccessDenied</Code><Message>Access denied.</Message>\
                       <Details>a@b.iam.gserviceaccount.com does not have storage.objects.list access.</Details></Error>";
         let azure = "<Error><Code>AuthenticationFailed</Code><Message>Server failed to authenticate the request.\n\
@@ -227,7 +231,7 @@ mod tests {
                 "403 Forbidden",
                 denied,
                 "AccessDenied, a@b.iam.gserviceaccount.com does not have storage.objects.list access.",
-                "Let these credentials",
+                "Allow these credentials",
             ),
             (
                 "403 Forbidden",
@@ -249,16 +253,16 @@ mod tests {
     }
 
     #[test]
-    fn credentials_that_have_ended_are_refused_whatever_the_status_and_a_full_place_or_a_cold_object_is_no_refusal() {
+    fn expired_credentials_count_as_denied_but_a_full_destination_or_cold_object_does_not() {
         let code = |code: &str| format!("<Error><Code>{code}</Code><Message>It says so.</Message></Error>");
         let deleted = r#"{"error":"invalid_grant","error_description":"Invalid JWT Signature."}"#.to_owned();
         for (status, body, is_refusal, remedy) in [
             ("400 Bad Request", code("ExpiredToken"), true, "Get new credentials"),
             ("400 Bad Request", deleted, true, "Correct the credentials"),
-            ("400 Bad Request", code("InvalidArgument"), false, "Run it again"),
-            ("403 Forbidden", code("QuotaExceeded"), false, "Make room"),
-            ("403 Forbidden", code("InvalidObjectState"), false, "Bring it back"),
-            ("409 Conflict", code("BlobArchived"), false, "Bring it back"),
+            ("400 Bad Request", code("InvalidArgument"), false, "Retry when"),
+            ("403 Forbidden", code("QuotaExceeded"), false, "Free up space"),
+            ("403 Forbidden", code("InvalidObjectState"), false, "Retrieve the object"),
+            ("409 Conflict", code("BlobArchived"), false, "Retrieve the object"),
         ] {
             let answer = Answer::read(status, &body);
             assert_eq!(answer.is_refusal(), is_refusal, "{answer}");
@@ -270,11 +274,13 @@ mod tests {
     }
 
     #[test]
-    fn a_server_without_words_and_none_at_all_are_told_as_such() {
+    fn an_empty_response_and_a_local_error_are_reported_as_they_are() {
         let bare = Answer::read("503 Service Unavailable", "");
         assert_eq!(bare.to_string(), "503 Service Unavailable");
         let full = std::io::Error::other("No space left on device (os error 28)");
         let answer = Answer::of(&Failure::Generic { store: "LocalFileSystem", source: full.into() });
-        assert!(answer.to_string().starts_with("No space left on device") && answer.remedy().starts_with("Make room"));
+        assert!(
+            answer.to_string().starts_with("No space left on device") && answer.remedy().starts_with("Free up space")
+        );
     }
 }

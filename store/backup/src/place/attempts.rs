@@ -19,7 +19,7 @@ use super::answer::Answer;
 const IDLE_MAX: Duration = Duration::from_secs(60);
 /// The lowest idle timeout, so that requests can succeed when retries are disabled.
 const IDLE_MIN: Duration = Duration::from_secs(1);
-/// The first and the longest pause between two attempts: short enough to notice quickly that an outage is over.
+/// The initial and maximum backoff: short enough to notice quickly that an outage is over.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 /// Shortest time between two messages, so that a long outage does not fill a log.

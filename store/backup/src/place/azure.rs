@@ -1,5 +1,5 @@
-//! The client for containers of Azure Blob Storage. Its credentials are the key of the storage account, a shared access signature, or an
-//! application of Entra; or those of the machine if the user has chosen that.
+//! The client for Azure Blob Storage containers. It authenticates with the storage account key, a shared access
+//! signature or an Entra application, or with instance credentials if the user has enabled them.
 
 use std::sync::Arc;
 
@@ -12,14 +12,14 @@ use super::{Access, Error};
 /// Reads the variables. No request is sent yet.
 ///
 /// # Errors
-/// There is no account, or there are no credentials, or ones that cannot be read.
+/// The account or the credentials are missing, or the credentials cannot be read.
 pub(super) fn open(
     url: &str,
     container: &str,
     access: &Access,
     attempts: &Arc<Attempts>,
 ) -> Result<MicrosoftAzure, Error> {
-    // That of the account's blobs, as Azure shows it. Where the server's name does not contain the account, the path does.
+    // The account's blob endpoint, as Azure shows it. If the host name does not contain the account, the path does.
     let endpoint = access.server("AZURE_STORAGE_ENDPOINT")?;
     let Settings { retries, connector } = Settings::new(access, attempts, &[endpoint.as_deref()])?;
     let (client, tenant) = (("AZURE_CLIENT_ID", Key::ClientId), ("AZURE_TENANT_ID", Key::AuthorityId));
@@ -43,7 +43,7 @@ pub(super) fn open(
     if let Some(endpoint) = endpoint {
         builder = builder.with_endpoint(endpoint);
     }
-    // Clouds of their own, such as that of China, also have their own authority for applications.
+    // Sovereign clouds, such as Azure China, also have their own Entra authority host.
     let authority = access.server("AZURE_AUTHORITY_HOST")?.map(|host| (Key::AuthorityHost, host));
     for (key, value) in settings.into_iter().chain(authority) {
         builder = builder.with_config(key, value);

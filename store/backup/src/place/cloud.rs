@@ -1,4 +1,5 @@
-//! What the clients of all clouds share: the HTTP settings, the trusted CAs, and which variables give credentials.
+//! Code shared by the clients of all clouds: HTTP settings, trusted CAs, and the selection of credentials from
+//! environment variables.
 
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -70,13 +71,15 @@ fn tls(roots: Roots) -> ClientConfig {
     config
 }
 
-/// A way to give credentials: whether it may be used, and the variables that it needs, each with its setting of the client.
+/// A source of credentials: whether it is allowed, and the variables that it needs, each with the corresponding client
+/// setting.
 pub type Way<'a, K> = (bool, &'a [(&'a str, K)]);
 
-/// The settings of the first way whose variables are all set.
+/// The settings of the first source whose variables are all set.
 ///
 /// # Errors
-/// There is none. The client would then ask the cloud by itself; `needed` says what to set instead.
+/// No source is complete. The client would then query the instance metadata service automatically; `needed` says what
+/// to set instead.
 pub fn credentials<K: Copy>(
     url: &str,
     access: &Access,

@@ -1,5 +1,5 @@
-//! A folder that answers as a bucket of which a lifecycle rule has moved some objects to a storage class from which they cannot be read at once.
-//! No server that runs in tests has such a class.
+//! A test double: a directory that responds like a bucket in which a lifecycle rule has moved some objects to cold
+//! storage. No server used in tests has such a storage class.
 
 use std::fmt;
 use std::sync::Arc;
@@ -14,8 +14,8 @@ use object_store::{
 
 use super::Place;
 
-/// As the client tells the answer of S3.
-const ANSWER: &str = "Server returned non-2xx status code: 403 Forbidden: <Error><Code>InvalidObjectState</Code>\
+/// S3's response, as the client reports it.
+const RESPONSE: &str = "Server returned non-2xx status code: 403 Forbidden: <Error><Code>InvalidObjectState</Code>\
                       <Message>The operation is not valid for the object's storage class</Message></Error>";
 
 #[derive(Debug)]
@@ -46,7 +46,7 @@ impl ObjectStore for Cooled {
 
     async fn get_opts(&self, location: &Path, options: GetOptions) -> Result<GetResult> {
         if *location == self.cold {
-            return Err(Error::Generic { store: "S3", source: ANSWER.into() });
+            return Err(Error::Generic { store: "S3", source: RESPONSE.into() });
         }
         self.store.get_opts(location, options).await
     }
@@ -69,7 +69,7 @@ impl ObjectStore for Cooled {
 }
 
 impl Place {
-    /// The same place, from which this object cannot be read.
+    /// The same destination, with this object in cold storage.
     pub(crate) fn with_cold(self, path: &str) -> Place {
         let cold = self.path(path);
         Place { store: Arc::new(Cooled { store: self.store.clone(), cold }), ..self }

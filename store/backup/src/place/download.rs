@@ -10,7 +10,7 @@ use object_store::{Error as Failure, GetOptions, GetResult, ObjectStore};
 use super::attempts::is_transient;
 use super::{Error, Place};
 
-/// The most memory that is reserved on the word of the server alone: one piece of a large object.
+/// The most memory that is reserved based on the server's declared length alone: one piece of a large object.
 const RESERVED_BYTES_MAX: u64 = 16 << 20;
 
 impl Place {

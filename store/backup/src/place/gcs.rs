@@ -1,5 +1,5 @@
-//! The client for buckets of Google Cloud Storage. Its credentials are a service account's key, or those of the machine if the user has
-//! chosen that.
+//! The client for Google Cloud Storage buckets. It authenticates with a service account key, or with instance
+//! credentials if the user has enabled them.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use super::{Access, Error, server};
 /// Reads the variables. No request is sent yet.
 ///
 /// # Errors
-/// There are no credentials, or ones that cannot be read.
+/// The credentials are missing or cannot be read.
 pub(super) fn open(
     url: &str,
     bucket: &str,
@@ -45,20 +45,20 @@ pub(super) fn open(
     builder.build().map_err(|source| Error::Settings { url: url.to_owned(), source })
 }
 
-/// The types of credentials that the client knows.
+/// The credential types that the client supports.
 const KINDS: [&str; 2] = ["service_account", "authorized_user"];
 
-/// The server that credentials name. Google's own name none; those for an emulator may.
+/// The server that the credentials name. Google's credentials name none; those for an emulator may.
 ///
 /// # Errors
-/// They are no object, as Google gives them, or of another type. The client would repeat in its error what it cannot read, and that may be a
-/// key in quotes.
+/// The credentials are not a JSON object, or have an unsupported type. This is checked here because the client's error
+/// would quote input that it cannot parse, which may be a key in quotes.
 fn named_server(url: &str, key: Key, value: &str) -> Result<Option<String>, Error> {
     let text = match key {
         Key::ServiceAccountKey => value.to_owned(),
         _ => match std::fs::read_to_string(value) {
             Ok(text) => text,
-            // The client says why a file cannot be read.
+            // The client reports why a file cannot be read.
             Err(_) => return Ok(None),
         },
     };

@@ -7,12 +7,12 @@ use object_store::{GetOptions, PutMultipartOptions, WriteMultipart};
 use super::multipart::{LinkSpeed, Multipart};
 use super::{Error, Place};
 
-/// Size of a piece. S3 takes at most 10 000 of them, which is enough for etcd's largest databases.
+/// Size of a piece. S3 allows at most 10 000 pieces, which is enough for etcd's largest databases.
 const PIECE_BYTES: usize = 16 << 20;
-/// Pieces that are sent or read at the same time.
+/// Number of pieces that are sent or read concurrently.
 const PIECES_MAX: usize = 4;
 
-/// An object that is being written. It exists as a whole after [`Upload::finish`], and not before.
+/// An object that is being written. It becomes visible atomically, with [`Upload::finish`].
 pub struct Upload<'a> {
     place: &'a Place,
     path: String,
@@ -22,10 +22,10 @@ pub struct Upload<'a> {
 }
 
 impl Upload<'_> {
-    /// Adds bytes. Waits while too many of them are on their way.
+    /// Appends bytes. Waits while too many pieces are in flight.
     ///
     /// # Errors
-    /// An error of the place, as for the other calls.
+    /// A request to the destination failed, as for the other calls.
     pub async fn write(&mut self, bytes: Bytes) -> Result<(), Error> {
         let pieces = if self.link.as_ref().is_none_or(LinkSpeed::is_fast) { PIECES_MAX } else { 1 };
         self.writer.wait_for_capacity(pieces).await.map_err(|error| self.place.failed(&self.path, error))?;
@@ -34,7 +34,7 @@ impl Upload<'_> {
     }
 
     /// # Errors
-    /// An error of the place; then there is no such object.
+    /// A request to the destination failed; the object then does not exist.
     pub async fn finish(self) -> Result<(), Error> {
         let Upload { place, path, writer, .. } = self;
         place.check().await?;
@@ -43,17 +43,17 @@ impl Upload<'_> {
         finished.map(|_| ()).map_err(|error| place.failed(&path, error))
     }
 
-    /// Removes what was written. What cannot be removed does no harm, except that it uses space.
+    /// Aborts the upload and removes its data. Data that cannot be removed only wastes space.
     pub async fn give_up(self) {
         let _ = self.writer.abort().await;
     }
 }
 
 impl Place {
-    /// Begins to write an object whose size nobody knows yet.
+    /// Starts writing an object of unknown size.
     ///
     /// # Errors
-    /// An error of the place.
+    /// A request to the destination failed.
     pub async fn upload(&self, path: &str) -> Result<Upload<'_>, Error> {
         self.check().await?;
         let (location, link) = (self.path(path), LinkSpeed::default());
@@ -69,7 +69,7 @@ impl Place {
     /// The length of an object in bytes.
     ///
     /// # Errors
-    /// `Missing`, or another error of the place.
+    /// `Missing`, or another error of the destination.
     pub async fn length(&self, path: &str) -> Result<u64, Error> {
         let location = self.path(path);
         let head = || self.store.get_opts(&location, GetOptions { head: true, ..GetOptions::default() });
@@ -95,7 +95,7 @@ mod tests {
     use crate::place::Access;
 
     #[tokio::test]
-    async fn an_object_of_many_pieces_is_there_as_a_whole_or_not_at_all() {
+    async fn a_multipart_object_is_written_atomically() {
         let folder = tempfile::tempdir().unwrap();
         let patience = Duration::from_secs(1);
         let access = Access { environment: BTreeMap::new(), instance_credentials: false, patience, tell: |_| {} };

@@ -1,5 +1,5 @@
-//! What a process leaves in a folder if it is killed while it writes there. An object is called `NAME#N` while it is being written, and
-//! gets its name when it is complete.
+//! Removes the temporary files that a killed process leaves in a directory. An object is called `NAME#N` while it is
+//! being written, and is renamed when it is complete.
 
 use std::io;
 use std::path::Path;
@@ -10,28 +10,28 @@ fn is_unfinished(name: &str) -> bool {
         .is_some_and(|(_, number)| !number.is_empty() && number.bytes().all(|byte| byte.is_ascii_digit()))
 }
 
-/// Removes incomplete objects below a folder that were not written to for longer than `kept`.
+/// Removes incomplete objects below a directory that have not been written to for longer than `kept`.
 ///
 /// # Errors
-/// An error of the disk. It is no error if the folder or a file does not exist.
-pub fn remove(folder: &Path, kept: Duration) -> io::Result<()> {
-    let mut folders = vec![folder.to_owned()];
-    while let Some(folder) = folders.pop() {
-        let entries = match std::fs::read_dir(&folder) {
+/// An I/O error. A missing directory or file is not an error.
+pub fn remove(dir: &Path, kept: Duration) -> io::Result<()> {
+    let mut dirs = vec![dir.to_owned()];
+    while let Some(dir) = dirs.pop() {
+        let entries = match std::fs::read_dir(&dir) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
             entries => entries?,
         };
         for entry in entries {
             let entry = entry?;
             if entry.file_type()?.is_dir() {
-                folders.push(entry.path());
+                dirs.push(entry.path());
                 continue;
             }
             if !is_unfinished(&entry.file_name().to_string_lossy()) {
                 continue;
             }
             let written = entry.metadata().and_then(|found| found.modified());
-            // A file with a time in the future, or one that is complete by now, stays.
+            // Keep a file that has a time in the future, or that has just been completed.
             let age = written.ok().and_then(|written| SystemTime::now().duration_since(written).ok());
             if age.is_some_and(|age| age > kept) {
                 std::fs::remove_file(entry.path())?;
@@ -46,9 +46,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_was_left_half_written_long_ago_goes() {
-        let folder = tempfile::tempdir().unwrap();
-        let parts = folder.path().join("parts/aa");
+    fn only_old_incomplete_files_are_removed() {
+        let dir = tempfile::tempdir().unwrap();
+        let parts = dir.path().join("parts/aa");
         std::fs::create_dir_all(&parts).unwrap();
         let long_ago = SystemTime::now() - Duration::from_secs(7_200);
         for (name, is_old) in [("a", true), ("a#1", true), ("b#2", false), ("c#x", true), ("d#", true)] {
@@ -57,11 +57,11 @@ mod tests {
                 file.set_modified(long_ago).unwrap();
             }
         }
-        remove(folder.path(), Duration::from_secs(3_600)).unwrap();
+        remove(dir.path(), Duration::from_secs(3_600)).unwrap();
         let mut left: Vec<String> =
             std::fs::read_dir(&parts).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
         left.sort();
         assert_eq!(left, ["a", "b#2", "c#x", "d#"]);
-        remove(&folder.path().join("nothing"), Duration::ZERO).unwrap();
+        remove(&dir.path().join("nothing"), Duration::ZERO).unwrap();
     }
 }

@@ -1,5 +1,5 @@
-//! Whether the folder of a place is still the one that was opened. If its volume is unmounted, the folder below the mount point is another one,
-//! and whoever writes an object there makes all folders that are missing.
+//! Checks that a destination directory is still the one that was opened. After its volume is unmounted, the path leads
+//! to a different directory below the mount point, and writing an object there would create all missing parents.
 
 use std::io::ErrorKind;
 use std::path::PathBuf;
@@ -7,11 +7,11 @@ use std::sync::OnceLock;
 
 use super::Error;
 
-/// The folder of a place that is no bucket.
+/// The directory of a destination that is not a bucket.
 #[derive(Debug)]
 pub(super) struct Local {
     pub folder: PathBuf,
-    /// A folder in it that nobody deletes while this place is used.
+    /// A subdirectory that is never deleted while the destination is in use.
     known: OnceLock<PathBuf>,
 }
 
@@ -20,13 +20,13 @@ impl Local {
         Local { folder, known: OnceLock::new() }
     }
 
-    /// From now on this folder in it has to exist. Only the first one counts.
+    /// Requires this subdirectory to exist from now on. Only the first call has an effect.
     pub fn expect(&self, below: &str) {
         self.known.get_or_init(|| self.folder.join(below));
     }
 
     /// # Errors
-    /// `Gone`. What else is wrong with the folder shows when it is used.
+    /// `Gone`. Other problems with the directory surface when it is used.
     pub async fn check(&self) -> Result<(), Error> {
         let folder = self.known.get().unwrap_or(&self.folder);
         match tokio::fs::metadata(folder).await {
@@ -47,7 +47,7 @@ mod tests {
     use crate::place::{Access, Error, Place};
 
     #[tokio::test]
-    async fn nothing_is_written_below_the_mount_point_of_a_volume_that_is_gone() {
+    async fn nothing_is_written_below_the_mount_point_of_an_unmounted_volume() {
         let root = tempfile::tempdir().unwrap();
         let patience = Duration::from_secs(1);
         let access = Access { environment: BTreeMap::new(), instance_credentials: false, patience, tell: |_| {} };
@@ -74,7 +74,7 @@ mod tests {
                 assert!(matches!(failed, Err(Error::Gone { .. })), "{below:?}: {failed:?}");
             }
             assert_eq!(fs::read_dir(&volume).unwrap().count(), 0, "{below:?}");
-            // As if an object had been on its way.
+            // Simulate a write that was in flight during the unmount.
             fs::create_dir_all(volume.join(below).join("cluster/log")).unwrap();
             assert!(matches!(place.put("cluster/log/a", Vec::new()).await, Err(Error::Gone { .. })), "{below:?}");
             fs::remove_dir_all(&volume).unwrap();

@@ -1,5 +1,5 @@
-//! The client for buckets of S3. It takes credentials from the usual variables, and asks a cloud's metadata service for them only if the user
-//! has chosen that.
+//! The client for S3 buckets. It takes credentials from the standard environment variables, and queries the instance
+//! metadata service only if the user has enabled that.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use super::{Access, Error};
 /// Reads the variables. No request is sent yet.
 ///
 /// # Errors
-/// There are no credentials, or certificates that cannot be read.
+/// There are no credentials, or the CA certificates cannot be read.
 pub(super) fn open(url: &str, bucket: &str, access: &Access, attempts: &Arc<Attempts>) -> Result<AmazonS3, Error> {
     let endpoint = access.server("AWS_ENDPOINT_URL_S3")?.or(access.server("AWS_ENDPOINT_URL")?);
     let region = access.variable("AWS_REGION").or_else(|| access.variable("AWS_DEFAULT_REGION"));

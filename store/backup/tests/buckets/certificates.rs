@@ -1,4 +1,4 @@
-//! Which server certificates `AWS_CA_BUNDLE` makes acceptable.
+//! Tests of which server certificates are accepted with `AWS_CA_BUNDLE`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use tempfile::NamedTempFile;
 
 use crate::server::{CLOUDS, Server, success};
 
-/// As `openssl req -x509` makes it: marked as a CA.
+/// A certificate marked as a CA, as `openssl req -x509` creates it.
 fn ca(name: &str) -> CertificateParams {
     let mut params = CertificateParams::new([name.to_owned()]).unwrap();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);

@@ -112,7 +112,7 @@ async fn a_deletion_that_azure_denies_names_the_cause_and_the_remedy() {
     for (status_line, remedy) in [
         (
             "403 This request is not authorized to perform this operation using this permission.",
-            "Let these credentials",
+            "Allow these credentials",
         ),
         ("403 Server failed to authenticate the request.", "Correct the credentials"),
         ("409 This operation is not permitted as the blob is immutable due to a policy.", "immutability policy"),
@@ -140,7 +140,7 @@ async fn a_deletion_is_retried_while_azure_is_busy() {
     let server = Server::start(|number, _, _| async move { batch(if number < 3 { BUSY } else { "202 Accepted" }) });
     let server = server.await;
     let error = server.place("az", Duration::ZERO).delete("a").await.unwrap_err().to_string();
-    assert!(error.contains("fails at a: 503 Service Unavailable, The server is busy.\nRun it again"), "{error}");
+    assert!(error.contains("failed at a: 503 Service Unavailable, The server is busy.\nRetry when"), "{error}");
     server.place("az", LONG).delete("a").await.unwrap();
     assert_eq!(server.requests(), 4);
 }

@@ -1,5 +1,6 @@
-//! A log that is shipped, merged and cleared at random. The process that does so ends between any two steps. Readers list the log, and read it
-//! at once or hours later: with this version, and with one that knows nothing of merged segments. Each must find every change exactly once.
+//! Randomized model test of a log that is shipped, merged and pruned. The shipping process can exit between any two
+//! steps. Readers list the log, and read it immediately or hours later, either as this version or as one that does not
+//! know merged segments. Each must find every change exactly once.
 
 use std::ops::RangeInclusive;
 
@@ -8,10 +9,10 @@ use crate::choice::{Chosen, End, Full, lead};
 use crate::manifest::main_revision;
 use crate::state::{take_small, wanted};
 
-/// The random numbers of one seed.
-struct Chance(u64);
+/// A seeded random number generator.
+struct Rng(u64);
 
-impl Chance {
+impl Rng {
     fn below(&mut self, bound: i64) -> i64 {
         self.0 ^= self.0 << 13;
         self.0 ^= self.0 >> 7;
@@ -28,7 +29,7 @@ impl Chance {
     }
 }
 
-/// What the cluster had when something of it was written.
+/// The cluster's state when a segment or a backup was written.
 #[derive(Debug, Clone)]
 struct Moment {
     revision: i64,
@@ -37,7 +38,7 @@ struct Moment {
     user: u64,
 }
 
-/// Somebody who has listed the log behind a backup.
+/// A reader that has listed the log after a backup.
 struct Reader {
     backup: usize,
     log: Vec<Stretch>,
@@ -47,7 +48,7 @@ struct Reader {
     knows_merged: bool,
 }
 
-/// What has happened in all runs.
+/// Event counts over all runs.
 #[derive(Debug, Default)]
 struct Counts {
     restarts: usize,
@@ -60,17 +61,17 @@ struct Counts {
 
 struct World {
     seed: u64,
-    chance: Chance,
+    rng: Rng,
     now: Moment,
-    /// When the process heard of each revision.
-    heard: BTreeMap<i64, i64>,
+    /// When the process received each revision.
+    received: BTreeMap<i64, i64>,
     /// Objects, each with the time when it was written.
     place: BTreeMap<Stretch, (Bytes, i64)>,
     shipped: Vec<Moment>,
     backups: Vec<Moment>,
     readers: Vec<Reader>,
     segment: Segment,
-    told: Option<Small>,
+    logged: Option<Small>,
     span: Span,
     counts: Counts,
 }
@@ -80,14 +81,14 @@ impl World {
         let now = Moment { revision: 1, ms: 1_000_000_000, leases: BTreeSet::new(), user: 1 };
         World {
             seed,
-            chance: Chance(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1),
-            heard: BTreeMap::new(),
+            rng: Rng(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1),
+            received: BTreeMap::new(),
             place: BTreeMap::new(),
             shipped: Vec::new(),
             backups: vec![now.clone()],
             readers: Vec::new(),
             segment: Segment::after(now.revision),
-            told: None,
+            logged: None,
             span: Span::default(),
             counts: Counts::default(),
             now,
@@ -95,12 +96,12 @@ impl World {
     }
 
     fn step(&mut self) {
-        // Times that are closer cannot be told apart.
-        self.now.ms += self.chance.within(100..=8_000);
-        match self.chance.below(400) {
+        // Closer times cannot be distinguished.
+        self.now.ms += self.rng.within(100..=8_000);
+        match self.rng.below(400) {
             0..130 => {
                 self.now.revision += 1;
-                self.hear(self.now.revision);
+                self.receive(self.now.revision);
             }
             130..155 => drop(self.now.leases.insert(self.now.ms.unsigned_abs())),
             155..175 => drop(self.now.leases.pop_first()),
@@ -109,39 +110,39 @@ impl World {
             330..333 => self.restart(),
             333..336 => self.back_up(),
             336..350 => self.clear(),
-            350..352 => self.now.ms += self.chance.within(60_000..=7_200_000),
+            350..352 => self.now.ms += self.rng.within(60_000..=7_200_000),
             352..380 => self.list(),
             _ if self.readers.is_empty() => {}
             _ => {
-                let index = self.chance.below(self.readers.len() as i64) as usize;
+                let index = self.rng.below(self.readers.len() as i64) as usize;
                 let reader = self.readers.swap_remove(index);
                 self.restore(&reader);
             }
         }
     }
 
-    fn hear(&mut self, revision: i64) {
-        self.heard.insert(revision, self.now.ms);
+    fn receive(&mut self, revision: i64) {
+        self.received.insert(revision, self.now.ms);
         self.segment.add(vec![event(revision)], at(self.now.ms));
     }
 
     fn ship(&mut self) {
         let now = small(&self.now.leases, self.now.user);
-        if self.segment.is_empty() && self.told.as_ref() == Some(&now) {
+        if self.segment.is_empty() && self.logged.as_ref() == Some(&now) {
             return;
         }
         let next = Segment::after(self.segment.last());
         let segment = std::mem::replace(&mut self.segment, next);
-        let (stretch, content) = segment.end(self.told.as_ref(), &now, at(self.now.ms));
-        self.told = Some(now);
+        let (stretch, content) = segment.end(self.logged.as_ref(), &now, at(self.now.ms));
+        self.logged = Some(now);
         self.shipped.push(self.now.clone());
         let written = Written { stretch, content: content.into() };
         self.put(written.clone());
-        if self.chance.one_in(60) {
+        if self.rng.one_in(60) {
             return self.restart();
         }
         if let Some(merged) = self.span.add(written) {
-            if self.chance.one_in(4) {
+            if self.rng.one_in(4) {
                 return self.restart();
             }
             self.put(merged);
@@ -155,13 +156,13 @@ impl World {
         assert!(before.is_none(), "seed {}: {stretch:?} was written over", self.seed);
     }
 
-    /// Another process goes on from the end of the log, and hears of the changes since then late.
+    /// A new process resumes at the end of the log, and receives the changes since then late.
     fn restart(&mut self) {
         self.counts.restarts += 1;
-        self.now.ms += self.chance.within(100..=900_000);
+        self.now.ms += self.rng.within(100..=900_000);
         let last = self.place.keys().map(|stretch| stretch.last).max().unwrap_or(1);
-        (self.segment, self.told, self.span) = (Segment::after(last), None, Span::default());
-        (last + 1..=self.now.revision).for_each(|revision| self.hear(revision));
+        (self.segment, self.logged, self.span) = (Segment::after(last), None, Span::default());
+        (last + 1..=self.now.revision).for_each(|revision| self.receive(revision));
         for stretch in unmerged(&self.listed(), last) {
             let content = self.place[&stretch].0.clone();
             if let Some(merged) = self.span.add(Written { stretch, content }) {
@@ -171,7 +172,8 @@ impl World {
         }
     }
 
-    /// What was shipped within a minute before a backup counts as newer, because clocks differ. Here they do not, so nothing was.
+    /// Segments shipped within a minute before a backup count as newer, to allow for clock skew. The model has no skew,
+    /// so it ships nothing in that minute.
     fn back_up(&mut self) {
         self.now.ms += 61_000;
         self.backups.push(self.now.clone());
@@ -183,14 +185,14 @@ impl World {
         listed.collect()
     }
 
-    /// Deletes inputs in their order. It may end before all of them are gone.
+    /// Deletes inputs in order. It may stop before all of them are deleted.
     fn clear(&mut self) {
         for (merged, inputs) in due(&self.listed(), at(self.now.ms)).0 {
             let contents = read(merged, self.place[&merged].0.clone()).unwrap();
             let (last, others): (Vec<Stretch>, Vec<Stretch>) =
                 inputs.into_iter().partition(|input| is_last_input(&merged, input));
             for input in others.into_iter().chain(last) {
-                if self.chance.one_in(50) {
+                if self.rng.one_in(50) {
                     return;
                 }
                 assert!(contents.iter().any(|(stretch, _)| *stretch == input), "seed {}: {input:?}", self.seed);
@@ -201,22 +203,22 @@ impl World {
     }
 
     fn list(&mut self) {
-        let knows_merged = !self.chance.one_in(4);
+        let knows_merged = !self.rng.one_in(4);
         let all: Vec<Stretch> = self.place.keys().copied().collect();
         let log = if knows_merged { needed(all) } else { all };
         // One of the last two backups.
-        let backup = self.backups.len() - 1 - (self.chance.below(2) as usize).min(self.backups.len() - 1);
+        let backup = self.backups.len() - 1 - (self.rng.below(2) as usize).min(self.backups.len() - 1);
         let (begin, last) = (&self.backups[backup], self.shipped.last().map_or(0, |moment| moment.revision));
         let (first, since) = (begin.revision + 1, begin.ms);
-        let end = match self.chance.below(3) {
-            0 if first <= last => End::Revision(self.chance.within(first..=last)),
-            1 => End::Time(at(self.chance.within(since..=self.now.ms))),
+        let end = match self.rng.below(3) {
+            0 if first <= last => End::Revision(self.rng.within(first..=last)),
+            1 => End::Time(at(self.rng.within(since..=self.now.ms))),
             _ => End::Whole,
         };
         self.readers.push(Reader { backup, log, end, shipped: self.shipped.len(), knows_merged });
     }
 
-    /// What a reader finds under a name by now.
+    /// The current contents that a reader finds under a segment name.
     fn found(&mut self, stretch: &Stretch, knows_merged: bool) -> Option<Contents> {
         let content = self.place.get(stretch).map(|(content, _)| content.clone());
         if !knows_merged {
@@ -234,7 +236,7 @@ impl World {
         read(*stretch, content)
     }
 
-    /// `None` for a version that knows nothing of merged segments, if something was deleted that it has listed.
+    /// `None` for a version that does not know merged segments, if a segment that it has listed was deleted.
     fn read(&mut self, reader: &Reader) -> Option<(Vec<i64>, Small)> {
         let begin = &self.backups[reader.backup];
         let (mut reached, mut small) = (begin.revision, small(&begin.leases, begin.user));
@@ -245,8 +247,8 @@ impl World {
             compact_revision: -1,
             is_damaged: false,
         };
-        let Chosen { log, small: told, .. } = lead(&full, &reader.log, reader.end);
-        for stretch in &told {
+        let Chosen { log, small: logged, .. } = lead(&full, &reader.log, reader.end);
+        for stretch in &logged {
             take_small(&mut small, self.found(stretch, reader.knows_merged)?, reader.end);
         }
         let mut revisions = Vec::new();
@@ -262,34 +264,34 @@ impl World {
         let (end, begin) = (reader.end, &self.backups[reader.backup]);
         let shipped = &self.shipped[..reader.shipped];
         let last = shipped.last().map_or(0, |moment| moment.revision);
-        let is_wanted = |revision: &i64| end.holds(*revision, at(self.heard[revision]));
+        let is_wanted = |revision: &i64| end.holds(*revision, at(self.received[revision]));
         let expected: Vec<i64> = (begin.revision + 1..=last).filter(is_wanted).collect();
         let about = format!("seed {}: {end:?} behind {begin:?}, merged: {}", self.seed, reader.knows_merged);
         assert_eq!(revisions, expected, "{about}");
 
-        // What was told by then, and what came next.
+        // The states shipped up to the target, and those after it.
         let since = shipped.iter().filter(|moment| moment.ms > begin.ms);
-        let (told, next): (Vec<&Moment>, Vec<&Moment>) = since.partition(|moment| match end {
+        let (logged, next): (Vec<&Moment>, Vec<&Moment>) = since.partition(|moment| match end {
             End::Whole => true,
             End::Revision(revision) => moment.revision <= revision,
             End::Time(time) => at(moment.ms) <= time,
         });
-        // Where no key changes, a revision has more than one moment.
-        let same = told.iter().filter(|moment| moment.revision == told[told.len() - 1].revision);
+        // If no key changes, one revision has several states.
+        let same = logged.iter().filter(|moment| moment.revision == logged[logged.len() - 1].revision);
         let possible: Vec<&Moment> = match end {
-            End::Revision(_) if !told.is_empty() => same.copied().collect(),
-            _ => vec![told.last().copied().unwrap_or(begin)],
+            End::Revision(_) if !logged.is_empty() => same.copied().collect(),
+            _ => vec![logged.last().copied().unwrap_or(begin)],
         };
         assert!(possible.iter().any(|moment| moment.user == user(&small)), "{about}: {possible:?}, {small:?}");
-        // Keys may belong to leases that were there before and after that moment. Where inputs are just being deleted, versions before may miss
-        // one, and give its keys another.
+        // Keys may belong to leases that existed both before and after the target. While inputs are being deleted,
+        // earlier versions may miss such a lease and give its keys a substitute.
         let around = possible.iter().chain(next.first());
         let left = around.fold(possible[0].leases.clone(), |left, moment| &left & &moment.leases);
         let has_all = reader.knows_merged || end == End::Whole;
         assert!(!has_all || left.is_subset(&leases(&small)), "{about}: {left:?} in {small:?}");
-        let known = told.last().copied().unwrap_or(begin);
+        let known = logged.last().copied().unwrap_or(begin);
         if end == End::Whole {
-            // A lease that came and went between two segments is known from the backup alone.
+            // A lease that was granted and revoked between two segments is known only from the backup.
             let more: BTreeSet<u64> = &leases(&small) - &known.leases;
             assert!(more.is_subset(&begin.leases), "{about}: {more:?}");
         }
@@ -313,7 +315,7 @@ fn leases(small: &Small) -> BTreeSet<u64> {
 }
 
 #[test]
-fn every_change_is_restored_exactly_once_however_far_merging_has_come() {
+fn every_change_is_restored_exactly_once_at_any_stage_of_merging() {
     let mut counts = Counts::default();
     for seed in 1..=8 {
         let mut world = World { counts, ..World::new(seed) };
