@@ -22,13 +22,15 @@ use crate::memory::{Budget, Part};
 use crate::rewrite::apply;
 use crate::tls::server_name::Mask;
 
-/// A stream of JSON values is split alike however it arrives, and an accepted request encodes to valid Protobuf.
+/// Checks that a stream of JSON values is split identically for any chunking, and that an accepted request encodes to
+/// valid Protobuf.
 pub fn json(data: &[u8]) {
     static REQUESTS: LazyLock<[MessageDescriptor; 5]> = LazyLock::new(|| {
-        let pool = DescriptorPool::decode(quorate_api::DESCRIPTORS).expect("the build script has compiled them");
+        let pool =
+            DescriptorPool::decode(quorate_api::DESCRIPTORS).expect("the build script generates valid descriptors");
         let names = ["Txn", "Range", "Watch", "MemberAdd", "AuthRoleGrantPermission"];
         names.map(|name| {
-            pool.get_message_by_name(&format!("etcdserverpb.{name}Request")).expect("etcd has this request")
+            pool.get_message_by_name(&format!("etcdserverpb.{name}Request")).expect("the etcd API defines this request")
         })
     });
     let values = |chunk_bytes: usize| {
@@ -49,14 +51,15 @@ pub fn json(data: &[u8]) {
     }
 }
 
-/// The input is tried as a token, and as a header and claims on two lines. No token without the right signature names a user.
+/// Tries the input as a token, and as a header and claims on two lines. A token without a valid signature must not
+/// authenticate a user.
 ///
 /// # Panics
-/// The file with the HS256 key cannot be read.
+/// If the HS256 key file cannot be read.
 pub fn jwt(data: &[u8], key_file: &std::path::Path) {
     let settings =
         Jwt { method: SignMethod::HS256, public_key: None, private_key: Some(key_file.into()), life: Duration::ZERO };
-    let tokens = WebTokens::new(&settings).expect("any file is a key");
+    let tokens = WebTokens::new(&settings).expect("any file content is a valid key");
     let (text, now) = (String::from_utf8_lossy(data), UNIX_EPOCH + Duration::from_secs(1_000));
     assert_eq!(tokens.caller(&text, now), None);
     let message = text.splitn(2, '\n').map(|part| BASE64.encode(part)).collect::<Vec<_>>().join(".");
@@ -65,11 +68,11 @@ pub fn jwt(data: &[u8], key_file: &std::path::Path) {
         tokens.caller(&format!("{message}.{}", BASE64.encode(signature)), now)
     };
     assert_eq!((signed_by(b"another key"), tokens.caller(&format!("{message}."), now)), (None, None));
-    let caller = signed_by(&std::fs::read(key_file).expect("it was read before"));
+    let caller = signed_by(&std::fs::read(key_file).expect("the key file was readable earlier"));
     assert!(caller.is_none_or(|caller| caller.auth_revision != quorate_core::auth::Caller::MEMBER.auth_revision));
 }
 
-/// The frames of a client yield no message beyond the size limit.
+/// Checks that client frames never yield a message over the size limit.
 pub fn websocket(data: &[u8]) {
     const BYTES_MAX: usize = 512;
     static BUDGET: LazyLock<std::sync::Arc<Budget>> = LazyLock::new(|| Budget::new(1 << 20));
@@ -82,16 +85,17 @@ pub fn websocket(data: &[u8]) {
     }
 }
 
-/// The filters at the start of a connection give the same output however the input arrives, and never a longer one.
+/// Checks that the connection's input filters produce the same output for any chunking, and never more bytes than they
+/// read.
 pub fn connection(data: &[u8]) {
     let rewritten = apply(AnyAuthority::default(), data, usize::MAX);
     assert!(rewritten.len() <= data.len());
     assert_eq!(apply(AnyAuthority::default(), data, 3), rewritten);
-    // Outside of a handshake it parses the records, but changes nothing.
+    // Outside a handshake, the mask parses the records but changes nothing.
     assert_eq!(apply(Mask::default(), data, 3), data);
 }
 
-/// Any file gives settings or an error.
+/// Checks that any configuration file parses to settings or to an error.
 pub fn config_file(data: &[u8]) {
     for setting in config::file::parse("file", data).map(|settings| settings.known).unwrap_or_default() {
         let _ = setting.flag.kind.parse(&setting.text);

@@ -1,8 +1,9 @@
-//! The JSON gateway: etcd's calls as HTTP requests under `/v3/`, answered as its own gateway answers them.
+//! The JSON gateway: serves the etcd API as HTTP requests under `/v3/`, compatible with etcd's gRPC gateway.
 //!
-//! No call is known here by name but in the table of paths (`routes`). A request is transcoded by its descriptor (`request` and `decode`, with `pieces`
-//! for streams) and handed to the router that serves gRPC, so it passes the same gate, budget and counters; `answer` makes JSON of what
-//! comes back. Who calls is told by a token in the header `Authorization`. `websocket` does the same for requests and answers that are messages.
+//! Only the route table (`routes`) names individual RPCs. A request is transcoded using its descriptor (`request` and
+//! `decode`, with `pieces` for streams) and passed to the gRPC router, so the same admission checks, memory budget and
+//! counters apply. `answer` converts the response to JSON. A token in the `Authorization` header identifies the caller.
+//! `websocket` serves the same RPCs over WebSocket messages.
 
 mod answer;
 pub(crate) mod decode;
@@ -34,10 +35,11 @@ use routes::{Route, Routes};
 const OLD_PREFIX: &str = "/v3beta/";
 const PREFIX: &str = "/v3/";
 
-/// What a request may be longer as JSON than as a message: base64 makes 4 bytes of 3, names and quotes are around small fields.
+/// Allowed size of a JSON request per byte of Protobuf: base64 turns 3 bytes into 4, and names and quotes inflate small
+/// fields.
 const JSON_BYTES_PER_BYTE: usize = 3;
 
-/// See the module.
+/// Translates JSON requests into gRPC calls.
 pub struct Gateway {
     routes: Routes,
     router: Arc<Router>,
@@ -45,17 +47,18 @@ pub struct Gateway {
 }
 
 impl Gateway {
-    /// In front of the services of this router.
+    /// Creates a gateway in front of the services of `router`.
     pub fn new(router: Arc<Router>, store: Store) -> Gateway {
         Gateway { routes: Routes::new(), router, store }
     }
 
-    /// Whether a path is the gateway's.
+    /// Whether the gateway serves this path.
     pub fn serves(path: &str) -> bool {
         path.starts_with(PREFIX) || path.starts_with(OLD_PREFIX)
     }
 
-    /// Whether users are known by the names in their certificates, which count for gRPC alone: who calls here brings a token.
+    /// Whether users are authenticated by certificate common name. That applies only to gRPC: gateway clients must send
+    /// a token.
     pub fn ignores_names(&self) -> bool {
         self.store.access().takes_names()
     }
@@ -64,10 +67,10 @@ impl Gateway {
         self.store.budget()
     }
 
-    /// Answers one request.
+    /// Handles one request.
     pub async fn answer(&self, request: Request<Incoming>) -> Response<Json> {
         let (parts, body) = request.into_parts();
-        // The client ended its request or the connection.
+        // A body error means that the client aborted the request or closed the connection.
         let mut body = body.map_err(|error| Status::cancelled(error.to_string()));
         let answer = match self.admit(&parts) {
             Ok((route, metadata)) => self.call(route, metadata, body).await,
@@ -83,12 +86,12 @@ impl Gateway {
         answer::refusal(self.store.budget(), status)
     }
 
-    /// The longest JSON of one request.
+    /// Maximum size of one JSON request.
     fn json_bytes_max(&self) -> usize {
         message_bytes_max(&self.store).saturating_mul(JSON_BYTES_PER_BYTE)
     }
 
-    /// Makes a call that was admitted.
+    /// Executes an admitted call.
     async fn call(&self, route: &Route, metadata: HeaderMap, body: impl Text) -> Result<Response<Json>, Status> {
         let (budget, json_bytes_max) = (self.store.budget(), self.json_bytes_max());
         let charge = || budget.charge(Part::Requests, 0);
@@ -113,7 +116,7 @@ impl Gateway {
         }
     }
 
-    /// What is known of a call before its body is read.
+    /// Resolves the route and metadata of a call, and checks admission, before the body is read.
     fn admit(&self, parts: &Parts) -> Result<(&Route, HeaderMap), Status> {
         let route = self.route(&parts.method, parts.uri.path())?;
         let metadata = request::metadata(&parts.headers)?;
@@ -131,6 +134,6 @@ impl Gateway {
     }
 }
 
-/// Shows what gRPC calls metadata among the headers of HTTP.
+/// Prefix of the HTTP headers that carry gRPC metadata.
 const METADATA_PREFIX: &str = "grpc-metadata-";
 const TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");

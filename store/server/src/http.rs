@@ -1,6 +1,8 @@
-//! The pages that are not gRPC, as etcd answers them: `/health`, `/livez`, `/readyz`, `/version`, `/metrics`, `/debug/vars`.
+//! The plain HTTP endpoints, compatible with etcd's: `/health`, `/livez`, `/readyz`, `/version`, `/metrics`,
+//! `/debug/vars`.
 //!
-//! Nothing here waits for a quorum unless a check is about it, so a member that lost its cluster can still say so.
+//! Only checks that test the quorum wait for it, so a member that is cut off from its cluster can still report its
+//! state.
 
 mod checks;
 mod gzip;
@@ -31,67 +33,68 @@ pub use origins::Origins;
 pub use paths::{moved, unescape};
 pub use unread::discard;
 
-/// What the pages ask of a member. The running store is one, a member that still awaits its cluster another.
+/// The member state that the endpoints query. Implemented by the running store and by a member that is still waiting
+/// for its cluster.
 pub trait Probe: Send + Sync + 'static {
     fn facts(&self) -> Facts;
 
-    /// Reads the local store, without asking anybody.
+    /// Reads the local store without contacting other members.
     ///
     /// # Errors
-    /// What a serializable Range would answer.
+    /// The errors of a serializable Range.
     fn serializable_read(&self) -> Result<(), Error>;
 
-    /// Reads what the cluster has agreed on; bounded by the store's request timeout.
+    /// Performs a linearizable read, bounded by the store's request timeout.
     ///
     /// # Errors
-    /// What a linearizable Range would answer.
+    /// The errors of a linearizable Range.
     fn linearizable_read(&self) -> BoxFuture<'_, Result<(), Error>>;
 
-    /// Committed entries that this member has not applied, as far as it has heard; `None` when it has heard nothing since it started.
-    /// Asks the others, for so long at most.
+    /// Number of entries that this member knows to be committed but has not applied; `None` if it has learned no commit
+    /// index since it started. Queries the other members, for at most `timeout`.
     ///
     /// # Errors
-    /// The member is kept out of the cluster.
-    fn lag(&self, patience: Duration) -> BoxFuture<'_, Result<Option<u64>, Error>>;
+    /// The member is excluded from the cluster.
+    fn lag(&self, timeout: Duration) -> BoxFuture<'_, Result<Option<u64>, Error>>;
 
-    /// Where raft stands, as etcd publishes it; null when it does not run.
+    /// The Raft status in etcd's format; null if Raft is not running.
     fn raft(&self) -> serde_json::Value;
 
     /// Sets the gauges that show the member's state.
     fn observe(&self, metrics: &Metrics);
 }
 
-/// A member's state as the pages tell it.
+/// The member state that the endpoints report.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Facts {
     pub has_leader: bool,
     pub is_learner: bool,
-    /// Types of the alarms that are raised anywhere in the cluster.
+    /// Types of the alarms that are active anywhere in the cluster.
     pub alarms: Vec<AlarmType>,
-    /// That of the cluster and its storage, when the member is part of a running one.
+    /// The cluster and storage version, if the member belongs to a running cluster.
     pub cluster_version: Option<String>,
-    /// Why this member cannot store more, while it cannot.
+    /// Set while this member is out of disk space, with the reason.
     pub disk_full: Option<String>,
-    /// For that reason it does not follow the others, who go on.
+    /// Whether the member has stopped following the cluster because of a full disk, while the other members continue.
     pub left_behind: bool,
 }
 
-/// Which pages a listener has.
+/// Which endpoints a listener serves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Surface {
-    /// All of them: a client listener.
+    /// All endpoints: a client listener.
     Client,
-    /// Metrics and health alone: a metrics listener.
+    /// Only metrics and health: a metrics listener.
     Metrics,
 }
 
-/// The pages of one server.
+/// The HTTP endpoints of one server.
 pub struct Pages {
     probe: Arc<dyn Probe>,
     metrics: Arc<Metrics>,
 }
 
-/// An answer; its body is whole.
+/// An HTTP response with a fully buffered body.
 pub type Page = Response<Full<Bytes>>;
 
 const TEXT: HeaderValue = HeaderValue::from_static("text/plain; charset=utf-8");
@@ -102,7 +105,7 @@ impl Pages {
         Pages { probe, metrics }
     }
 
-    /// Answers one request; its body does not matter to any page.
+    /// Handles one request. No endpoint uses the request body.
     pub async fn answer(&self, method: &Method, uri: &Uri, headers: &HeaderMap, surface: Surface) -> Page {
         match (method, uri.path(), surface) {
             (&Method::OPTIONS, _, Surface::Client) => page(StatusCode::OK, ""),
@@ -153,7 +156,7 @@ fn page(status: StatusCode, body: impl Into<Bytes>) -> Page {
     page
 }
 
-/// A plain text.
+/// A plain-text response.
 fn text(status: StatusCode, body: impl Into<Bytes>) -> Page {
     let mut page = page(status, body);
     page.headers_mut().insert(CONTENT_TYPE, TEXT);
@@ -161,12 +164,12 @@ fn text(status: StatusCode, body: impl Into<Bytes>) -> Page {
     page
 }
 
-/// A text with the newline that Go's `http.Error` adds.
+/// A plain-text response with the trailing newline that Go's `http.Error` adds.
 pub fn error(status: StatusCode, body: &str) -> Page {
     text(status, format!("{body}\n"))
 }
 
-/// Values of a query parameter, in order; a bare name has an empty one.
+/// The values of a query parameter, in order. A name without `=` has an empty value.
 fn query<'a>(uri: &'a Uri, name: &'a str) -> impl Iterator<Item = &'a str> {
     uri.query().unwrap_or_default().split('&').filter_map(move |pair| {
         let (key, value) = pair.split_once('=').unwrap_or((pair, ""));

@@ -1,7 +1,8 @@
 //! Listeners for clients, the operator and scrapers: gRPC and plain HTTP on one port, with or without TLS.
 //!
-//! A request whose content type is gRPC's goes to the services, any other to the pages; so one port serves `etcdctl` and `curl`.
-//! Stopping refuses new connections, lets running requests end within a grace period, and then closes.
+//! Requests with the gRPC content type go to the gRPC services, and all others to the HTTP endpoints, so one port
+//! serves both `etcdctl` and `curl`. Shutdown stops accepting connections, gives running requests a grace period, and
+//! then closes the connections.
 
 pub(crate) mod authority;
 mod client_threads;
@@ -38,52 +39,53 @@ use crate::tls::server_name;
 use authority::AnyAuthority;
 use stream::{Counted, Moved, Stream, Transport};
 
-/// A client that has not finished its TLS handshake by then is cut off. One takes a moment, but thousands at once, as when all API servers are
-/// restarted, many seconds together; clients in Go wait for 20 s.
+/// Deadline for a client's TLS handshake. One handshake is fast, but thousands of concurrent ones, as when all API
+/// servers restart, take many seconds in total. Go clients wait for 20 s.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(30);
 /// For `Settings::header_timeout`.
 pub const HEADER_TIMEOUT: Duration = Duration::from_secs(30);
-/// For `Settings::rest_timeout`: longer than proxies and pools keep a connection that they do not use.
+/// For `Settings::rest_timeout`: longer than proxies and connection pools keep an idle connection.
 pub const REST_TIMEOUT: Duration = Duration::from_secs(2 * 60 * 60);
-/// Pause after a failed accept: without descriptors it would fail again at once.
+/// Delay after a failed accept. When file descriptors are exhausted, an immediate retry would fail again.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-/// Streams that a client reset before they were looked at; above it the connection is closed. Watches of a busy API server are
-/// canceled by the hundred.
+/// Limit on streams that a client resets before they are accepted; above it, the connection is closed. A busy API
+/// server cancels hundreds of watches at a time.
 const PENDING_RESETS_MAX: usize = 4096;
 
-/// Names and values of a request's headers: as much as grpc-go takes. Tokens of some identity providers exceed the usual 16 KiB.
+/// Maximum size of a request's header names and values, as in grpc-go. Tokens of some identity providers exceed the
+/// usual 16 KiB.
 const HEADER_BYTES_MAX: u32 = 16 << 20;
 
-/// Largest number of header lines in a request of HTTP/1.1: ten times what proxies add at most. Each one takes 64 bytes while the request
-/// is read.
+/// Maximum number of header lines in an HTTP/1.1 request: ten times the most that proxies add. Each line takes 64 bytes
+/// while the request is read.
 const HEADER_LINES_MAX: usize = 1_000;
 
-/// What a client may send on a connection without a memory budget before it is read. h2 closes a connection whose small unread frames exceed half of it,
-/// which a burst of thousands of requests on one connection must not reach.
+/// The flow-control window of a connection that has no memory budget. h2 closes a connection whose small unread frames
+/// exceed half of the window, which a burst of thousands of requests on one connection must not reach.
 const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("cannot listen on {url}: {source}{remedy}")]
     Bind { url: Url, source: io::Error, remedy: &'static str },
-    #[error("{url} wants TLS but no certificate was given")]
+    #[error("{url} requires TLS, but no certificate is configured")]
     NoTls { url: Url },
 }
 
-/// How connections are kept.
+/// Keepalive settings, limits and timeouts of connections.
 #[derive(Debug, Clone, Copy)]
 pub struct Settings {
     pub keepalive: Keepalive,
-    /// Streams that one connection may have open.
+    /// Maximum number of concurrent streams per connection.
     pub streams_max: u32,
-    /// A client must have sent the first words of HTTP/2, or the headers of its first request of HTTP/1, by then: who says nothing would keep
-    /// its place among the connections for ever.
+    /// Deadline for the HTTP/2 preface, or for the headers of the first HTTP/1 request. Without it, a silent client
+    /// would hold a connection slot indefinitely.
     pub header_timeout: Duration,
-    /// A client of HTTP/1 must have sent the headers of its next request by then. HTTP/2 has pings for clients that rest.
+    /// Idle timeout between two HTTP/1 requests. HTTP/2 uses pings for idle clients.
     pub rest_timeout: Duration,
 }
 
-/// Accepts connections on any number of listeners until it is stopped. Clones share it.
+/// Accepts connections on any number of listeners until it is stopped. Clones share the same server.
 #[derive(Clone)]
 pub struct Server {
     settings: Settings,
@@ -111,12 +113,12 @@ impl Server {
         Server { threads: Some(threads), ..self }
     }
 
-    /// Ends connections when this asks for it.
+    /// Closes connections gracefully while `drain` is on.
     pub fn drained_by(self, drain: Arc<Drain>) -> Server {
         Server { drain, ..self }
     }
 
-    /// Serves what comes in on this listener; must be called inside the runtime.
+    /// Serves connections from this listener. Must be called inside the runtime.
     pub fn serve(&self, listener: Listener, service: Service) {
         tracing::info!(url = %listener.url(), "serving client traffic");
         let acceptor = Acceptor {
@@ -134,12 +136,15 @@ impl Server {
         self.tasks.spawn(acceptor.run(listener));
     }
 
-    /// Refuses new connections and requests, waits up to `grace` for those that run, then closes all connections.
+    /// Stops accepting connections and requests, waits up to `grace` for running requests, then closes all connections.
     pub async fn stop(&self, grace: Duration) {
         self.stopping.cancel();
         self.tasks.close();
         if tokio::time::timeout(grace, self.tasks.wait()).await.is_err() {
-            tracing::warn!(tasks = self.tasks.len(), "requests did not end in time; closing their connections");
+            tracing::warn!(
+                tasks = self.tasks.len(),
+                "requests did not finish within the grace period; closing their connections"
+            );
             self.closing.cancel();
             self.tasks.wait().await;
         }
@@ -158,16 +163,17 @@ impl<F: Future<Output: Send> + Send + 'static> hyper::rt::Executor<F> for Execut
 
 fn builder(settings: &Settings, budget: Option<&Arc<Budget>>) -> Builder<Executor> {
     let mut builder = Builder::new(Executor);
-    // HTTP/1 must always send pieces as they are, whatever the connection reports (`Counted`). Otherwise it would copy each one into a
-    // buffer that no budget counts.
+    // HTTP/1 must always use vectored writes, whatever the connection reports (`Counted`). Otherwise it would copy each
+    // chunk into a buffer that is not charged to any budget.
     builder
         .http1()
         .timer(TokioTimer::new())
-        // This limit also runs between two requests. A proxy, or a pool of connections, that sends the next one at the moment when the connection
-        // is closed would tell its user of an error. The first request has a limit of its own (`Acceptor::http`).
+        // This timeout also runs between two requests. A proxy or connection pool that sends its next request just as
+        // the connection closes would report an error to its user. The first request has a separate timeout
+        // (`Acceptor::http`).
         .header_read_timeout(settings.rest_timeout)
         .max_headers(HEADER_LINES_MAX)
-        // Go writes `Content-Type`, and scripts search for that.
+        // Go writes `Content-Type` in title case, and scripts search for that spelling.
         .title_case_headers(true)
         .writev(true);
     builder
@@ -181,7 +187,7 @@ fn builder(settings: &Settings, budget: Option<&Arc<Budget>>) -> Builder<Executo
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .keep_alive_interval(settings.keepalive.interval)
         .keep_alive_timeout(settings.keepalive.timeout)
-        // gRPC has no use for the date, and it is in every answer.
+        // gRPC does not use the date header, which would be added to every response.
         .auto_date_header(false);
     if let Some(budget) = budget {
         builder
@@ -192,7 +198,7 @@ fn builder(settings: &Settings, budget: Option<&Arc<Budget>>) -> Builder<Executo
     builder
 }
 
-/// What one listener's connections share.
+/// State shared by the connections of one listener.
 #[derive(Clone)]
 struct Acceptor {
     builder: Builder<Executor>,
@@ -213,10 +219,14 @@ impl Acceptor {
         loop {
             if self.connections.available_permits() == 0 && crate::logging::allows_client("", "connection limit") {
                 let limit = descriptors::connections();
-                tracing::warn!(limit, "too many client connections: new ones wait; {}", descriptors::REMEDY);
+                tracing::warn!(
+                    limit,
+                    "too many client connections: new connections must wait; {}",
+                    descriptors::REMEDY
+                );
             }
             let accept = async {
-                let permit = self.connections.clone().acquire_owned().await.expect("it is never closed");
+                let permit = self.connections.clone().acquire_owned().await.expect("the semaphore is never closed");
                 (permit, listener.accept().await)
             };
             let (permit, accepted) = tokio::select! {
@@ -226,20 +236,20 @@ impl Acceptor {
             match accepted {
                 Ok(stream) => {
                     let (acceptor, tls) = (self.clone(), tls.clone());
-                    let Some(place) = self.threads.as_ref().map(|threads| threads.place()) else {
+                    let Some(slot) = self.threads.as_ref().map(|threads| threads.place()) else {
                         self.tasks.spawn(async move {
                             acceptor.connection(stream, plain, tls).await;
                             drop(permit);
                         });
                         continue;
                     };
-                    let (runtime, moved) = (place.runtime().clone(), stream.leave());
+                    let (runtime, moved) = (slot.runtime().clone(), stream.leave());
                     let served = async move {
                         match moved.and_then(Moved::arrive) {
                             Ok(stream) => acceptor.connection(stream, plain, tls).await,
-                            Err(error) => tracing::warn!(%error, "cannot hand a connection to its thread"),
+                            Err(error) => tracing::warn!(%error, "cannot move a connection to its thread"),
                         }
-                        drop((permit, place));
+                        drop((permit, slot));
                     };
                     self.tasks.spawn_on(served, &runtime);
                 }
@@ -253,7 +263,7 @@ impl Acceptor {
 
     async fn connection(&self, stream: Stream, plain: bool, tls: Option<TlsAcceptor>) {
         let tls = match tls {
-            Some(tls) if plain => match self.begins_with_tls(&stream).await {
+            Some(tls) if plain => match self.starts_with_tls(&stream).await {
                 Some(begins) => begins.then_some(tls),
                 None => return,
             },
@@ -279,8 +289,8 @@ impl Acceptor {
         connected.dec();
     }
 
-    /// What a client wants that may have either; `None` when it says nothing.
-    async fn begins_with_tls(&self, stream: &Stream) -> Option<bool> {
+    /// On a port that serves both, detects whether the client uses TLS; `None` if the client sends nothing.
+    async fn starts_with_tls(&self, stream: &Stream) -> Option<bool> {
         let first = tokio::time::timeout(self.header_timeout, stream.first_byte());
         tokio::select! {
             first = first => Some(first.ok()?.ok()?? == server_name::HANDSHAKE),
@@ -291,7 +301,8 @@ impl Acceptor {
     async fn handshake(&self, tls: TlsAcceptor, stream: Stream) -> Option<Transport> {
         let remote = stream.remote();
         let handshake = async move {
-            // Who hangs up without a word has looked whether the port is open, as load balancers do every few seconds.
+            // A client that disconnects without sending data is probing the port, as load balancers do every few
+            // seconds.
             stream.first_byte().await.ok()??;
             Some(server_name::accept(&tls, stream).await)
         };
@@ -315,10 +326,10 @@ impl Acceptor {
         let service = self.service.clone().of_connection(is_secure, rpc, begun.clone(), io.half_close());
         let service = service.of_client(remote.as_str().into(), common_name);
         let io = Rewritten::new(io, AnyAuthority::default());
-        let afterwards = service.afterwards();
+        let after_upgrade = service.after_upgrade();
         let connection = self.builder.serve_connection_with_upgrades(TokioIo::new(io), service);
         tokio::pin!(connection);
-        let asked_to_go = async {
+        let should_close = async {
             tokio::select! {
                 () = self.stopping.cancelled() => {}
                 () = self.drain.due() => {}
@@ -336,7 +347,7 @@ impl Acceptor {
                 log_rejection(&remote, &format!("the client sent no request within {:?}", self.header_timeout));
                 return;
             }
-            () = asked_to_go => {
+            () = should_close => {
                 connection.as_mut().graceful_shutdown();
                 tokio::select! {
                     ended = connection => ended,
@@ -350,8 +361,8 @@ impl Acceptor {
                 None => tracing::debug!(%error, "connection ended"),
             }
         }
-        // A WebSocket keeps the connection's place among the others.
-        if let Some(conversation) = afterwards.take() {
+        // A WebSocket keeps holding the connection's slot.
+        if let Some(conversation) = after_upgrade.take() {
             tokio::select! {
                 () = conversation => {}
                 () = self.closing.cancelled() => {}
@@ -366,7 +377,7 @@ fn log_rejection(remote: &str, reason: &str) {
     }
 }
 
-/// Why this side has closed a connection; `None` if the client or the network has.
+/// The protocol violation for which the server closed a connection; `None` if the client or the network closed it.
 fn protocol_violation(error: &(dyn std::error::Error + 'static)) -> Option<String> {
     if error.downcast_ref::<hyper::Error>()?.is_parse() {
         return Some(error.to_string());

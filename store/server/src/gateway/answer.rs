@@ -1,5 +1,5 @@
-//! From what a call answers to JSON: one object, or a line for each message of a stream. Errors are gRPC's status as an object, under the
-//! status of HTTP that fits.
+//! Converts gRPC responses to JSON: one object, or one line per message of a stream. An error becomes an object with
+//! the gRPC status, sent with the matching HTTP status.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -18,24 +18,24 @@ use tonic::{Code, Status};
 use crate::memory::{Budget, Part};
 use crate::rpc::{Outbound, Sent};
 
-/// Names as in the .proto files, 64-bit numbers as strings, what is at its default left out.
+/// Field names as in the .proto files, 64-bit numbers as strings, default values omitted.
 const OPTIONS: SerializeOptions = SerializeOptions::new().use_proto_field_name(true);
-/// A flag and four bytes of length stand before each message.
+/// Size of the gRPC message prefix: a flag and a four-byte length.
 pub const FRAME_HEAD_BYTES: usize = 5;
-/// The content type of a call.
+/// The gRPC content type.
 pub const GRPC: &str = "application/grpc";
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
-/// etcd's gateway hands on the headers of the call behind it, of which there is this one.
+/// etcd's gateway forwards the response headers of the underlying call. This is the only one.
 const CALL_CONTENT_TYPE: HeaderName = HeaderName::from_static("grpc-metadata-content-type");
-/// Larger answers and requests are converted on another thread, so that they delay no other call.
+/// Larger responses and requests are converted on another thread, so that they do not delay other calls.
 pub const CONVERTED_IN_PLACE_MAX: usize = 256 << 10;
 
 /// A conversion holds the message, its base64 and the JSON.
 const CONVERSION_COPIES: usize = 4;
 
-/// The body of an answer.
+/// The body of a response.
 pub enum Json {
-    /// `None` once it was given out.
+    /// `None` after the body has been yielded.
     Whole(Option<Sent>),
     Lines(BoxStream<'static, Sent>),
 }
@@ -63,7 +63,7 @@ impl Body for Json {
     }
 }
 
-/// The answer to a request that did not become a call, or whose call failed.
+/// The error response for a rejected request or a failed call.
 pub fn refusal(budget: &Arc<Budget>, status: &Status) -> Response<Json> {
     let body = Sent::charged(budget, error(status).to_string().into());
     let mut response = response(http_status(status.code()), Json::Whole(Some(body)));
@@ -75,21 +75,21 @@ pub fn refusal(budget: &Arc<Budget>, status: &Status) -> Response<Json> {
     response
 }
 
-/// The answer of a call with one message.
+/// Converts the response of a unary call.
 ///
 /// # Errors
-/// The call's.
+/// Returns the status of a failed call.
 pub async fn single(
     answer: Response<Outbound>,
     output: MessageDescriptor,
     budget: &Arc<Budget>,
 ) -> Result<Response<Json>, Status> {
-    ended(answer.headers())?;
+    check_status(answer.headers())?;
     let answer = answer.into_body().collect().await?;
-    answer.trailers().map_or(Ok(()), ended)?;
+    answer.trailers().map_or(Ok(()), check_status)?;
     let mut message = answer.to_bytes();
     if message.len() < FRAME_HEAD_BYTES {
-        return Err(Status::internal("the call has answered nothing"));
+        return Err(Status::internal("the call returned no response message"));
     }
     message.advance(FRAME_HEAD_BYTES);
     let held = budget.charge(Part::Answers, message.len().saturating_mul(CONVERSION_COPIES));
@@ -105,16 +105,16 @@ pub async fn single(
     Ok(response)
 }
 
-/// The answer of a call that streams: it begins with the first message, and the status of HTTP tells what became of that.
+/// Converts the response of a streaming call. Waits for the first message or error, which determines the HTTP status.
 pub async fn stream(
     answer: Response<Outbound>,
     output: MessageDescriptor,
     (budget, part): (Arc<Budget>, Part),
 ) -> Response<Json> {
-    let refused = ended(answer.headers()).err();
+    let refused = check_status(answer.headers()).err();
     let mut lines = Lines { messages: answer.into_body(), received: BytesMut::new(), output, refused, is_over: false };
     let Some(first) = lines.next().await else { return Response::new(Json::Whole(None)) };
-    let (is_begun, status) = match &first {
+    let (has_started, status) = match &first {
         Ok(_) => (true, StatusCode::OK),
         Err(status) => (false, http_status(status.code())),
     };
@@ -124,7 +124,7 @@ pub async fn stream(
         Sent::charged_to(budget.account(), part, line.into())
     });
     let mut response = response(status, Json::Lines(all.boxed()));
-    if is_begun {
+    if has_started {
         response.headers_mut().insert(CALL_CONTENT_TYPE, HeaderValue::from_static(GRPC));
     }
     response
@@ -132,16 +132,16 @@ pub async fn stream(
 
 struct Lines {
     messages: Outbound,
-    /// Of the message that has not arrived whole.
+    /// Buffered bytes of an incomplete message.
     received: BytesMut,
     output: MessageDescriptor,
-    /// Why the call ended before it began.
+    /// The error status from the response headers, if the call failed before its first message.
     refused: Option<Status>,
     is_over: bool,
 }
 
 impl Lines {
-    /// The next message as a line; an error is the last.
+    /// Returns the next message as a line. An error ends the stream.
     async fn next(&mut self) -> Option<Result<Vec<u8>, Status>> {
         if self.is_over {
             return None;
@@ -167,12 +167,12 @@ impl Lines {
             let Some(frame) = self.messages.frame().await else { return Ok(None) };
             match frame?.into_data() {
                 Ok(data) => self.received.put(data),
-                Err(frame) => frame.trailers_ref().map_or(Ok(()), ended)?,
+                Err(frame) => frame.trailers_ref().map_or(Ok(()), check_status)?,
             }
         }
     }
 
-    /// The next message if it has arrived whole.
+    /// Splits off the next message if it is complete.
     fn cut(&mut self) -> Option<Bytes> {
         let length = self.received.get(1..FRAME_HEAD_BYTES)?;
         let length = u32::from_be_bytes(length.try_into().expect("four bytes")) as usize;
@@ -191,8 +191,8 @@ fn response(status: StatusCode, body: Json) -> Response<Json> {
     response
 }
 
-/// What headers or trailers say of the call's end.
-fn ended(headers: &HeaderMap) -> Result<(), Status> {
+/// Returns the error status in these headers or trailers, if there is one.
+fn check_status(headers: &HeaderMap) -> Result<(), Status> {
     match Status::from_header_map(headers) {
         Some(status) if status.code() != Code::Ok => Err(status),
         _ => Ok(()),
@@ -201,7 +201,8 @@ fn ended(headers: &HeaderMap) -> Result<(), Status> {
 
 /// Appends a message as JSON.
 fn json(message: Bytes, output: MessageDescriptor, mut text: Vec<u8>) -> Result<Vec<u8>, Status> {
-    let failed = |error: &dyn std::fmt::Display| Status::internal(format!("cannot show the answer as JSON: {error}"));
+    let failed =
+        |error: &dyn std::fmt::Display| Status::internal(format!("cannot encode the response as JSON: {error}"));
     let message = DynamicMessage::decode(output, message).map_err(|error| failed(&error))?;
     let mut serializer = serde_json::Serializer::new(&mut text);
     message.serialize_with_options(&mut serializer, &OPTIONS).map_err(|error| failed(&error))?;
@@ -217,7 +218,7 @@ fn error(status: &Status) -> serde_json::Value {
 }
 
 fn http_status(code: Code) -> StatusCode {
-    /// The client went away; HTTP has no name for it.
+    /// The client disconnected. HTTP has no standard status for this.
     const CLIENT_CLOSED_REQUEST: u16 = 499;
     match code {
         Code::Ok => StatusCode::OK,
@@ -244,35 +245,35 @@ mod tests {
     use super::*;
     use crate::gateway::routes::Routes;
 
-    fn shown(path: &str, message: &impl Message) -> String {
+    fn as_json(path: &str, message: &impl Message) -> String {
         let output = Routes::new().find(path).unwrap().output.clone();
         String::from_utf8(json(message.encode_to_vec().into(), output, Vec::new()).unwrap()).unwrap()
     }
 
     #[test]
-    fn answers_are_written_as_by_etcds_gateway() {
+    fn responses_are_encoded_as_by_the_etcd_gateway() {
         let header = Some(pb::ResponseHeader { cluster_id: u64::MAX, revision: 2, ..Default::default() });
         let kv = KeyValue { key: "foo".into(), value: "\u{1}>".into(), lease: 7, ..Default::default() };
         let range = pb::RangeResponse { header, kvs: vec![kv.clone()], more: false, count: 0 };
         assert_eq!(
-            shown("kv/range", &range),
+            as_json("kv/range", &range),
             r#"{"header":{"cluster_id":"18446744073709551615","revision":"2"},"kvs":[{"key":"Zm9v","value":"AT4=","lease":"7"}]}"#
         );
         let event = Event { r#type: 1, kv: Some(kv), prev_kv: None };
         let watch = pb::WatchResponse { header, events: vec![event], watch_id: 0, ..Default::default() };
         assert_eq!(
-            shown("watch", &watch),
+            as_json("watch", &watch),
             r#"{"header":{"cluster_id":"18446744073709551615","revision":"2"},"events":[{"type":"DELETE","kv":{"key":"Zm9v","value":"AT4=","lease":"7"}}]}"#
         );
         let hash = pb::HashKvResponse { header: None, hash: 5, compact_revision: -1, hash_revision: 3 };
-        assert_eq!(shown("maintenance/hashkv", &hash), r#"{"hash":5,"compact_revision":"-1","hash_revision":"3"}"#);
+        assert_eq!(as_json("maintenance/hashkv", &hash), r#"{"hash":5,"compact_revision":"-1","hash_revision":"3"}"#);
         let member = pb::Member { id: 3, peer_ur_ls: vec!["http://a:1".into()], ..Default::default() };
         let members = pb::MemberListResponse { header: None, members: vec![member] };
-        assert_eq!(shown("cluster/member/list", &members), r#"{"members":[{"ID":"3","peerURLs":["http://a:1"]}]}"#);
+        assert_eq!(as_json("cluster/member/list", &members), r#"{"members":[{"ID":"3","peerURLs":["http://a:1"]}]}"#);
     }
 
     #[test]
-    fn errors_have_a_code_a_message_and_the_status_that_fits() {
+    fn errors_have_a_code_a_message_and_the_matching_http_status() {
         let status: Status = quorate_api::Error::LeaseNotFound.into();
         assert_eq!(error(&status).to_string(), r#"{"code":5,"message":"etcdserver: requested lease not found"}"#);
         assert_eq!(error(&Status::unknown("")).to_string(), r#"{"code":2}"#);

@@ -9,9 +9,9 @@ use base64::engine::{DecodePaddingMode, Engine, GeneralPurpose, GeneralPurposeCo
 use prost_reflect::{DynamicMessage, FieldDescriptor, Kind, MessageDescriptor, Value};
 use serde::de::IgnoredAny;
 
-/// Largest nesting of messages. Services accept no deeper ones, either (prost's limit), and each level uses stack here.
+/// Maximum message nesting depth. The services have the same limit (prost's), and each level uses stack space here.
 const DEPTH_MAX: usize = 100;
-/// Longest part of a value that an error shows.
+/// Maximum number of characters of a value quoted in an error.
 const SHOWN_CHARS_MAX: usize = 200;
 
 const LENIENT: GeneralPurposeConfig = GeneralPurposeConfig::new()
@@ -34,7 +34,7 @@ pub enum Error {
     Value { at: Position, kind: String, field: String, value: String },
     #[error("proto: ({at}): error parsing {field:?}, oneof {oneof} is already set")]
     OneOf { at: Position, field: String, oneof: String },
-    #[error("proto: ({at}): more than {} messages in each other", DEPTH_MAX)]
+    #[error("proto: ({at}): messages are nested more than {} levels deep", DEPTH_MAX)]
     Depth { at: Position },
 }
 
@@ -52,7 +52,7 @@ impl Error {
     }
 }
 
-/// A position in a text. Lines and columns begin with 1; columns count characters.
+/// A position in a text. Lines and columns start at 1; columns count characters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Position {
     line: usize,
@@ -75,11 +75,11 @@ impl fmt::Display for Position {
 /// Decodes the first value of a text; what follows it is ignored.
 ///
 /// # Errors
-/// The text is not a message of this type.
+/// The text is not a valid message of this type.
 pub fn decode(json: &[u8], message: &MessageDescriptor) -> Result<DynamicMessage, Error> {
     let json = &json[json.iter().take_while(|byte| is_space(**byte)).count()..];
     let mut values = serde_json::Deserializer::from_slice(json).into_iter::<IgnoredAny>();
-    values.next().unwrap_or_else(|| Err(serde::de::Error::custom("there is no JSON")))?;
+    values.next().unwrap_or_else(|| Err(serde::de::Error::custom("the request contains no JSON")))?;
     let json = &json[..values.byte_offset()];
     let text = str::from_utf8(json).map_err(|error| {
         let valid = str::from_utf8(&json[..error.valid_up_to()]).unwrap_or_default();
@@ -96,7 +96,7 @@ fn is_space(byte: u8) -> bool {
 struct Reader<'a> {
     text: &'a str,
     at: usize,
-    /// The present nesting.
+    /// The current nesting depth.
     depth: usize,
 }
 
@@ -138,12 +138,12 @@ impl<'a> Reader<'a> {
     }
 
     /// The position of the token that was just read.
-    fn place_of(&self, token: &str) -> Position {
+    fn position_of(&self, token: &str) -> Position {
         Position::behind(&self.text[..self.at - token.len()])
     }
 
     fn unexpected(&self, token: &str) -> Error {
-        Error::Token { at: self.place_of(token), token: shown(token) }
+        Error::Token { at: self.position_of(token), token: truncated(token) }
     }
 
     fn message(&mut self, descriptor: &MessageDescriptor) -> Result<DynamicMessage, Error> {
@@ -152,7 +152,7 @@ impl<'a> Reader<'a> {
             return Err(self.unexpected(begin));
         }
         if self.depth == DEPTH_MAX {
-            return Err(Error::Depth { at: self.place_of(begin) });
+            return Err(Error::Depth { at: self.position_of(begin) });
         }
         self.depth += 1;
         let mut message = DynamicMessage::new(descriptor.clone());
@@ -222,10 +222,10 @@ impl<'a> Reader<'a> {
             return Ok(names.get_value_by_name(&name).map(|known| Value::EnumNumber(known.number())));
         }
         let value = scalar(&kind, token).ok_or_else(|| Error::Value {
-            at: self.place_of(token),
+            at: self.position_of(token),
             kind: if matches!(kind, Kind::Enum(_)) { "enum".to_owned() } else { format!("{kind:?}") },
             field: field.json_name().to_owned(),
-            value: shown(token),
+            value: truncated(token),
         })?;
         Ok(Some(value))
     }
@@ -235,14 +235,14 @@ impl<'a> Reader<'a> {
 fn string_bytes(text: &str) -> usize {
     let mut is_escaped = false;
     let inside = text.bytes().skip(1).take_while(|byte| {
-        let goes_on = is_escaped || *byte != b'"';
+        let is_inside = is_escaped || *byte != b'"';
         is_escaped = !is_escaped && *byte == b'\\';
-        goes_on
+        is_inside
     });
     inside.count() + 2
 }
 
-fn shown(token: &str) -> String {
+fn truncated(token: &str) -> String {
     token.chars().take(SHOWN_CHARS_MAX).collect()
 }
 
@@ -261,17 +261,18 @@ fn scalar(kind: &Kind, token: &str) -> Option<Value> {
         Kind::Bool => Value::Bool(token.parse().ok()?),
         Kind::String => Value::String(string(token)?.into_owned()),
         Kind::Bytes => Value::Bytes(bytes(&string(token)?)?.into()),
-        Kind::Enum(_) => Value::EnumNumber(whole(token)?.try_into().ok()?),
-        Kind::Int32 | Kind::Sint32 | Kind::Sfixed32 => Value::I32(whole(token)?.try_into().ok()?),
-        Kind::Int64 | Kind::Sint64 | Kind::Sfixed64 => Value::I64(whole(token)?.try_into().ok()?),
-        Kind::Uint32 | Kind::Fixed32 => Value::U32(whole(token)?.try_into().ok()?),
-        Kind::Uint64 | Kind::Fixed64 => Value::U64(whole(token)?.try_into().ok()?),
+        Kind::Enum(_) => Value::EnumNumber(integer(token)?.try_into().ok()?),
+        Kind::Int32 | Kind::Sint32 | Kind::Sfixed32 => Value::I32(integer(token)?.try_into().ok()?),
+        Kind::Int64 | Kind::Sint64 | Kind::Sfixed64 => Value::I64(integer(token)?.try_into().ok()?),
+        Kind::Uint32 | Kind::Fixed32 => Value::U32(integer(token)?.try_into().ok()?),
+        Kind::Uint64 | Kind::Fixed64 => Value::U64(integer(token)?.try_into().ok()?),
         // No request has a field of these types.
         Kind::Double | Kind::Float | Kind::Message(_) => return None,
     })
 }
 
-/// Decodes either alphabet of base64, with or without padding. As in Go the ends of lines, which many encoders write, do not matter.
+/// Decodes either base64 alphabet, with or without padding. As in Go, line breaks are ignored; many encoders write
+/// them.
 fn bytes(text: &str) -> Option<Vec<u8>> {
     const LINE_ENDS: [char; 2] = ['\r', '\n'];
     let engine = if text.contains(['-', '_']) { URL_SAFE } else { STANDARD };
@@ -279,9 +280,9 @@ fn bytes(text: &str) -> Option<Vec<u8>> {
     engine.decode(&*text).ok()
 }
 
-/// A whole number in any notation, also in quotes: `60`, `60.0`, `6e1`.
-fn whole(token: &str) -> Option<i128> {
-    /// More digits than a number of 64 bits has.
+/// Parses an integer in any notation, quoted or not: `60`, `60.0`, `6e1`.
+fn integer(token: &str) -> Option<i128> {
+    /// No 64-bit integer has more digits.
     const DIGITS_MAX: usize = 20;
     let text = string(token).unwrap_or(Cow::Borrowed(token));
     let (sign, text) = text.strip_prefix('-').map_or((1, &*text), |rest| (-1, rest));
@@ -294,7 +295,7 @@ fn whole(token: &str) -> Option<i128> {
         Some(parts) => parts,
         None => (mantissa, ""),
     };
-    // In quotes it must also be a valid number of JSON.
+    // A quoted value must also be a valid JSON number.
     let is_number = !before.is_empty() && (before == "0" || !before.starts_with('0'));
     if !is_number || !before.bytes().chain(after.bytes()).all(|byte| byte.is_ascii_digit()) {
         return None;
@@ -324,8 +325,8 @@ mod tests {
     }
 
     #[test]
-    fn whole_numbers_are_read_however_they_are_written() {
-        let found = |texts: &[&str]| -> Vec<_> { texts.iter().map(|text| whole(text)).collect() };
+    fn integers_are_parsed_in_any_notation() {
+        let found = |texts: &[&str]| -> Vec<_> { texts.iter().map(|text| integer(text)).collect() };
         let sixty = ["60", "60.0", "6e1", "6E+1", "600e-1", r#""60""#, r#""60.00""#, r#""6e1""#, r#""\u0036e1""#];
         assert_eq!(found(&sixty), [Some(60); 9]);
         assert_eq!(found(&["-0", "0e99999999999", "0.000", "\"-0.0\""]), [Some(0); 4]);
@@ -342,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_fit_is_refused_with_its_place_and_field() {
+    fn invalid_values_are_rejected_with_position_and_field() {
         for (path, json, expected) in [
             (
                 "kv/range",
@@ -375,7 +376,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_in_messages_are_read_only_so_deep() {
+    fn message_nesting_is_limited() {
         let nested = |depth: usize| {
             let (begin, end) = (r#"{"success":[{"request_txn":"#.repeat(depth), "}]}".repeat(depth));
             format!("{begin}{{}}{end}")

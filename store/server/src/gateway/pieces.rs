@@ -1,14 +1,14 @@
-//! Cuts a text of JSON values, however it arrives, where each object ends, in one pass.
+//! Splits a stream of JSON values at the end of each top-level object, in one pass and for any chunking of the input.
 
 use bytes::{Bytes, BytesMut};
 
-/// See the module.
+/// An incremental splitter of JSON values.
 #[derive(Debug, Default)]
 pub struct Pieces {
     text: BytesMut,
-    /// Bytes of `text` that were looked at.
+    /// Bytes of `text` already scanned.
     read: usize,
-    /// Objects and lists that are open.
+    /// Number of open objects and arrays.
     depth: usize,
     in_string: bool,
     escaped: bool,
@@ -19,12 +19,13 @@ impl Pieces {
         self.text.extend_from_slice(text);
     }
 
-    /// Bytes that wait for the end of their value.
+    /// Number of buffered bytes of an incomplete value.
     pub fn waiting(&self) -> usize {
         self.text.len()
     }
 
-    /// The next whole value. What cannot begin an object is given out at once: it is for the parser to refuse.
+    /// Returns the next complete value. A byte that cannot start an object is returned immediately, for the parser to
+    /// reject.
     pub fn cut(&mut self) -> Option<Bytes> {
         while let Some(byte) = self.text.get(self.read).copied() {
             self.read += 1;
@@ -50,7 +51,7 @@ impl Pieces {
         None
     }
 
-    /// What is left when nothing more comes: a value without its end.
+    /// Returns the incomplete value that remains at the end of the input.
     pub fn rest(&mut self) -> Option<Bytes> {
         self.read = self.text.len();
         Some(self.take()).filter(|rest| !rest.is_empty())
@@ -67,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_are_cut_alike_however_the_text_arrives() {
+    fn values_are_split_identically_for_any_chunking() {
         let text = r#" {"a":"}\"{","b":[{},{"c":1}]}{"d":"\\"}
  {} x"#;
         for size in 1..text.len() {
@@ -83,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_without_its_end_is_the_rest() {
+    fn an_incomplete_value_is_returned_as_the_rest() {
         let mut pieces = Pieces::default();
         pieces.push(br#"{"a":"#);
         assert_eq!((pieces.cut(), pieces.waiting()), (None, 5));

@@ -1,4 +1,4 @@
-//! From a request with JSON to messages framed as gRPC frames them, and from its headers to metadata.
+//! Converts a JSON request to framed gRPC messages, and its HTTP headers to gRPC metadata.
 
 use base64::Engine;
 use bytes::{BufMut, Bytes, BytesMut};
@@ -17,18 +17,18 @@ use super::{METADATA_PREFIX, TIMEOUT, decode};
 use crate::http::discard;
 use crate::memory::{Charge, Reservation, Upload};
 
-/// What brings the JSON: a request of HTTP, or the messages of a WebSocket.
+/// A source of JSON: an HTTP request body, or the messages of a WebSocket.
 pub trait Text: hyper::body::Body<Data = Bytes, Error = Status> + Send + Unpin + 'static {}
 
 impl<T: hyper::body::Body<Data = Bytes, Error = Status> + Send + Unpin + 'static> Text for T {}
 
-/// Metadata with this ending contains bytes, written in base64.
+/// Metadata with this suffix is binary, encoded in base64.
 const BINARY: &str = "-bin";
 
-/// Converts HTTP headers to metadata: a token, the time limit of the client, and everything with the prefix for metadata.
+/// Converts HTTP headers to metadata: the token, the client's timeout, and every header with the metadata prefix.
 ///
 /// # Errors
-/// The time limit is not in gRPC's format, or bytes are not in base64.
+/// The timeout is not in gRPC's format, or a binary value is not valid base64.
 pub fn metadata(headers: &HeaderMap) -> Result<HeaderMap, Status> {
     let mut metadata = HeaderMap::new();
     for (name, value) in headers {
@@ -38,7 +38,7 @@ pub fn metadata(headers: &HeaderMap) -> Result<HeaderMap, Status> {
                     "invalid binary header {METADATA_PREFIX}{name}: illegal base64 data"
                 )));
             }
-            // Those of the call itself are not the client's to say.
+            // The client must not set the reserved headers of the gRPC call.
             let is_reserved =
                 name.starts_with("grpc-") || [header::CONTENT_TYPE, header::TE].iter().any(|own| own == name);
             if let Ok(name) = header::HeaderName::from_bytes(name.as_bytes())
@@ -50,8 +50,8 @@ pub fn metadata(headers: &HeaderMap) -> Result<HeaderMap, Status> {
             metadata.append(name, value.clone());
         } else if name == TIMEOUT && !value.is_empty() {
             match crate::rpc::patience(headers) {
-                // Zero means no time limit here.
-                Some(patience) if patience.is_zero() => {}
+                // Zero means no timeout here.
+                Some(timeout) if timeout.is_zero() => {}
                 Some(_) => _ = metadata.insert(name, value.clone()),
                 None => {
                     let text = String::from_utf8_lossy(value.as_bytes());
@@ -63,10 +63,11 @@ pub fn metadata(headers: &HeaderMap) -> Result<HeaderMap, Status> {
     Ok(metadata)
 }
 
-/// The one message of a call; an empty body is an empty message, and what follows the first value is not looked at.
+/// Reads the single message of a call. An empty body is an empty message, and anything after the first value is
+/// ignored.
 ///
 /// # Errors
-/// It is no such message, or too long.
+/// The body is not a valid message of this type, or is too large.
 pub(super) async fn single(
     mut body: impl Text,
     input: &MessageDescriptor,
@@ -101,14 +102,14 @@ pub(super) async fn single(
     Ok((Body::new(Full::new(message.map_err(|error| Status::invalid_argument(error.to_string()))?)), reservation))
 }
 
-/// The messages of a call that streams them, each as soon as its value has arrived whole. What is no message ends the call.
+/// Streams the messages of a call, each as soon as its JSON value is complete. An invalid message ends the call.
 pub fn stream(body: impl Text, input: MessageDescriptor, bytes_max: usize, charge: Charge) -> Body {
     let reader = Reader { body, pieces: Pieces::default(), input, bytes_max, charge, upload: Upload::new() };
     let messages = futures::stream::unfold(Some(reader), |reader| async {
         let mut reader = reader?;
         let next = reader.next().await.transpose()?;
-        let goes_on = next.is_ok();
-        Some((next.map(Frame::data), goes_on.then_some(reader)))
+        let continues = next.is_ok();
+        Some((next.map(Frame::data), continues.then_some(reader)))
     });
     Body::new(StreamBody::new(messages))
 }
@@ -118,7 +119,7 @@ struct Reader<B> {
     pieces: Pieces,
     input: MessageDescriptor,
     bytes_max: usize,
-    /// What waits for the end of its value.
+    /// Charge for the buffered bytes of an incomplete value.
     charge: Charge,
     upload: Upload,
 }
@@ -145,9 +146,10 @@ impl<B: Text> Reader<B> {
         self.charge.set(self.pieces.waiting());
         self.upload.finish();
         let name = self.input.name();
-        // Why a stream fails is logged, and the parser's words may hold what was sent.
+        // Stream failures are logged, and the parser's error text may contain request data, so only the position is
+        // reported.
         transcoded(&value, &self.input).map(Some).map_err(|error| {
-            Status::invalid_argument(format!("Failed to decode request: {} is no JSON of {name}", error.at()))
+            Status::invalid_argument(format!("Failed to decode request: JSON at {} is not a valid {name}", error.at()))
         })
     }
 }
@@ -156,7 +158,7 @@ fn check_length(bytes: usize, bytes_max: usize) -> Result<(), Status> {
     if bytes <= bytes_max { Ok(()) } else { Err(too_long(bytes_max)) }
 }
 
-/// The refusal of a request with more JSON than this.
+/// The error for a request whose JSON exceeds `bytes_max`.
 pub fn too_long(bytes_max: usize) -> Status {
     Status::resource_exhausted(format!("{}: its JSON is longer than {bytes_max} bytes", Error::RequestTooLarge))
 }
@@ -165,13 +167,13 @@ fn transcoded(json: &[u8], input: &MessageDescriptor) -> Result<Bytes, decode::E
     decode::decode(json, input).map(|message| framed(&message))
 }
 
-/// A message behind its flag and length.
+/// Encodes a message with its gRPC prefix (flag and length).
 fn framed(message: &DynamicMessage) -> Bytes {
     let bytes = message.encoded_len();
     let mut frame = BytesMut::with_capacity(super::answer::FRAME_HEAD_BYTES + bytes);
     frame.put_u8(0);
-    frame.put_u32(u32::try_from(bytes).expect("the length of its JSON was checked"));
-    message.encode(&mut frame).expect("there is room");
+    frame.put_u32(u32::try_from(bytes).expect("the JSON size limit bounds the message size"));
+    message.encode(&mut frame).expect("the buffer has enough capacity");
     frame.freeze()
 }
 
@@ -183,7 +185,7 @@ mod tests {
     use super::*;
     use crate::gateway::routes::Routes;
 
-    /// What the service gets, or the code of the refusal.
+    /// The message that the service receives, or the error text.
     fn decoded<T: prost::Message + Default>(path: &str, json: &str) -> Result<T, String> {
         let routes = Routes::new();
         let frame =
@@ -221,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn headers_hand_on_the_token_and_what_is_named_as_metadata() {
+    fn headers_forward_the_token_and_prefixed_metadata() {
         let headers = [
             ("authorization", "Bearer token"),
             ("grpc-metadata-hasleader", "true"),

@@ -1,10 +1,10 @@
-//! The paths of the gateway, and what stands behind each.
+//! Maps the gateway's HTTP paths to gRPC methods.
 
 use std::collections::HashMap;
 
 use prost_reflect::{DescriptorPool, MessageDescriptor};
 
-/// Path below `/v3/`, and the method of gRPC.
+/// Pairs of a path below `/v3/` and its gRPC method.
 const PATHS: &[(&str, &str)] = &[
     ("kv/range", "/etcdserverpb.KV/Range"),
     ("kv/put", "/etcdserverpb.KV/Put"),
@@ -59,7 +59,7 @@ const PATHS: &[(&str, &str)] = &[
     ("election/resign", "/v3electionpb.Election/Resign"),
 ];
 
-/// One call.
+/// The gRPC method behind a path.
 pub struct Route {
     pub method: &'static str,
     pub input: MessageDescriptor,
@@ -68,16 +68,20 @@ pub struct Route {
     pub server_streams: bool,
 }
 
-/// All calls by path.
+/// All routes, by path.
 pub struct Routes(HashMap<&'static str, Route>);
 
 impl Routes {
     pub fn new() -> Routes {
-        let pool = DescriptorPool::decode(quorate_api::DESCRIPTORS).expect("the build script has compiled them");
+        let pool =
+            DescriptorPool::decode(quorate_api::DESCRIPTORS).expect("the build script generates valid descriptors");
         let route = |method: &'static str| {
             let (service, name) = method[1..].split_once('/').expect("a method's path has two parts");
-            let service = pool.get_service_by_name(service).expect("a test looks all services up");
-            let found = service.methods().find(|method| method.name() == name).expect("a test looks all methods up");
+            let service = pool.get_service_by_name(service).expect("every routed service exists (covered by a test)");
+            let found = service
+                .methods()
+                .find(|method| method.name() == name)
+                .expect("every routed method exists (covered by a test)");
             Route {
                 method,
                 input: found.input(),
@@ -89,7 +93,7 @@ impl Routes {
         Routes(PATHS.iter().map(|(path, method)| (*path, route(method))).collect())
     }
 
-    /// The call of a path below `/v3/`.
+    /// Looks up the route of a path below `/v3/`.
     pub fn find(&self, path: &str) -> Option<&Route> {
         self.0.get(path)
     }

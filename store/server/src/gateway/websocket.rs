@@ -1,5 +1,6 @@
-//! The gateway over a WebSocket, by which a page in a browser can stream: the client's messages are the JSON of one call, and each line of the answer
-//! is a message. Browsers let no page set headers. So the token comes among the protocols that the client offers, after `Bearer`.
+//! The JSON gateway over WebSocket, which lets browsers use streaming RPCs. The client's messages carry the JSON of one
+//! call, and each line of the response is sent as one message. Browser scripts cannot set WebSocket headers, so the
+//! token is passed in the subprotocol list, after `Bearer`.
 
 use std::sync::Arc;
 use std::task::{Poll, ready};
@@ -30,30 +31,31 @@ use super::{Gateway, Json, request};
 use crate::http::{Page, error};
 use crate::memory::{Charge, Part, Upload};
 
-/// The only version that exists.
+/// The only WebSocket protocol version.
 const VERSION: HeaderValue = HeaderValue::from_static("13");
 const TOKEN_PROTOCOL: &str = "Bearer";
-/// Most connections wait for events, and their requests are short.
+/// Read buffer size. Most connections wait for events and send only short requests.
 const READ_BYTES: usize = 4 << 10;
-/// Longer answers are sent in several frames, because each frame is copied before it is written.
+/// Longer responses are sent in several frames, because each frame is copied before it is written.
 const FRAME_BYTES_MAX: usize = 64 << 10;
-/// One frame, and as many answers to pings. A client that sends more pings without reading gets no further answers.
+/// Write buffer limit: one frame, plus the same amount of pongs. A client that sends more pings without reading gets no
+/// further pongs.
 const WRITTEN_BYTES_MAX: usize = 2 * FRAME_BYTES_MAX;
-/// Texts that wait for the call. A client that sends faster has to wait.
+/// Capacity of the queue of messages to the call. A faster client gets backpressure.
 const TEXTS_MAX: usize = 1;
-/// How long a call with one request may still run after its client has closed the WebSocket, and how long the client may take to close it after the
-/// answer.
-const PATIENCE: Duration = Duration::from_secs(5);
+/// How long a call with a single request may keep running after its client has closed the WebSocket, and how long the
+/// client has to close it after the response.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What a connection does after it has left HTTP.
+/// The future that serves a connection after its upgrade from HTTP.
 pub type Conversation = BoxFuture<'static, ()>;
 
-/// Whether a client wants a WebSocket.
+/// Whether the request asks for a WebSocket upgrade.
 pub fn is_wanted(headers: &HeaderMap) -> bool {
     headers.get(UPGRADE).is_some_and(|protocol| protocol.as_bytes().eq_ignore_ascii_case(b"websocket"))
 }
 
-/// The answer to such a client, and what its connection does afterwards.
+/// Returns the response to an upgrade request, and the future that then serves the connection.
 pub fn open(gateway: Arc<Gateway>, mut request: Request<Incoming>) -> (Page, Option<Conversation>) {
     let mut page = match create_response_with_body(&request, Full::default) {
         Ok(page) => page,
@@ -65,32 +67,32 @@ pub fn open(gateway: Arc<Gateway>, mut request: Request<Incoming>) -> (Page, Opt
     };
     let upgraded = hyper::upgrade::on(&mut request);
     let (mut call, _) = request.into_parts();
-    // A WebSocket always begins with GET.
+    // A WebSocket handshake always uses GET, but the routes require POST.
     call.method = Method::POST;
     if let Some(token) = token(&call.headers) {
         call.headers.insert(AUTHORIZATION, token);
         page.headers_mut().insert(SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static(TOKEN_PROTOCOL));
     }
     let conversation = async move {
-        // The client may have left before the answer was sent.
+        // The client may have disconnected before the response was sent.
         if let Ok(upgraded) = upgraded.await {
-            converse(&gateway, &call, TokioIo::new(upgraded)).await;
+            serve_call(&gateway, &call, TokioIo::new(upgraded)).await;
         }
     };
     (page, Some(Box::pin(conversation)))
 }
 
-/// What follows `Bearer` among the protocols; `None` if that is not the first one.
+/// The value after `Bearer` in the subprotocol list; `None` if `Bearer` is not the first entry.
 fn token(headers: &HeaderMap) -> Option<HeaderValue> {
     let rest = headers.get(SEC_WEBSOCKET_PROTOCOL)?.as_bytes().strip_prefix(TOKEN_PROTOCOL.as_bytes())?.trim_ascii();
     HeaderValue::from_bytes(rest.strip_prefix(b",").unwrap_or_default().trim_ascii()).ok()
 }
 
-/// Makes one call with what the client says, and ends when both sides have closed the WebSocket.
-async fn converse(gateway: &Gateway, call: &Parts, io: impl AsyncRead + AsyncWrite + Send + Unpin) {
+/// Runs one call with the client's messages. Returns when both sides have closed the WebSocket.
+async fn serve_call(gateway: &Gateway, call: &Parts, io: impl AsyncRead + AsyncWrite + Send + Unpin) {
     let json_bytes_max = gateway.json_bytes_max();
     let config = config(json_bytes_max);
-    // Counts the message that has not arrived whole.
+    // Charges the bytes of the incomplete message.
     let budget = gateway.store.budget();
     let arriving = budget.charge(Part::Requests, 0);
     let io = InspectReader::new(io, |bytes: &[u8]| arriving.add(bytes.len()));
@@ -100,7 +102,7 @@ async fn converse(gateway: &Gateway, call: &Parts, io: impl AsyncRead + AsyncWri
     let is_stream = admitted.as_ref().is_ok_and(|(route, _)| route.client_streams);
     let (texts, waiting) = mpsc::channel::<Result<(Bytes, Charge), Status>>(TEXTS_MAX);
     let reading = async {
-        // `None` once the call has all it takes.
+        // `None` once the call needs no more input.
         let mut texts = Some(texts);
         loop {
             let text = match next_text(&mut messages, &arriving, json_bytes_max).await {
@@ -110,7 +112,7 @@ async fn converse(gateway: &Gateway, call: &Parts, io: impl AsyncRead + AsyncWri
                     if let Some(texts) = &texts {
                         let _ = texts.send(Err(status)).await;
                     }
-                    // The client is still there, and gets an answer.
+                    // The client is still connected and receives the error response.
                     return std::future::pending().await;
                 }
             };
@@ -118,7 +120,7 @@ async fn converse(gateway: &Gateway, call: &Parts, io: impl AsyncRead + AsyncWri
             // As in etcd, each message is a line of one text.
             for part in [text, Bytes::from_static(b"\n")] {
                 let held = budget.charge(Part::Requests, part.len());
-                // A call that has ended takes no more.
+                // The send fails if the call has ended.
                 let _ = open.send(Ok((part, held))).await;
             }
             if !is_stream {
@@ -138,13 +140,14 @@ async fn converse(gateway: &Gateway, call: &Parts, io: impl AsyncRead + AsyncWri
     tokio::pin!(reading, answering);
     tokio::select! {
         () = &mut reading => {
-            // A stream ends with its client. Other calls go on: a client may close the WebSocket right after its request.
+            // A stream ends when its client leaves. Other calls continue: a client may close the WebSocket right after
+            // its request.
             if !is_stream {
-                let _ = timeout(PATIENCE, answering).await;
+                let _ = timeout(CLOSE_TIMEOUT, answering).await;
             }
         }
         _ = &mut answering => {
-            let _ = timeout(PATIENCE, reading).await;
+            let _ = timeout(CLOSE_TIMEOUT, reading).await;
         }
     }
 }
@@ -158,7 +161,7 @@ pub(crate) fn config(bytes_max: usize) -> WebSocketConfig {
         .max_frame_size(Some(bytes_max))
 }
 
-/// The next message with data; `None` if the client has closed the WebSocket, is gone, or has violated the protocol.
+/// The next data message; `None` if the client has closed the WebSocket, disconnected, or violated the protocol.
 pub(crate) async fn next_text(
     messages: &mut (impl Stream<Item = Result<Message, Error>> + Unpin),
     arriving: &Charge,
@@ -177,7 +180,7 @@ pub(crate) async fn next_text(
                     arriving.set(0);
                     return Poll::Ready(Ok(Some(message.into_data())));
                 }
-                // The library has handled it. It may have arrived between two fragments of a message.
+                // The library has handled this control frame. It may have arrived between two fragments of a message.
                 Poll::Ready(Some(Ok(control))) => {
                     arriving.set(arriving.bytes().saturating_sub(CONTROL_HEADER_BYTES + control.len()))
                 }
@@ -189,10 +192,10 @@ pub(crate) async fn next_text(
     .await
 }
 
-/// Sends each line of an answer as a message, and then closes the WebSocket.
+/// Sends each line of a response as a message, and then closes the WebSocket.
 async fn write(mut socket: impl Sink<Message, Error = Error> + Unpin, mut answer: Json) -> Result<(), Error> {
     while let Some(Ok(part)) = answer.frame().await {
-        // It stays counted until all of it is written.
+        // The line stays charged to the budget until it is completely written.
         let Ok(mut line) = part.into_data() else { continue };
         let mut left = line.remaining() - usize::from(line.chunk().ends_with(b"\n"));
         let mut kind = Data::Text;
@@ -230,11 +233,11 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_long_answer_is_one_message_and_counted_until_its_client_reads_it() {
+    async fn a_long_response_is_one_message_and_stays_charged_until_read() {
         const BYTES: usize = 1 << 20;
         let budget = Budget::new(0);
         let answer = Json::Whole(Some(Sent::charged(&budget, [vec![b'x'; BYTES], b"\n".to_vec()].concat().into())));
-        // The connection takes little until its client reads.
+        // The connection buffers little until the client reads.
         let (ours, theirs) = tokio::io::duplex(READ_BYTES);
         let server = WebSocketStream::from_raw_socket(ours, Role::Server, None).await;
         let mut client = WebSocketStream::from_raw_socket(theirs, Role::Client, None).await;

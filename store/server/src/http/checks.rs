@@ -1,4 +1,4 @@
-//! `/livez` and `/readyz`: named checks, each also under a path of its own.
+//! `/livez` and `/readyz`: lists of named checks. Each check also has a separate path.
 
 use std::fmt::Write;
 use std::time::Duration;
@@ -14,17 +14,18 @@ enum Check {
     SerializableRead,
     LinearizableRead,
     NonLearner,
-    /// Takes part, and is not far behind, whether or not there is a quorum now: what a member may be counted on for. With
-    /// `?exclude=linearizable_read` it makes a page that does not turn on all members at once when the quorum is lost.
+    /// The member participates in the cluster and is not far behind, whether or not there is a quorum now. With
+    /// `?exclude=linearizable_read`, this gives a readiness probe that does not fail on all members together when the
+    /// quorum is lost.
     Current,
-    /// Fails only the path of its own: a member whose disk is full still answers reads, and takes what makes room.
+    /// Fails only its own path: a member with a full disk still serves reads and accepts requests that free space.
     DiskSpace,
 }
 
-/// A member that has not applied more entries than this is behind; the operator's bound for a healthy member.
+/// A member with more unapplied entries is behind. The operator uses the same bound for a healthy member.
 const LAG_ENTRIES_MAX: u64 = 1_000;
-/// How long the others are asked; far below the time-out of a probe.
-const LAG_PATIENCE: Duration = Duration::from_millis(500);
+/// Timeout for querying the other members; far below the timeout of a probe.
+const LAG_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl Check {
     fn name(self) -> &'static str {
@@ -38,8 +39,9 @@ impl Check {
         }
     }
 
-    /// Those that etcd has not are shown only when they fail, so that the text is etcd's while all is well.
-    fn is_etcds(self) -> bool {
+    /// Whether etcd has this check. The others are listed only when they fail, so that a healthy member's output
+    /// matches etcd's.
+    fn exists_in_etcd(self) -> bool {
         !matches!(self, Check::Current | Check::DiskSpace)
     }
 
@@ -52,12 +54,14 @@ impl Check {
             Check::DataCorruption | Check::NonLearner => Ok(()),
             Check::Current if pages.probe.facts().left_behind => {
                 let disk = if pages.probe.facts().disk_full.is_some() { "is" } else { "was" };
-                Err(format!("its disk {disk} full, and the others go on without it"))
+                Err(format!("its disk {disk} full, and the other members continue without it"))
             }
-            Check::Current => match pages.probe.lag(LAG_PATIENCE).await {
+            Check::Current => match pages.probe.lag(LAG_TIMEOUT).await {
                 Ok(Some(lag)) if lag <= LAG_ENTRIES_MAX => Ok(()),
-                Ok(Some(lag)) => Err(format!("{lag} committed entries are not applied, {LAG_ENTRIES_MAX} may be")),
-                Ok(None) => Err("no quorum was heard of since this member started".to_owned()),
+                Ok(Some(lag)) => {
+                    Err(format!("{lag} committed entries are not applied; the limit is {LAG_ENTRIES_MAX}"))
+                }
+                Ok(None) => Err("no contact with a quorum since this member started".to_owned()),
                 Err(error) => Err(error.to_string()),
             },
             Check::DiskSpace => pages.probe.facts().disk_full.map_or(Ok(()), Err),
@@ -67,7 +71,7 @@ impl Check {
     }
 }
 
-/// What a path asks for.
+/// The checks that a path selects.
 #[derive(Debug, Clone, Copy)]
 pub struct Endpoint {
     kind: &'static str,
@@ -112,14 +116,14 @@ pub(super) async fn answer(pages: &Pages, endpoint: Endpoint, uri: &Uri) -> Page
         let result = check.run(pages).await;
         pages.metrics.health.checked(endpoint.kind, name, result.is_ok());
         let _ = match &result {
-            Ok(()) if !check.is_etcds() => Ok(()),
+            Ok(()) if !check.exists_in_etcd() => Ok(()),
             Ok(()) => writeln!(lines, "[+]{name} ok"),
             Err(reason) => writeln!(lines, "[-]{name} failed: {reason}"),
         };
         healthy &= result.is_ok() || (check == &Check::DiskSpace && endpoint.checks.len() > 1);
     }
     if !healthy {
-        tracing::warn!(endpoint = endpoint.kind, checks = %lines.trim_end(), "health check fails");
+        tracing::warn!(endpoint = endpoint.kind, checks = %lines.trim_end(), "health check failed");
         return error(StatusCode::SERVICE_UNAVAILABLE, &lines);
     }
     match query(uri, "verbose").next() {

@@ -1,4 +1,4 @@
-//! Compresses a page for whoever takes it so: Prometheus does, and metrics shrink to a tenth.
+//! Compresses an HTTP response with gzip if the client accepts it. Prometheus does, and metrics shrink to a tenth.
 
 use std::io::Write;
 
@@ -12,7 +12,7 @@ use super::Page;
 
 const GZIP: &str = "gzip";
 
-/// Whether a client lists gzip, and not with the weight 0.
+/// Whether `Accept-Encoding` lists gzip with a non-zero weight.
 fn is_accepted(request: &HeaderMap) -> bool {
     let listed = request.get_all(ACCEPT_ENCODING).iter().filter_map(|value| value.to_str().ok());
     listed.flat_map(|value| value.split(',')).any(|coding| {
@@ -22,7 +22,7 @@ fn is_accepted(request: &HeaderMap) -> bool {
     })
 }
 
-/// A page with this body, compressed if the request allows it.
+/// Sets the body of `page`, compressed if the request allows it.
 pub(super) fn offered(request: &HeaderMap, mut page: Page, body: Vec<u8>) -> Page {
     page.headers_mut().insert(VARY, HeaderValue::from(ACCEPT_ENCODING));
     let compressed = is_accepted(request).then(|| {
@@ -34,7 +34,7 @@ pub(super) fn offered(request: &HeaderMap, mut page: Page, body: Vec<u8>) -> Pag
             page.headers_mut().insert(CONTENT_ENCODING, HeaderValue::from_static(GZIP));
             compressed
         }
-        // Writing to memory does not fail; if it did, the plain text would be right.
+        // Writing to memory cannot fail, but the uncompressed body is a correct fallback.
         Some(Err(_)) | None => body,
     };
     *page.body_mut() = Full::new(body.into());
@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_page_is_compressed_only_for_who_takes_it() {
+    async fn a_page_is_compressed_only_if_the_client_accepts_gzip() {
         for (accepted, is_compressed) in
             [("gzip", true), ("deflate, GZIP;q=0.5", true), ("gzip;q=0", false), ("br", false), ("", false)]
         {

@@ -1,4 +1,4 @@
-//! `/health`, the oldest of etcd's checks: alarms, then a leader, then a read.
+//! `/health`, etcd's oldest health endpoint. It checks for alarms, then for a leader, then performs a read.
 
 use http::header::CONTENT_TYPE;
 use http::{StatusCode, Uri};
@@ -16,7 +16,7 @@ pub(super) async fn answer(pages: &Pages, uri: &Uri) -> Page {
         }
         Some(reason) => {
             pages.metrics.health.failures.inc();
-            tracing::warn!(reason, "/health fails");
+            tracing::warn!(reason, "/health check failed");
             let body = serde_json::json!({ "health": "false", "reason": reason });
             error(StatusCode::SERVICE_UNAVAILABLE, &body.to_string())
         }

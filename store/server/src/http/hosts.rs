@@ -1,5 +1,6 @@
-//! `--host-whitelist`: as whom a listener without TLS lets itself be asked over HTTP. A page of the web can make its own name stand for the
-//! address of this member, and its visitors' browsers would then hand it the answers (CVE-2018-5702).
+//! `--host-whitelist`: the `Host` values that a listener without TLS accepts for HTTP requests. This prevents DNS
+//! rebinding, where a website resolves its own name to this member's address and reads the responses through its
+//! visitors' browsers (CVE-2018-5702).
 
 use std::collections::BTreeSet;
 
@@ -8,18 +9,18 @@ use http::{HeaderMap, HeaderValue, StatusCode, Version};
 
 use super::{Page, error, text};
 
-/// Names without ports; `None`: any.
+/// The allowed host names, without ports; `None` allows any host.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Hosts(Option<BTreeSet<String>>);
 
 impl Hosts {
-    /// `*` among them is any, and so is none at all.
+    /// An empty list, or one that contains `*`, allows any host.
     pub fn new(names: Vec<String>) -> Hosts {
         let is_any = names.is_empty() || names.iter().any(|name| name == "*");
         Hosts((!is_any).then(|| names.into_iter().collect()))
     }
 
-    /// Why a request for this host is not answered, in etcd's words.
+    /// Returns etcd's error response if this host is not allowed.
     pub fn refuse(&self, host: &str) -> Option<Page> {
         let (allowed, name) = (self.0.as_ref()?, without_port(host));
         if allowed.contains(name) {
@@ -38,7 +39,8 @@ impl Hosts {
     }
 }
 
-/// Refuses a request that names no host, or two: a proxy in front of this member may have understood another host.
+/// Rejects a request with a missing, malformed or repeated `Host` header: a proxy in front of this member may have seen
+/// a different host.
 pub fn refuse_unnamed(version: Version, headers: &HeaderMap) -> Option<Page> {
     let mut names = headers.get_all(HOST).iter();
     let reason = match (names.next(), names.next()) {
@@ -59,7 +61,7 @@ fn may_name_host(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || b"!$%&'()*+,-.:;=[]_~".contains(&byte)
 }
 
-/// As Go splits it: what has no port, or is no host with one, stands for itself.
+/// Strips the port as Go does. A value without a port, or that is not a valid `host:port`, is returned unchanged.
 fn without_port(host: &str) -> &str {
     let Some((name, _)) = host.rsplit_once(':') else { return host };
     match name.strip_prefix('[') {
@@ -74,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_listed_names_are_answered_whatever_their_port() {
+    fn only_listed_hosts_are_allowed_on_any_port() {
         let hosts = Hosts::new(vec!["a.test".to_owned(), "::1".to_owned()]);
         for (host, is_allowed) in [
             ("a.test", true),
@@ -92,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_says_once_whom_it_is_for() {
+    fn a_request_needs_exactly_one_valid_host_header() {
         let cases: [(Version, &[&'static str], bool); 9] = [
             (Version::HTTP_11, &["a:1"], true),
             (Version::HTTP_11, &["[::1]:2379"], true),

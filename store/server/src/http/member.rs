@@ -1,4 +1,4 @@
-//! The running store as the pages see it.
+//! Implements `Probe` for the running store, for the health and metrics endpoints.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ impl Probe for Store {
     fn facts(&self) -> Facts {
         let status = self.status();
         let alarms = status.alarms.iter().filter_map(|alarm| AlarmType::try_from(alarm.alarm).ok());
-        // Found here, and perhaps not known to the cluster yet.
+        // Corruption that was detected locally may not be a cluster alarm yet.
         let own = self.is_damaged().then_some(AlarmType::Corrupt);
         let own = own.filter(|own| !status.alarms.is_raised(*own));
         Facts {
@@ -50,8 +50,8 @@ impl Probe for Store {
         })
     }
 
-    fn lag(&self, patience: Duration) -> BoxFuture<'_, Result<Option<u64>, Error>> {
-        Box::pin(Store::lag(self, patience))
+    fn lag(&self, timeout: Duration) -> BoxFuture<'_, Result<Option<u64>, Error>> {
+        Box::pin(Store::lag(self, timeout))
     }
 
     fn raft(&self) -> serde_json::Value {
@@ -83,7 +83,7 @@ impl Probe for Store {
         server.proposals_committed.set(to_i64(status.committed));
         server.proposals_applied.set(to_i64(status.applied));
         server.proposals_pending.set(to_i64(self.pending_proposals() as u64));
-        // Where nobody else is there to apply the alarm, the cluster never knows of the damage.
+        // Include locally detected corruption: if no other member can apply the alarm, the cluster never records it.
         let own = AlarmMember { member_id: self.identity().member_id, alarm: AlarmType::Corrupt.into() };
         let own = self.is_damaged().then_some(own);
         let alarms: Vec<AlarmMember> = status.alarms.iter().chain(own).collect();
@@ -106,7 +106,7 @@ impl Probe for Store {
         watch.watchers.set(to_i64(counts.watchers as u64));
         watch.slow_watchers.set(to_i64(counts.slow_watchers as u64));
         watch.pending_events.set(to_i64(counts.pending_events as u64));
-        // Two scrapes at once may both see the same growth; a counter that is ahead by it is corrected by the next.
+        // Two concurrent scrapes may both add the same increase. A later scrape corrects a counter that is ahead.
         watch.events.inc_by(counts.events_total.saturating_sub(watch.events.get()));
     }
 }

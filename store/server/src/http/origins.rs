@@ -1,4 +1,4 @@
-//! Whose pages browsers may let ask the client listeners: etcd's `--cors`.
+//! The CORS origins allowed on the client listeners (`--cors`).
 
 use http::header::{
     ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_ALLOW_ORIGIN, HOST, ORIGIN,
@@ -8,15 +8,15 @@ use http::{HeaderMap, HeaderValue};
 /// `*` in the flag.
 const ANY: &str = "*";
 
-/// See the module; the default is any.
+/// The allowed origins. The default allows any.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Origins {
-    /// Empty: any.
+    /// An empty list allows any origin.
     allowed: Vec<String>,
 }
 
 impl Origins {
-    /// These, as browsers write them; any when there is none, or `*` among them.
+    /// Takes origins in the form that browsers send. An empty list, or one that contains `*`, allows any origin.
     pub fn new(mut allowed: Vec<String>) -> Origins {
         if allowed.iter().any(|origin| origin == ANY) {
             allowed.clear();
@@ -28,8 +28,9 @@ impl Origins {
         self.allowed.iter().any(|allowed| allowed.as_bytes() == origin.as_bytes())
     }
 
-    /// Whether a WebSocket may be opened. Browsers let every page do that and read what comes, so the member must judge the page's origin. A page
-    /// that has this member's own address may always. A program that is no browser need not name an origin.
+    /// Whether a WebSocket may be opened. Browsers do not apply CORS to WebSockets, so the member must check the origin
+    /// itself. The member's own origin is always allowed, and so is a request without `Origin`, which non-browser
+    /// clients need not send.
     pub fn allows(&self, headers: &HeaderMap) -> bool {
         let Some(origin) = headers.get(ORIGIN) else { return true };
         let is_own = headers.get(HOST).is_some_and(|host| {
@@ -38,7 +39,7 @@ impl Origins {
         self.allowed.is_empty() || is_own || self.names(origin)
     }
 
-    /// Tells a browser whether the page of this origin may read the answer.
+    /// Adds the CORS response headers if this origin is allowed.
     pub fn allow(&self, origin: Option<&HeaderValue>, headers: &mut HeaderMap) {
         let origin = match origin {
             _ if self.allowed.is_empty() => HeaderValue::from_static(ANY),
@@ -56,8 +57,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_origins_that_are_allowed_are_told_so() {
-        let told = |allowed: &[&str], origin: Option<&'static str>| {
+    fn only_allowed_origins_get_cors_headers() {
+        let allowed_origin = |allowed: &[&str], origin: Option<&'static str>| {
             let mut headers = HeaderMap::new();
             let origins = Origins::new(allowed.iter().map(|origin| (*origin).to_owned()).collect());
             origins.allow(origin.map(HeaderValue::from_static).as_ref(), &mut headers);
@@ -73,12 +74,12 @@ mod tests {
             (&[a], Some(b), None),
             (&[a], None, None),
         ] {
-            assert_eq!(told(allowed, origin).as_deref(), expected, "{allowed:?} {origin:?}");
+            assert_eq!(allowed_origin(allowed, origin).as_deref(), expected, "{allowed:?} {origin:?}");
         }
     }
 
     #[test]
-    fn a_websocket_is_for_pages_of_allowed_origins_and_of_this_address() {
+    fn a_websocket_requires_an_allowed_or_the_same_origin() {
         let (a, b) = ("https://a.example", "https://b.example");
         for (allowed, origin, expected) in [
             (&[][..], Some(b), true),

@@ -7,11 +7,11 @@ use http::{HeaderValue, Method, StatusCode, Uri};
 
 use super::{Page, page, text};
 
-/// The path of the JSON gateway; it has a page only with the slash at its end.
+/// The path of the JSON gateway, which is served only with a trailing slash.
 const GATEWAY: &str = "/v3";
 const HTML: HeaderValue = HeaderValue::from_static("text/html; charset=utf-8");
 
-/// The redirect for a request; `None` if its path is already the right one.
+/// The redirect for a request; `None` if its path is already canonical.
 pub fn moved(method: &Method, uri: &Uri, has_gateway: bool) -> Option<Page> {
     let path = uri.path();
     if matches!(*method, Method::OPTIONS | Method::CONNECT) || !path.starts_with('/') {
@@ -24,12 +24,12 @@ pub fn moved(method: &Method, uri: &Uri, has_gateway: bool) -> Option<Page> {
     if shortest == path {
         return None;
     }
-    // Browsers treat a backslash like a slash, and two slashes begin another host.
+    // Browsers treat a backslash like a slash, and two leading slashes would name another host.
     let query = uri.query().map(|query| format!("?{query}")).unwrap_or_default();
-    let place = format!("{shortest}{query}").replace('\\', "%5C");
-    let location = HeaderValue::from_bytes(place.as_bytes()).ok()?;
+    let target = format!("{shortest}{query}").replace('\\', "%5C");
+    let location = HeaderValue::from_bytes(target.as_bytes()).ok()?;
     let is_shown = matches!(*method, Method::GET | Method::HEAD);
-    let link = is_shown.then(|| format!("<a href=\"{}\">Temporary Redirect</a>.\n\n", escaped(&place)));
+    let link = is_shown.then(|| format!("<a href=\"{}\">Temporary Redirect</a>.\n\n", escaped(&target)));
     let mut page = page(StatusCode::TEMPORARY_REDIRECT, link.unwrap_or_default());
     page.headers_mut().insert(LOCATION, location);
     if is_shown {
@@ -96,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_path_is_sent_to_its_shortest_form() {
+    fn a_path_is_redirected_to_its_shortest_form() {
         let location = |path: &str| {
             let page = moved(&Method::POST, &path.parse().unwrap(), true)?;
             assert_eq!(page.status(), StatusCode::TEMPORARY_REDIRECT);

@@ -1,4 +1,4 @@
-//! Pages of members in every state; their bodies and codes are etcd 3.7's.
+//! Tests of the HTTP endpoints for members in every state. The expected bodies and status codes are etcd 3.7's.
 
 use super::*;
 
@@ -10,7 +10,7 @@ pub struct Member {
     pub facts: Facts,
     pub local: Option<Error>,
     pub agreed: Option<Error>,
-    /// As it answers; `None` = it is not behind.
+    /// The result of `lag`; `None` means that the member is not behind.
     pub lag: Option<Result<Option<u64>, Error>>,
 }
 
@@ -64,7 +64,7 @@ async fn get(pages: &Pages, path: &str) -> (u16, String) {
 }
 
 #[tokio::test]
-async fn a_healthy_member_answers_as_etcd() {
+async fn a_healthy_member_responds_like_etcd() {
     let pages = pages(healthy());
     for (path, status, body) in [
         ("/health", 200, r#"{"health":"true","reason":""}"#),
@@ -94,7 +94,7 @@ async fn a_healthy_member_answers_as_etcd() {
 }
 
 #[tokio::test]
-async fn a_sick_member_says_why() {
+async fn an_unhealthy_member_reports_the_reason() {
     let alarmed = |alarm| {
         let mut member = healthy();
         member.facts.alarms = vec![alarm];
@@ -108,7 +108,7 @@ async fn a_sick_member_says_why() {
         member
     };
     let behind = |lag| pages(Member { lag: Some(lag), ..healthy() });
-    // No quorum now, and nothing missed before.
+    // The quorum is lost now, but the member was up to date before.
     let cut_off = || pages(Member { agreed: Some(Error::Timeout), lag: Some(Ok(Some(3))), ..healthy() });
     let left_behind = || {
         let mut member = healthy();
@@ -136,13 +136,13 @@ async fn a_sick_member_says_why() {
             behind(Ok(Some(1_001))),
             "/readyz?exclude=linearizable_read&exclude=serializable_read&exclude=data_corruption&exclude=non_learner",
             503,
-            "[-]current failed: 1001 committed entries are not applied, 1000 may be\n\n",
+            "[-]current failed: 1001 committed entries are not applied; the limit is 1000\n\n",
         ),
         (
             behind(Ok(None)),
             "/readyz/current",
             503,
-            "[-]current failed: no quorum was heard of since this member started\n\n",
+            "[-]current failed: no contact with a quorum since this member started\n\n",
         ),
         (behind(Err(Error::Stopped)), "/readyz/current", 503, "[-]current failed: etcdserver: server stopped\n\n"),
         (behind(Ok(None)), "/livez", 200, "ok\n"),
@@ -150,7 +150,7 @@ async fn a_sick_member_says_why() {
             left_behind(),
             "/readyz/current",
             503,
-            "[-]current failed: its disk is full, and the others go on without it\n\n",
+            "[-]current failed: its disk is full, and the other members continue without it\n\n",
         ),
         (left_behind(), "/readyz/disk_space", 503, "[-]disk_space failed: no space\n\n"),
         (left_behind(), "/livez", 200, "ok\n"),
@@ -182,7 +182,7 @@ async fn a_sick_member_says_why() {
 }
 
 #[tokio::test]
-async fn pages_are_read_with_get_only_and_metrics_listeners_have_fewer() {
+async fn endpoints_accept_only_get_and_metrics_listeners_serve_a_subset() {
     let pages = pages(healthy());
     for path in ["/health", "/readyz", "/version"] {
         let page = pages.answer(&Method::POST, &path.parse().unwrap(), &HeaderMap::new(), Surface::Client).await;

@@ -1,5 +1,5 @@
-//! Reads what a client still sends of a request that is answered already: a connection that is closed before that is reset, and the client
-//! may never see the answer.
+//! Discards the unread body of a request whose response is already decided. Closing a connection with unread data
+//! resets it, and the client may then never see the response.
 
 use std::time::Duration;
 
@@ -7,12 +7,12 @@ use bytes::Bytes;
 use http_body_util::BodyExt;
 use hyper::body::Body;
 
-/// As much as etcd reads; who sends more may find the connection reset.
+/// The same limit as etcd's. A client that sends more may see the connection reset.
 const BYTES_MAX: usize = 256 << 10;
-/// An answer does not wait longer for who sends nothing more.
-const PATIENCE: Duration = Duration::from_secs(1);
+/// How long a response waits for a client that stops sending.
+const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Returns when the request has ended, was too long, or took too long.
+/// Returns when the body ends, or when the size limit or the timeout is reached.
 pub async fn discard(body: &mut (impl Body<Data = Bytes> + Unpin)) {
     let rest = async {
         let mut bytes = 0;
@@ -22,5 +22,5 @@ pub async fn discard(body: &mut (impl Body<Data = Bytes> + Unpin)) {
             bytes += frame.data_ref().map_or(0, Bytes::len);
         }
     };
-    let _ = tokio::time::timeout(PATIENCE, rest).await;
+    let _ = tokio::time::timeout(TIMEOUT, rest).await;
 }

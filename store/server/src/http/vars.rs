@@ -1,4 +1,4 @@
-//! `/debug/vars`: what etcd publishes there of its process and of raft, but for the memory of Go.
+//! `/debug/vars`: the process and Raft variables that etcd publishes, except Go's memory statistics.
 
 use http::header::CONTENT_TYPE;
 use http::{HeaderValue, StatusCode};

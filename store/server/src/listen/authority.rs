@@ -1,7 +1,7 @@
 //! Replaces an HTTP/2 `:authority` that is not a valid URI authority. grpc-go serves any value, and clients rely on that: they send socket
 //! paths, lists of addresses and `#initially=[…]`. h2 resets such streams and has no setting for it.
 //!
-//! The filter leaves a connection at its first request, unless that request needed it.
+//! The filter removes itself at a connection's first request, unless that request needed a replacement.
 //!
 //! Invariant: a replacement has the decoded length of the original, so the HPACK tables of both sides evict the same entries. Its encoding
 //! is never longer, so the frame stays within the size limit.
@@ -30,7 +30,7 @@ const FILLER: u8 = b'a';
 pub(crate) struct AnyAuthority {
     has_preface: bool,
     has_replaced: bool,
-    /// The next bytes that pass unchanged.
+    /// Number of upcoming bytes that pass through unchanged.
     passing: usize,
 }
 
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn the_filter_leaves_other_connections_at_their_first_request() {
+    fn the_filter_stops_at_a_first_request_that_needs_no_replacement() {
         for bytes in [b"POST /".to_vec(), [PREFACE, &frame(4, 0, b""), &frame(HEADERS, 4, b"\x41\x03a:1")].concat()] {
             assert!(AnyAuthority::default().rewrite(&mut bytes[..].into(), &mut BytesMut::new()).is_break());
             assert_eq!(apply(AnyAuthority::default(), &bytes, 1), bytes);

@@ -1,5 +1,6 @@
-//! Threads for the connections of clients. Each thread has its own runtime. A connection stays on one thread, with all its requests, so
-//! nothing moves between threads. The answers of a turn are written together, after all its requests were looked at.
+//! Threads that serve client connections, each with its own runtime. A connection and all its requests stay on one
+//! thread, so nothing moves between threads. The responses of one event-loop iteration are written together, after all
+//! its requests have been polled.
 
 use std::io;
 use std::sync::Arc;
@@ -9,12 +10,12 @@ use std::time::Duration;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-/// When a timer becomes the next one to expire, tokio wakes the thread by a system call, even if it is the thread itself that sets the timer.
-/// Every write sets one, which expires after 5 s at the earliest unless its client is less patient. So each thread always has a timer that
-/// expires before that.
+/// When a new timer becomes the earliest one, tokio wakes the thread with a system call, even if that thread set the
+/// timer itself. Every write sets a timer of at least 5 s, unless its client has a shorter deadline. Each thread
+/// therefore always keeps a timer that expires earlier.
 const NEXT_TIMER: Duration = Duration::from_secs(4);
 
-/// The threads for connections. They end when this value is dropped, together with the remaining connections.
+/// The connection threads. Dropping this value stops them and closes the remaining connections.
 pub struct ClientThreads {
     threads: Vec<ClientThread>,
     _ended: DropGuard,
@@ -25,21 +26,21 @@ struct ClientThread {
     connections: Arc<AtomicUsize>,
 }
 
-/// A connection's place on a thread.
-pub(super) struct Place {
+/// A connection's slot on a thread.
+pub(super) struct Slot {
     runtime: Handle,
     connections: Arc<AtomicUsize>,
 }
 
 impl ClientThreads {
-    /// Starts a thread for each processor.
+    /// Starts one thread per CPU.
     ///
     /// # Errors
-    /// The system provides no thread or no descriptor.
+    /// A thread or a file descriptor cannot be allocated.
     pub fn start() -> io::Result<Arc<ClientThreads>> {
         let threads = std::thread::available_parallelism().map_or(1, usize::from);
         let ended = CancellationToken::new();
-        // This comes first, so that the threads that were started end if another one cannot be started.
+        // The guard comes first, so that the running threads exit if a later one fails to start.
         let guard = ended.clone().drop_guard();
         let threads =
             (0..threads).map(|_| ClientThread::start(ended.clone())).collect::<io::Result<Vec<ClientThread>>>()?;
@@ -50,12 +51,12 @@ impl ClientThreads {
         self.threads.iter().map(|thread| thread.runtime.clone())
     }
 
-    /// Reserves a place on the thread with the fewest connections.
-    pub(super) fn place(&self) -> Place {
+    /// Reserves a slot on the thread with the fewest connections.
+    pub(super) fn place(&self) -> Slot {
         let quietest = self.threads.iter().min_by_key(|thread| thread.connections.load(Ordering::Relaxed));
-        let ClientThread { runtime, connections } = quietest.expect("there is a processor");
+        let ClientThread { runtime, connections } = quietest.expect("there is at least one thread");
         connections.fetch_add(1, Ordering::Relaxed);
-        Place { runtime: runtime.clone(), connections: connections.clone() }
+        Slot { runtime: runtime.clone(), connections: connections.clone() }
     }
 }
 
@@ -64,23 +65,23 @@ impl ClientThread {
         let runtime: Runtime = Builder::new_current_thread().enable_all().build()?;
         let handle = runtime.handle().clone();
         std::thread::Builder::new().name("clients".into()).spawn(move || {
-            // Taken now, so that no two of these threads share a place.
+            // Claim the per-thread slot now, so that no two of these threads share one.
             crate::places::place();
             runtime.block_on(async { while tokio::time::timeout(NEXT_TIMER, ended.cancelled()).await.is_err() {} });
-            // This does not wait for reads that are still running, because nobody wants their answers.
+            // Do not wait for running reads: no client is left to receive their responses.
             runtime.shutdown_background();
         })?;
         Ok(ClientThread { runtime: handle, connections: Arc::default() })
     }
 }
 
-impl Place {
+impl Slot {
     pub fn runtime(&self) -> &Handle {
         &self.runtime
     }
 }
 
-impl Drop for Place {
+impl Drop for Slot {
     fn drop(&mut self) {
         self.connections.fetch_sub(1, Ordering::Relaxed);
     }
@@ -97,9 +98,9 @@ mod tests {
         let taken = |threads: &ClientThreads| -> Vec<usize> {
             threads.threads.iter().map(|thread| thread.connections.load(Ordering::Relaxed)).collect()
         };
-        let mut places: Vec<Place> = (0..2 * count).map(|_| threads.place()).collect();
+        let mut places: Vec<Slot> = (0..2 * count).map(|_| threads.place()).collect();
         assert_eq!(taken(&threads), vec![2; count]);
         let left = places.pop().unwrap().runtime().id();
-        assert_eq!(threads.place().runtime().id(), left, "where one has gone");
+        assert_eq!(threads.place().runtime().id(), left, "the freed slot is reused");
     }
 }

@@ -1,16 +1,17 @@
-//! Asks clients to go to other members before this one leaves: a connection ends after the requests on it (GOAWAY to HTTP/2,
-//! `Connection: close` to HTTP/1), and its client connects again, perhaps to another member. Every request is still served.
+//! Drains client connections before this member stops. Each connection closes after its current requests (GOAWAY in
+//! HTTP/2, `Connection: close` in HTTP/1), and its client reconnects, possibly to another member. Every request is
+//! still served.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use tokio::sync::watch;
 
-/// Life of a connection that begins while clients are asked to go: long enough for the requests of a client that has nowhere else to
-/// go, short enough for one that a Service has sent here once more.
-const LIFE: Duration = Duration::from_millis(500);
+/// Lifetime of a connection that is opened during a drain: long enough for the requests of a client that has no other
+/// endpoint, and short enough for a client that a Service has routed here again.
+const LIFETIME: Duration = Duration::from_millis(500);
 
-/// Whether clients are asked to go, and how many connections of theirs are open.
+/// Whether clients are being drained, and how many client connections are open.
 #[derive(Debug, Default)]
 pub struct Drain {
     on: watch::Sender<bool>,
@@ -20,7 +21,7 @@ pub struct Drain {
 impl Drain {
     pub fn set(&self, on: bool) {
         if self.on.send_replace(on) != on {
-            tracing::info!(on, connections = self.connections(), "clients are asked to go to other members");
+            tracing::info!(on, connections = self.connections(), "client connection draining changed");
         }
     }
 
@@ -28,7 +29,7 @@ impl Drain {
         *self.on.borrow()
     }
 
-    /// Connections that are open.
+    /// Number of open connections.
     pub fn connections(&self) -> u64 {
         self.connections.load(Ordering::Relaxed)
     }
@@ -39,12 +40,12 @@ impl Drain {
         Connected(self)
     }
 
-    /// Completes when a connection that begins now shall end.
+    /// Completes when a connection that is opened now must be closed.
     pub(super) async fn due(&self) {
         let mut on = self.on.subscribe();
         let is_late = *on.borrow();
         if on.wait_for(|on| *on).await.is_ok() && is_late {
-            tokio::time::sleep(LIFE).await;
+            tokio::time::sleep(LIFETIME).await;
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Serves an HTTP/1 client that closes its sending side after the request, as `printf … | socat` does.
 //!
-//! hyper drops a request at the end of the input. With its `half_close` setting it would never notice that the client of a watch or a lock
-//! has gone. So the end of the input is only delayed, while a response is prepared that needs no cancellation.
+//! hyper drops a request at EOF. With its `half_close` setting, it would never notice that the client of a watch or a
+//! lock has disconnected. So EOF is only delayed, while the server prepares a response that needs no cancellation.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

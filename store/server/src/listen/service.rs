@@ -1,4 +1,4 @@
-//! Sends a request to the gRPC services, to the same services as JSON, or to the pages.
+//! Dispatches a request to the gRPC services, the JSON gateway, or the plain HTTP endpoints.
 
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -21,19 +21,19 @@ use crate::http::{Hosts, Origins, Page, Pages, Surface, discard, error, moved, r
 use crate::memory::Budget;
 use crate::rpc::{Call, Outbound, Router, Sent};
 
-/// etcd's.
+/// etcd's error text.
 const NAME_IGNORED: &str =
     "CommonName of client sending a request against gateway will be ignored and not used as expected";
 
 const GRPC: &[u8] = b"application/grpc";
 
-const ORIGIN_REFUSED: &str = "--cors does not name this page's origin";
+const ORIGIN_REFUSED: &str = "this origin is not allowed by --cors";
 
-/// What a connection does after it has left HTTP; nothing by default.
+/// The future that serves a connection after an upgrade from HTTP; none by default.
 #[derive(Clone, Default)]
-pub(super) struct Afterwards(Arc<Mutex<Option<websocket::Conversation>>>);
+pub(super) struct AfterUpgrade(Arc<Mutex<Option<websocket::Conversation>>>);
 
-impl Afterwards {
+impl AfterUpgrade {
     fn set(&self, conversation: Option<websocket::Conversation>) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = conversation;
     }
@@ -55,48 +55,48 @@ pub struct Service {
     is_secure: bool,
     /// Set on the first gRPC request of a connection.
     carries_rpc: Arc<AtomicBool>,
-    /// Told of each request.
+    /// Notified of each request.
     begun: Arc<Begun>,
     half_close: Arc<HalfClose>,
-    /// Of the client's certificate.
+    /// The common name in the client's certificate.
     common_name: Option<CommonName>,
     /// The client's address.
     remote: Option<Arc<str>>,
-    afterwards: Afterwards,
+    after_upgrade: AfterUpgrade,
 }
 
 impl Service {
-    /// gRPC and pages: a client listener.
+    /// Serves gRPC and the HTTP endpoints: a client listener.
     pub fn both(rpc: Arc<Router>, pages: Arc<Pages>) -> Service {
         Service { rpc: Some(rpc), ..Service::pages(pages, Surface::Client) }
     }
 
-    /// gRPC alone: a client listener beside one for HTTP, or the operator's.
+    /// Serves only gRPC: a client listener when HTTP has a separate one, or the operator's listener.
     pub fn rpc(rpc: Arc<Router>) -> Service {
         Service { rpc: Some(rpc), ..Service::default() }
     }
 
-    /// Pages alone.
+    /// Serves only the HTTP endpoints.
     pub fn pages(pages: Arc<Pages>, surface: Surface) -> Service {
         Service { pages: Some((pages, surface)), ..Service::default() }
     }
 
-    /// Serves JSON beside the pages, if there is a gateway.
+    /// Also serves the JSON gateway, if there is one.
     pub fn with_gateway(self, gateway: Option<Arc<Gateway>>) -> Service {
         Service { gateway, ..self }
     }
 
-    /// Lets browsers read the answers for pages of these origins alone.
+    /// Restricts CORS to these origins.
     pub fn for_origins(self, origins: Origins) -> Service {
         Service { origins: Arc::new(origins), ..self }
     }
 
-    /// Answers HTTP without TLS only under these names.
+    /// Restricts HTTP requests without TLS to these host names.
     pub fn for_hosts(self, hosts: Hosts) -> Service {
         Service { hosts: Arc::new(hosts), ..self }
     }
 
-    /// For one connection, with TLS or without; the switch is set when it carries gRPC.
+    /// The service for one connection. `carries_rpc` is set once the connection carries gRPC.
     pub(super) fn of_connection(
         self,
         is_secure: bool,
@@ -104,17 +104,17 @@ impl Service {
         begun: Arc<Begun>,
         half_close: Arc<HalfClose>,
     ) -> Service {
-        Service { is_secure, carries_rpc, begun, half_close, afterwards: Afterwards::default(), ..self }
+        Service { is_secure, carries_rpc, begun, half_close, after_upgrade: AfterUpgrade::default(), ..self }
     }
 
-    /// The budget that its calls are charged to.
+    /// The memory budget that this service's calls are charged to.
     pub(super) fn budget(&self) -> Option<&Arc<Budget>> {
         self.rpc.as_ref().and_then(|rpc| rpc.budget()).or_else(|| self.gateway.as_ref().map(|gateway| gateway.budget()))
     }
 
-    /// What the connection of this service does after HTTP.
-    pub(super) fn afterwards(&self) -> Afterwards {
-        self.afterwards.clone()
+    /// The future that serves this connection after an upgrade from HTTP.
+    pub(super) fn after_upgrade(&self) -> AfterUpgrade {
+        self.after_upgrade.clone()
     }
 
     /// The error page for a request without a host, or with a host that this member does not accept.
@@ -159,7 +159,7 @@ fn is_grpc(request: &Request<Incoming>) -> bool {
     request.headers().get(CONTENT_TYPE).is_some_and(|value| value.as_bytes().starts_with(GRPC))
 }
 
-/// The error page for a request that grpc-go does not take for a call.
+/// The error response for a request that grpc-go would not accept as a call.
 fn refuse_grpc(request: &Request<Incoming>) -> Option<Page> {
     let subtype = request.headers().get(CONTENT_TYPE)?.as_bytes().get(GRPC.len());
     if !matches!(subtype, None | Some(b'+' | b';')) {
@@ -182,7 +182,7 @@ impl hyper::service::Service<Request<Incoming>> for Service {
                 return self.reject(
                     request,
                     page,
-                    "a gRPC call has another method than POST, or an invalid content type",
+                    "the gRPC request does not use POST, or has an invalid content type",
                 );
             }
             self.counts_bytes();
@@ -208,7 +208,7 @@ impl hyper::service::Service<Request<Incoming>> for Service {
             self.counts_bytes();
         }
         let is_named = self.common_name.as_ref().is_some_and(|name| !name.0.is_empty());
-        let (pages, origins, afterwards) = (self.pages.clone(), self.origins.clone(), self.afterwards());
+        let (pages, origins, after_upgrade) = (self.pages.clone(), self.origins.clone(), self.after_upgrade());
         // As in etcd, the end of the input cancels a call through the gateway.
         let delay = gateway.is_none().then(|| self.half_close.delay());
         Answering::Http(Box::pin(async move {
@@ -233,7 +233,7 @@ impl hyper::service::Service<Request<Incoming>> for Service {
                         true => websocket::open(gateway, request),
                         false => (error(StatusCode::FORBIDDEN, ORIGIN_REFUSED), None),
                     };
-                    afterwards.set(conversation);
+                    after_upgrade.set(conversation);
                     page.map(Answer::Page)
                 }
                 (None, Some(gateway)) => gateway.answer(request).await.map(Answer::Json),
@@ -251,8 +251,11 @@ impl hyper::service::Service<Request<Incoming>> for Service {
     }
 }
 
-/// The future of an answer.
-#[expect(clippy::large_enum_variant, reason = "nearly all are calls, and a box would cost each of them an allocation")]
+/// The future of a response.
+#[expect(
+    clippy::large_enum_variant,
+    reason = "nearly all requests are gRPC calls, and boxing would cost each an allocation"
+)]
 pub enum Answering {
     Rpc(Call),
     Http(BoxFuture<'static, Response<Answer>>),
@@ -269,7 +272,7 @@ impl Future for Answering {
     }
 }
 
-/// The body of an answer.
+/// The body of a response.
 pub enum Answer {
     Rpc(Outbound),
     Json(Json),

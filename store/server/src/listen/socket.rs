@@ -1,4 +1,4 @@
-//! Bound sockets: TCP, or a socket file.
+//! Listening sockets: TCP or Unix domain.
 
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -15,18 +15,18 @@ use super::stream::Stream;
 use crate::config::Url;
 use crate::tls::Plane;
 
-/// Connections that the kernel holds until they are accepted, unless `net.core.somaxconn` allows fewer. Go takes what that allows, which is as many
-/// by default: all clients may come at once, and who finds no place tries again only after a second.
+/// Length of the kernel's accept queue, unless `net.core.somaxconn` is lower. Go uses that limit, which has the same
+/// default. All clients may connect together, and a client that finds the queue full retries only after a second.
 const BACKLOG: u32 = 4096;
-/// When a client has said nothing for so long, its system is asked whether the connection still exists, and then again at this interval. A client that
-/// vanished would otherwise keep its place, and its watches, for ever.
+/// TCP keepalive idle time and probe interval. Without keepalive, a client that vanished would hold its connection slot
+/// and its watches indefinitely.
 const PROBE_SECONDS: u32 = 30;
 
-/// An address that is listened on.
+/// A bound client address.
 pub struct Listener {
     url: Url,
     socket: Socket,
-    /// Whether connections without TLS are served. With `tls` there may be both: each client begins as it likes.
+    /// Whether connections without TLS are served. If `tls` is also set, each client chooses.
     plain: bool,
     tls: Option<Arc<ServerConfig>>,
 }
@@ -36,17 +36,17 @@ enum Socket {
     Unix(SocketFile),
 }
 
-/// A listening socket file; removed with the listener.
+/// A listening Unix socket. Its file is removed on drop.
 pub struct SocketFile {
     listener: UnixListener,
     path: PathBuf,
 }
 
 impl SocketFile {
-    /// Listens on a file. One that a dead process left behind is removed, one that is listened on is not.
+    /// Binds a Unix socket. A stale file left by a dead process is removed; a socket that is in use is not.
     ///
     /// # Errors
-    /// What the system says.
+    /// The socket is in use, or the system call fails.
     pub fn bind(path: PathBuf) -> io::Result<SocketFile> {
         if path.exists() {
             if std::os::unix::net::UnixStream::connect(&path).is_ok() {
@@ -62,7 +62,7 @@ impl SocketFile {
     }
 
     /// # Errors
-    /// What the system says.
+    /// The system call fails.
     pub async fn accept(&self) -> io::Result<UnixStream> {
         Ok(self.listener.accept().await?.0)
     }
@@ -70,12 +70,12 @@ impl SocketFile {
 
 impl Drop for SocketFile {
     fn drop(&mut self) {
-        // One that is gone already was removed by a person.
+        // The file may have been removed manually.
         let _ = std::fs::remove_file(&self.path);
     }
 }
 
-/// What a URL with TLS is served with.
+/// The TLS configuration for a URL; `None` if the URL does not use TLS.
 fn tls_of(url: &Url, plane: Option<&Plane>) -> Result<Option<Arc<ServerConfig>>, Error> {
     match (url.is_tls(), plane) {
         (true, Some(plane)) => Ok(Some(plane.server.clone())),
@@ -85,7 +85,7 @@ fn tls_of(url: &Url, plane: Option<&Plane>) -> Result<Option<Arc<ServerConfig>>,
 }
 
 impl Listener {
-    /// Binds each address once, also where one URL has it with TLS and one without.
+    /// Binds each address once, even if it appears both with and without TLS.
     ///
     /// # Errors
     /// As `bind`.
@@ -103,10 +103,10 @@ impl Listener {
         Ok(listeners)
     }
 
-    /// Binds the URL; a port as [`bind_port`].
+    /// Binds the URL. TCP ports are bound by [`bind_port`].
     ///
     /// # Errors
-    /// What the system says, with a remedy, or that a TLS URL has no certificate.
+    /// The system error with a remedy, or a TLS URL without a certificate.
     pub async fn bind(url: &Url, plane: Option<&Plane>, reuse_port: bool) -> Result<Listener, Error> {
         let tls = tls_of(url, plane)?;
         let socket = match url.socket_file() {
@@ -115,9 +115,11 @@ impl Listener {
         };
         let socket = socket.map_err(|source| {
             let remedy = match source.kind() {
-                io::ErrorKind::AddrInUse => "; another process has it: stop that one or choose another port",
-                io::ErrorKind::AddrNotAvailable => "; no interface of this machine has that address",
-                io::ErrorKind::PermissionDenied => "; choose a port above 1023, or a folder that this user may write",
+                io::ErrorKind::AddrInUse => "; another process is using this address: stop it or choose another port",
+                io::ErrorKind::AddrNotAvailable => "; no network interface of this machine has that address",
+                io::ErrorKind::PermissionDenied => {
+                    "; choose a port above 1023, or a directory that this user can write to"
+                }
                 _ => "",
             };
             Error::Bind { url: url.clone(), source, remedy }
@@ -149,7 +151,7 @@ impl Listener {
         match &self.socket {
             Socket::Tcp(listener) => {
                 let (stream, _) = listener.accept().await?;
-                // Answers are small and wanted at once.
+                // Responses are small and latency-sensitive.
                 stream.set_nodelay(true)?;
                 Ok(Stream::Tcp(stream))
             }
@@ -158,19 +160,20 @@ impl Listener {
     }
 }
 
-/// The URLs in an order in which all can be bound: `0.0.0.0` comes last, and leaves the addresses of IPv6 that others of them name to these.
+/// Sorts the URLs so that all can be bound: `0.0.0.0` comes last, so that it does not take IPv6 addresses that other
+/// URLs name.
 pub fn in_order(urls: &[Url]) -> Vec<&Url> {
     let mut urls: Vec<&Url> = urls.iter().collect();
     urls.sort_by_key(|url| url.host_port().is_some_and(|(host, _)| host == "0.0.0.0"));
     urls
 }
 
-/// Binds the port of a URL that is no socket file. `localhost` is its first IPv4 address. `0.0.0.0` and `[::]` are both all addresses of this
-/// machine, those of IPv6 among them: etcd does the same, and in a Kubernetes of IPv6 alone nobody would reach a member otherwise. Where somebody
-/// else has the port of `0.0.0.0` on an address of IPv6, those of IPv4 are left, as they were before; etcd ends.
+/// Binds the port of a TCP URL. `localhost` resolves to its first IPv4 address. As in etcd, `0.0.0.0` and `[::]` both
+/// mean all addresses, including IPv6; otherwise a member would be unreachable in an IPv6-only Kubernetes cluster. If
+/// the port of `0.0.0.0` is already in use on an IPv6 address, this falls back to IPv4 only, whereas etcd exits.
 ///
 /// # Errors
-/// What the system says.
+/// Name resolution or a system call fails.
 pub async fn bind_port(url: &Url, reuse_port: bool) -> io::Result<TcpListener> {
     let mut addresses: Vec<SocketAddr> = tokio::net::lookup_host(url.address()).await?.collect();
     addresses.sort_by_key(SocketAddr::is_ipv6);
@@ -182,16 +185,16 @@ pub async fn bind_port(url: &Url, reuse_port: bool) -> io::Result<TcpListener> {
         Ok(listener) => Ok(listener),
         Err(error) => {
             let listener = listen(address, reuse_port)?;
-            // Else this machine has no IPv6.
+            // Any other error means that this machine has no IPv6.
             if error.kind() == io::ErrorKind::AddrInUse {
-                tracing::warn!(%url, "listening on IPv4 alone, because an address of IPv6 has this port already");
+                tracing::warn!(%url, "listening on IPv4 only, because the port is already in use on an IPv6 address");
             }
             Ok(listener)
         }
     }
 }
 
-/// An address as people know it: one of IPv4 comes as `::ffff:10.0.0.1` to who listens on all.
+/// Converts an IPv4-mapped address, such as the `::ffff:10.0.0.1` that a dual-stack listener reports, to plain IPv4.
 pub fn canonical(address: SocketAddr) -> SocketAddr {
     SocketAddr::new(address.ip().to_canonical(), address.port())
 }
@@ -199,14 +202,14 @@ pub fn canonical(address: SocketAddr) -> SocketAddr {
 fn listen(address: SocketAddr, reuse_port: bool) -> io::Result<TcpListener> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
     if address.ip() == Ipv6Addr::UNSPECIFIED {
-        // Whatever is the machine's default.
+        // Accept IPv4 too, regardless of the system default.
         setsockopt(&socket, sockopt::Ipv6V6Only, &false)?;
     }
     socket.set_reuseaddr(true)?;
     if reuse_port {
         socket.set_reuseport(true)?;
     }
-    // Connections take these from the socket that accepts them.
+    // Accepted connections inherit these options from the listening socket.
     socket.set_keepalive(true)?;
     setsockopt(&socket, sockopt::TcpKeepIdle, &PROBE_SECONDS)?;
     setsockopt(&socket, sockopt::TcpKeepInterval, &PROBE_SECONDS)?;

@@ -1,4 +1,5 @@
-//! A connection's bytes: TCP or a socket file, plain or TLS, counted once it is known to carry gRPC.
+//! The byte stream of a client connection: TCP or Unix socket, plain or TLS. Its traffic is counted once it is known to
+//! carry gRPC.
 
 use std::io::{self, IoSlice};
 use std::os::fd::AsRawFd;
@@ -56,7 +57,7 @@ impl Transport {
         }
     }
 
-    /// The common name in the client's certificate, which was verified, or nothing if it has none; `None` without a certificate.
+    /// The common name in the client's verified certificate, empty if it has none; `None` without a certificate.
     pub fn common_name(&self) -> Option<CommonName> {
         let Transport::Tls(stream) = self else { return None };
         let leaf = stream.get_ref().1.peer_certificates()?.first()?;
@@ -64,11 +65,11 @@ impl Transport {
     }
 }
 
-/// Counts what passes while `rpc` is set.
+/// A transport that counts its traffic while `rpc` is set.
 pub(super) struct Counted {
     transport: Transport,
     /// Whether anything was written.
-    has_spoken: bool,
+    has_written: bool,
     rpc: Arc<AtomicBool>,
     begun: Arc<Begun>,
     half_close: Arc<HalfClose>,
@@ -76,7 +77,7 @@ pub(super) struct Counted {
     metrics: Arc<Metrics>,
 }
 
-/// Whether a client has said what it wants: that it speaks HTTP/2, or the headers of its first request.
+/// Whether the client has sent the HTTP/2 preface or the headers of its first request.
 #[derive(Debug, Default)]
 pub struct Begun(AtomicBool);
 
@@ -93,7 +94,7 @@ impl Begun {
 }
 
 impl Stream {
-    /// Removes it from its runtime.
+    /// Deregisters the stream from its runtime.
     ///
     /// # Errors
     /// The runtime cannot release it.
@@ -132,13 +133,14 @@ impl Stream {
 }
 
 impl Counted {
-    /// The counting transport, its switch, and what is known of the connection's begin.
+    /// Returns the counting transport, the flag that enables counting, and the flag that is set once the client has
+    /// started.
     pub fn new(transport: Transport, metrics: Arc<Metrics>) -> (Counted, Arc<AtomicBool>, Arc<Begun>) {
         let (rpc, begun) = (Arc::new(AtomicBool::new(false)), Arc::new(Begun::default()));
         (
             Counted {
                 transport,
-                has_spoken: false,
+                has_written: false,
                 rpc: rpc.clone(),
                 begun: begun.clone(),
                 half_close: Arc::default(),
@@ -160,8 +162,8 @@ impl Counted {
 
     fn sent(&mut self, bytes: usize) {
         self.transferred(bytes);
-        self.has_spoken = true;
-        // To a client of HTTP/2 the settings are sent as soon as it is known for one.
+        self.has_written = true;
+        // An HTTP/2 client is sent the settings as soon as its preface is recognized.
         self.begun.note();
         if self.rpc.load(Ordering::Relaxed) {
             self.metrics.network.client_sent_bytes.inc_by(bytes as u64);
@@ -212,7 +214,7 @@ impl AsyncRead for Counted {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         let before = buf.filled().len();
-        // An end of TLS without close_notify is an error, which the next read repeats.
+        // A TLS stream that ends without close_notify yields an error, which the next read repeats.
         let read = ready!(Pin::new(&mut this.transport).poll_read(cx, buf));
         let bytes = buf.filled().len() - before;
         if bytes == 0 {
@@ -245,11 +247,12 @@ impl AsyncWrite for Counted {
         Poll::Ready(Ok(written))
     }
 
-    /// HTTP/2 calls this first when the connection begins. With the answer no, it collects frames of up to 1 KiB in one buffer; with yes,
-    /// only those below 256 B, and every larger frame would need a system call of its own, however many answers wait. It calls this again
-    /// before each write, and then the answer yes lets larger frames be written together with the buffer.
+    /// HTTP/2 first calls this when the connection starts. If it returns false, frames of up to 1 KiB are collected in
+    /// one buffer. If it returns true, only frames below 256 B are, and every larger frame would need a separate system
+    /// call, however many responses are waiting. HTTP/2 calls this again before each write, where true lets larger
+    /// frames be written together with the buffer.
     fn is_write_vectored(&self) -> bool {
-        self.has_spoken && self.transport.is_write_vectored()
+        self.has_written && self.transport.is_write_vectored()
     }
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -268,7 +271,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_connection_says_that_it_takes_pieces_only_when_it_has_begun() {
+    async fn vectored_writes_are_reported_only_after_the_first_write() {
         let (client, server) = UnixStream::pair().unwrap();
         let (mut counted, ..) = Counted::new(Transport::Plain(Stream::Unix(server)), Arc::new(Metrics::new(false)));
         assert!(!counted.is_write_vectored());

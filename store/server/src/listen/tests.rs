@@ -1,4 +1,4 @@
-//! Real listeners on ports that the system chooses, real clients of HTTP/1 and gRPC.
+//! Tests with real listeners on ephemeral ports, and real HTTP/1 and gRPC clients.
 
 use super::*;
 
@@ -19,7 +19,7 @@ use crate::rpc::{Health, Router, Sent};
 struct Listening {
     server: Server,
     metrics: Arc<Metrics>,
-    /// Of no meaning for a socket file.
+    /// Unused for a Unix socket.
     address: SocketAddr,
 }
 
@@ -66,7 +66,7 @@ async fn client(address: SocketAddr) -> HealthClient<tonic::transport::Channel> 
     HealthClient::connect(format!("http://{address}")).await.unwrap()
 }
 
-fn ask(service: &str) -> HealthCheckRequest {
+fn check_request(service: &str) -> HealthCheckRequest {
     HealthCheckRequest { service: service.to_owned() }
 }
 
@@ -77,11 +77,11 @@ async fn grpc_and_pages_share_a_port() {
     let text = get(listening.address, "/health").await;
     assert!(text.starts_with("HTTP/1.1 200 OK\r\n") && text.ends_with(r#"{"health":"true","reason":""}"#), "{text}");
     let mut client = client(listening.address).await;
-    let answer = client.check(ask("")).await.unwrap();
+    let answer = client.check(check_request("")).await.unwrap();
     assert_eq!(answer.into_inner().status(), ServingStatus::Serving);
-    let unknown = client.check(ask("x")).await.unwrap_err();
+    let unknown = client.check(check_request("x")).await.unwrap_err();
     assert_eq!((unknown.code(), unknown.message()), (tonic::Code::NotFound, "unknown service"));
-    let large = client.check(ask(&"x".repeat(2000))).await.unwrap_err();
+    let large = client.check(check_request(&"x".repeat(2000))).await.unwrap_err();
     assert_eq!(
         (large.code(), large.message()),
         (tonic::Code::ResourceExhausted, "grpc: received message larger than max (2003 vs. 1024)")
@@ -99,7 +99,7 @@ async fn grpc_and_pages_share_a_port() {
 }
 
 #[tokio::test]
-async fn connections_on_threads_of_their_own_are_served_until_the_server_stops() {
+async fn connections_on_dedicated_threads_are_served_until_the_server_stops() {
     let threads = ClientThreads::start().unwrap();
     let url = "http://127.0.0.1:0".parse().unwrap();
     let listening = serve_by(|server| server.on(threads), &url, settings(), Service::both).await;
@@ -107,10 +107,10 @@ async fn connections_on_threads_of_their_own_are_served_until_the_server_stops()
     let mut clients = Vec::new();
     for _ in 0..2 * std::thread::available_parallelism().map_or(1, usize::from) {
         let mut client = client(listening.address).await;
-        client.check(ask("")).await.unwrap();
+        client.check(check_request("")).await.unwrap();
         clients.push(client);
     }
-    let mut stream = clients[0].watch(ask("")).await.unwrap().into_inner();
+    let mut stream = clients[0].watch(check_request("")).await.unwrap().into_inner();
     assert_eq!(stream.message().await.unwrap().unwrap().status(), ServingStatus::Serving);
     assert!(get(listening.address, "/health").await.starts_with("HTTP/1.1 200 OK"));
     listening.server.stop(Duration::from_millis(20)).await;
@@ -119,7 +119,7 @@ async fn connections_on_threads_of_their_own_are_served_until_the_server_stops()
 }
 
 #[tokio::test]
-async fn a_service_that_is_not_there_is_named() {
+async fn an_unknown_service_is_named_in_the_error() {
     let listening = start("http://127.0.0.1:0", |rpc, _| Service::rpc(rpc)).await;
     let channel = tonic::transport::Endpoint::try_from(format!("http://{}", listening.address)).unwrap();
     let channel = channel.connect().await.unwrap();
@@ -135,78 +135,83 @@ async fn a_service_that_is_not_there_is_named() {
 async fn a_metrics_listener_has_no_grpc() {
     let listening = start("http://127.0.0.1:0", |_, pages| Service::pages(pages, Surface::Metrics)).await;
     assert!(get(listening.address, "/metrics").await.contains("etcd_server_has_leader 1"));
-    assert!(client(listening.address).await.check(ask("")).await.is_err());
+    assert!(client(listening.address).await.check(check_request("")).await.is_err());
 }
 
 #[tokio::test]
-async fn draining_ends_idle_connections_at_once_and_new_ones_after_their_first_requests() {
+async fn draining_closes_idle_connections_immediately_and_new_ones_after_their_first_requests() {
     let listening = start("http://127.0.0.1:0", Service::both).await;
     let drain = listening.server.drain.clone();
     let mut buffer = vec![0; 4096];
-    let mut idle = asked(listening.address).await;
+    let mut idle = used_connection(listening.address).await;
     assert_eq!(drain.connections(), 1);
     drain.set(true);
-    assert_eq!(idle.read(&mut buffer).await.unwrap(), 0, "it ends");
+    assert_eq!(idle.read(&mut buffer).await.unwrap(), 0, "the connection is closed");
     // Everything is still served.
-    let mut late = asked(listening.address).await;
-    assert_eq!(late.read(&mut buffer).await.unwrap(), 0, "it ends as well");
+    let mut late = used_connection(listening.address).await;
+    assert_eq!(late.read(&mut buffer).await.unwrap(), 0, "this connection is closed too");
     let mut client = client(listening.address).await;
-    client.check(ask("")).await.unwrap();
+    client.check(check_request("")).await.unwrap();
     drain.set(false);
-    let mut kept = asked(listening.address).await;
+    let mut kept = used_connection(listening.address).await;
     kept.write_all(b"GET /livez HTTP/1.1\r\nHost: a\r\n\r\n").await.unwrap();
     assert!(kept.read(&mut buffer).await.unwrap() > 0);
 }
 
 #[tokio::test]
-async fn a_client_that_says_nothing_is_hung_up_on_and_one_that_spoke_is_kept() {
+async fn a_silent_client_is_disconnected_and_an_active_one_is_kept() {
     let url = "http://127.0.0.1:0".parse().unwrap();
     let listening = serve(&url, Settings { header_timeout: Duration::from_secs(5), ..settings() }, Service::both).await;
     let mut client = client(listening.address).await;
-    client.check(ask("")).await.unwrap();
-    // As a proxy keeps it for whoever comes next.
-    let mut kept = asked(listening.address).await;
+    client.check(check_request("")).await.unwrap();
+    // An idle connection, as a proxy keeps for its next request.
+    let mut kept = used_connection(listening.address).await;
     let mut silent = TcpStream::connect(listening.address).await.unwrap();
     let mut halting = TcpStream::connect(listening.address).await.unwrap();
     halting.write_all(b"PRI * HTTP/2.0").await.unwrap();
     let mut unfinished = TcpStream::connect(listening.address).await.unwrap();
     unfinished.write_all(b"GET /livez HTTP/1.1\r\nHost: a\r\n").await.unwrap();
     let mut byte = [0];
-    assert_eq!(silent.read(&mut byte).await.unwrap(), 0, "it ends");
-    assert_eq!(halting.read(&mut byte).await.unwrap(), 0, "it ends as well");
+    assert_eq!(silent.read(&mut byte).await.unwrap(), 0, "the connection is closed");
+    assert_eq!(halting.read(&mut byte).await.unwrap(), 0, "this connection is closed too");
     assert_eq!(unfinished.read(&mut byte).await.unwrap(), 0, "so does this one");
-    assert_eq!(listening.metrics.network.client_connections.get(), 2, "the others are as old and stay");
-    client.check(ask("")).await.unwrap();
+    assert_eq!(
+        listening.metrics.network.client_connections.get(),
+        2,
+        "the active connections are equally old and stay open"
+    );
+    client.check(check_request("")).await.unwrap();
     kept.write_all(b"GET /livez HTTP/1.1\r\nHost: a\r\n\r\n").await.unwrap();
     assert!(kept.read(&mut byte).await.unwrap() > 0);
 }
 
 #[tokio::test]
-async fn a_client_of_http_1_does_not_keep_its_place_for_ever() {
+async fn an_idle_http_1_connection_times_out() {
     let url = "http://127.0.0.1:0".parse().unwrap();
     let listening = serve(&url, Settings { rest_timeout: Duration::from_secs(5), ..settings() }, Service::both).await;
-    let (mut resting, mut halting) = (asked(listening.address).await, asked(listening.address).await);
+    let (mut resting, mut halting) =
+        (used_connection(listening.address).await, used_connection(listening.address).await);
     halting.write_all(b"GET /livez HTTP/1.1\r\n").await.unwrap();
     let mut byte = [0];
-    assert_eq!(resting.read(&mut byte).await.unwrap(), 0, "it ends");
-    assert_eq!(halting.read(&mut byte).await.unwrap(), 0, "it ends as well");
+    assert_eq!(resting.read(&mut byte).await.unwrap(), 0, "the connection is closed");
+    assert_eq!(halting.read(&mut byte).await.unwrap(), 0, "this connection is closed too");
 }
 
 #[tokio::test]
-async fn the_system_looks_for_clients_that_vanished() {
+async fn accepted_connections_have_tcp_keepalive() {
     use nix::sys::socket::{getsockopt, sockopt};
     let listener = Listener::bind(&"http://127.0.0.1:0".parse().unwrap(), None, false).await.unwrap();
     let _client = TcpStream::connect(listener.address().unwrap()).await.unwrap();
-    let Stream::Tcp(served) = listener.accept().await.unwrap() else { panic!("it is no socket file") };
+    let Stream::Tcp(served) = listener.accept().await.unwrap() else { panic!("expected a TCP stream") };
     let (asks, after) = (getsockopt(&served, sockopt::KeepAlive), getsockopt(&served, sockopt::TcpKeepIdle));
     assert_eq!((asks.unwrap(), after.unwrap()), (true, 30));
 }
 
-/// A connection that was served once.
-async fn asked(address: SocketAddr) -> TcpStream {
+/// Opens a connection and completes one request on it.
+async fn used_connection(address: SocketAddr) -> TcpStream {
     let mut stream = TcpStream::connect(address).await.unwrap();
     stream.write_all(b"GET /livez HTTP/1.1\r\nHost: a\r\n\r\n").await.unwrap();
-    // The answer may come in pieces, and what is read after it must be something else.
+    // The response may arrive in pieces. Read all of it, so that later reads do not see its remainder.
     let mut answer = Vec::new();
     while !answer.ends_with(b"ok\n") {
         assert!(stream.read_buf(&mut answer).await.unwrap() > 0);
@@ -215,7 +220,7 @@ async fn asked(address: SocketAddr) -> TcpStream {
 }
 
 #[tokio::test]
-async fn an_answer_that_a_client_of_http_1_does_not_read_is_counted_until_it_goes() {
+async fn an_unread_http_1_response_stays_charged_until_the_client_disconnects() {
     /// More than a socket can buffer.
     const BYTES: usize = 16 << 20;
     let budget = Budget::new(0);
@@ -239,12 +244,12 @@ async fn an_answer_that_a_client_of_http_1_does_not_read_is_counted_until_it_goe
 }
 
 #[tokio::test]
-async fn stopping_closes_idle_connections_at_once_and_refuses_new_ones() {
-    // At the usual address another test might get the port that becomes free.
+async fn stopping_closes_idle_connections_immediately_and_refuses_new_ones() {
+    // On 127.0.0.1, another test might take the freed port.
     let listening = start("http://127.0.0.2:0", Service::both).await;
     let mut client = client(listening.address).await;
-    client.check(ask("")).await.unwrap();
-    let mut idle = asked(listening.address).await;
+    client.check(check_request("")).await.unwrap();
+    let mut idle = used_connection(listening.address).await;
     listening.server.stop(Duration::from_secs(60)).await;
     assert_eq!(idle.read(&mut [0]).await.unwrap(), 0);
     assert!(TcpStream::connect(listening.address).await.is_err());
@@ -254,16 +259,16 @@ async fn stopping_closes_idle_connections_at_once_and_refuses_new_ones() {
 async fn a_stream_that_does_not_end_is_cut_after_the_grace_period() {
     let listening = start("http://127.0.0.1:0", Service::both).await;
     let mut client = client(listening.address).await;
-    let mut stream = client.watch(ask("")).await.unwrap().into_inner();
+    let mut stream = client.watch(check_request("")).await.unwrap().into_inner();
     assert_eq!(stream.message().await.unwrap().unwrap().status(), ServingStatus::Serving);
     listening.server.stop(Duration::from_millis(20)).await;
     assert!(stream.message().await.is_err());
 }
 
 #[tokio::test]
-async fn a_socket_file_is_served_taken_over_from_the_dead_and_removed_at_the_end() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("client.sock");
+async fn a_unix_socket_replaces_a_stale_file_and_is_removed_on_stop() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("client.sock");
     let url: Url = format!("unix://{}", path.display()).parse().unwrap();
     drop(std::os::unix::net::UnixListener::bind(&path).unwrap());
     assert!(path.exists(), "a dead process leaves its file");
@@ -283,15 +288,15 @@ async fn a_taken_port_and_a_missing_certificate_are_explained() {
     let listening = start("http://127.0.0.1:0", Service::both).await;
     let url: Url = format!("http://{}", listening.address).parse().unwrap();
     let Err(error) = Listener::bind(&url, None, false).await else { panic!("bound twice") };
-    assert!(error.to_string().contains("another process has it"), "{error}");
+    assert!(error.to_string().contains("another process is using this address"), "{error}");
     let Err(error) = Listener::bind(&"https://127.0.0.1:0".parse().unwrap(), None, false).await else {
         panic!("bound without certificate")
     };
-    assert_eq!(error.to_string(), "https://127.0.0.1:0 wants TLS but no certificate was given");
+    assert_eq!(error.to_string(), "https://127.0.0.1:0 requires TLS, but no certificate is configured");
 }
 
 #[tokio::test]
-async fn an_address_for_all_is_reached_by_ipv6_too() {
+async fn the_wildcard_address_also_accepts_ipv6() {
     let listening = start("http://0.0.0.0:0", Service::both).await;
     let port = listening.address.port();
     assert!(get((Ipv4Addr::LOCALHOST, port).into(), "/health").await.starts_with("HTTP/1.1 200 OK"));
@@ -301,7 +306,8 @@ async fn an_address_for_all_is_reached_by_ipv6_too() {
     }
     assert!(get((Ipv6Addr::LOCALHOST, port).into(), "/health").await.starts_with("HTTP/1.1 200 OK"));
 
-    // With a port that an address of IPv6 has already, only those of IPv4 are left. Other tests may have a port there.
+    // If the port is in use on an IPv6 address, the listener falls back to IPv4. Retry, because other tests may use
+    // that IPv4 port.
     let mut all = None;
     for _ in 0..10 {
         let named = std::net::TcpListener::bind((Ipv6Addr::LOCALHOST, 0)).unwrap();
@@ -312,7 +318,7 @@ async fn an_address_for_all_is_reached_by_ipv6_too() {
 }
 
 #[tokio::test]
-async fn an_address_of_ipv6_that_is_named_beside_the_one_for_all_keeps_its_port() {
+async fn a_specific_ipv6_address_is_bound_before_the_wildcard() {
     let urls = ["http://0.0.0.0:1", "http://[::1]:1", "unix:///a"].map(|url| url.parse::<Url>().unwrap());
     let ordered: Vec<String> = in_order(&urls).into_iter().map(Url::to_string).collect();
     assert_eq!(ordered, ["http://[::1]:1", "unix:///a", "http://0.0.0.0:1"]);

@@ -53,7 +53,7 @@ pub fn noise(seed: usize, bytes: usize) -> Vec<u8> {
     (0..bytes).map(next).collect()
 }
 
-const LEFT_BEHIND: &str = "the other members have room and go on without this one";
+const LEFT_BEHIND: &str = "the other members have free space and continue without this member";
 const NO_SPACE: &str = "etcdserver: mvcc: database space exceeded";
 /// This makes etcd's client for Go send a write to the next endpoint, too.
 const ASK_ANOTHER: (Code, &str) = (Code::Unavailable, "there is no connection available");
@@ -369,7 +369,7 @@ async fn the_others_go_on_without_a_member(leads: bool) {
     let count_then = put_until(other, full, 0, || full.get("/readyz/disk_space").0 == 503).await;
     let request = pb::PutRequest { key: "through it".into(), value: "v".into(), ..Default::default() };
     full.kv().put(request).await.expect("its log has room for that");
-    let is_left_behind = || full.get("/readyz/current").1.contains("the others go on without it");
+    let is_left_behind = || full.get("/readyz/current").1.contains("the other members continue without it");
     let acknowledged = put_until(other, full, count_then, is_left_behind).await;
 
     assert_eq!(raised(other, AlarmType::Nospace).await.unwrap(), [0_u64; 0], "it would stop the others");
@@ -496,7 +496,7 @@ async fn a_member_that_was_left_behind_still_sends_clients_away_when_another_dis
     until_spares(&members[1]).await;
     disks[1].fill(1 << 20);
     acknowledged += put_until_refused(other, "full-later-").await;
-    until_log(first, 0, "no majority has room without this member").await;
+    until_log(first, 0, "no majority has free space without this member").await;
 
     let refused = count(first, "full-", false).await.unwrap_err();
     assert_eq!((refused.code(), refused.message()), ASK_ANOTHER);
