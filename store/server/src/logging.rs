@@ -1,7 +1,8 @@
-//! The log: lines as etcd's (zap's) on standard error, so that tools which read etcd's log read ours.
+//! Logging in etcd's (zap's) format, by default to standard error, so that tools for etcd's log also work for
+//! Quorate's.
 //!
-//! Every line has `level`, `ts`, `caller` and `msg`, then the event's fields. What must never be in it — a value, a password, a
-//! token — is never handed to an event. Lines are written whole and at once: nothing is buffered that a crash could lose.
+//! Every line has `level`, `ts`, `caller` and `msg`, followed by the event's fields. Values, passwords and tokens must
+//! never be passed to an event. Each line is written whole and without buffering, so a crash loses none.
 
 mod format;
 mod journal;
@@ -22,7 +23,8 @@ use format::Line;
 pub(crate) use limit::{RateLimit, allows_client};
 use sink::Sinks;
 
-/// Crates whose events appear from the configured level on; those of others only from `warn`, or all of them at `debug`.
+/// Crates that log at the configured level. Other crates log only from `warn`, or from `info` when the level is
+/// `debug`.
 const OWN_CRATES: [&str; 2] = ["quorate", "quorate_core"];
 
 /// h2 reports why it resets a malformed stream only as a debug event of these modules.
@@ -34,11 +36,11 @@ pub enum Error {
     Open { path: String, source: std::io::Error },
     #[error("can't find journal ({path}: {source})")]
     Journal { path: &'static str, source: std::io::Error },
-    #[error("a log is already installed in this process")]
+    #[error("a logger is already installed in this process")]
     Installed,
 }
 
-/// The running log.
+/// A handle to the installed logger.
 #[derive(Clone)]
 pub struct Handle {
     level: reload::Handle<Targets, Registry>,
@@ -56,11 +58,11 @@ impl Output {
     }
 }
 
-/// Starts the log of this process, and makes every panic end the process after logging it: a thread that is gone would leave a
-/// member that looks alive.
+/// Installs the process-wide logger, and a hook that logs any panic and aborts: a member with a dead thread would
+/// otherwise still look alive.
 ///
 /// # Errors
-/// A file that cannot be opened, or a second call.
+/// An output cannot be opened, or a logger is already installed.
 pub fn install(settings: &Log) -> Result<Handle, Error> {
     let output = Arc::new(Output {
         format: settings.format,
@@ -83,7 +85,7 @@ impl Handle {
         self.level.reload(targets(level)).expect("the subscriber lives as long as the process");
     }
 
-    /// Writes a line of level `fatal`, whatever the level is; the caller ends the process with it.
+    /// Writes a `fatal` line, regardless of the configured level. The caller then exits the process.
     pub fn fatal(&self, message: &str, error: &dyn std::error::Error) {
         let mut line = Line::new("fatal", "main", message);
         line.field("error", error.to_string().into());
@@ -121,7 +123,7 @@ fn stream_rejection(message: &str) -> Option<&str> {
 /// Installs a hook that logs a panic of any thread and aborts the process.
 fn abort_on_panic(handle: Handle) {
     std::panic::set_hook(Box::new(move |panic| {
-        let message = panic.payload_as_str().unwrap_or("panic without a text");
+        let message = panic.payload_as_str().unwrap_or("panic without a message");
         let caller = panic.location().map_or_else(String::new, |at| format::caller(at.file(), at.line()));
         let mut line = Line::new("panic", &caller, message);
         line.field("thread", std::thread::current().name().unwrap_or("unnamed").into());

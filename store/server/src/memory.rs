@@ -1,12 +1,14 @@
-//! One budget of memory for what others make this member hold: requests in flight, answers being built and sent, events that wait for
-//! slow watchers, frames that wait for peers.
+//! A single budget for the memory that clients and peers make this member hold: requests in flight, responses being
+//! built and sent, events queued for slow watchers, and frames queued for peers.
 //!
-//! Each client connection has a `share`. Large requests (`uploads`) and reads (`reads`) wait for memory, and stalled `connections` are closed
-//! to free it. A request is rejected only if its own connection holds too much. Watch streams take no more events while the budget is full
-//! (`watch_hub`), and read them from the log later. Requests always have a quarter of the budget, however much is held for watchers.
+//! Each client connection has a `share`. Large requests (`uploads`) and reads (`reads`) wait for memory, and stalled
+//! `connections` are closed to free it. A request is rejected only if its own connection holds too much. Watch streams
+//! take no more events while the budget is full (`watch_hub`), and read them from the log later. Requests always have a
+//! quarter of the budget, however much is held for watchers.
 //!
-//! What has a bound of its own and does not grow with clients is not counted: RocksDB and the recent values beside it, the log's tail, the ring of
-//! recent events. The index for counts and the versions for watchers have bounds, too, but they are counted, because they grow with the keys.
+//! Memory that is bounded separately and does not grow with clients is not counted: RocksDB and the cache of recent
+//! values, the tail of the log, and the ring of recent events. The index for counts and the versions for watchers are
+//! also bounded, but they are counted, because they grow with the keys.
 
 mod accounts;
 mod connections;
@@ -27,18 +29,19 @@ pub(crate) use share::{Counter, Share, Tally, Watchers};
 use uploads::Pools;
 pub(crate) use uploads::{Reservation, Upload};
 
-/// What a turn reads for its answers may take this part, also when the budget is full: their calls were admitted before.
+/// The reads for the responses of one apply turn may use this fraction even when the budget is full, because their
+/// calls were already admitted.
 const ANSWERS_PART: usize = 4;
 
-/// What is held for watchers leaves this part to others.
+/// Watchers leave this fraction of the budget to other users.
 const KEPT_FROM_WATCHERS_PART: usize = 4;
 
-/// Who holds memory.
+/// The component that memory is charged to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Part {
     Requests,
     Answers,
-    /// Room that was found for what a write will read for its answer, until that is read.
+    /// Memory reserved for what a write will read for its response, until that is read.
     Promised,
     Watches,
     Peers,
@@ -46,7 +49,7 @@ pub enum Part {
     Counts,
     /// The newest versions of keys, for watchers that want previous values.
     Versions,
-    /// Stretches of the log, for watchers that are behind.
+    /// Chunks of the log, for watchers that are behind.
     History,
 }
 
@@ -81,7 +84,7 @@ impl Part {
     }
 }
 
-/// See the module.
+/// The memory budget of a member.
 #[derive(Debug)]
 pub struct Budget {
     bytes_max: usize,
@@ -98,7 +101,7 @@ pub struct Budget {
 }
 
 impl Budget {
-    /// `bytes_max` 0 = the default of this machine.
+    /// A `bytes_max` of 0 selects the default for this machine.
     pub fn new(bytes_max: usize) -> Arc<Budget> {
         let bytes_max = if bytes_max == 0 { default_part_bytes() } else { bytes_max };
         Arc::new(Budget {
@@ -122,7 +125,7 @@ impl Budget {
         self.accounts.charged(part)
     }
 
-    /// Bytes that may be charged before it is full.
+    /// Bytes that can still be charged before the budget is full.
     pub fn left(&self) -> usize {
         self.available().saturating_sub(self.charged_for(false))
     }
@@ -136,12 +139,13 @@ impl Budget {
         Part::ALL.into_iter().filter(|part| part.is_for_watchers() == watchers).map(|part| self.charged(part)).sum()
     }
 
-    /// As `is_full`, but for watchers everything counts that is held for them.
+    /// Like `is_full`, but for a watcher part, all memory held for watchers counts.
     fn is_full_for(&self, part: Part) -> bool {
         self.is_full() || part.is_for_watchers() && self.charged_for(true) + self.charged_for(false) >= self.bytes_max
     }
 
-    /// Bytes that a turn may read for its answers: what was promised to them is theirs, whatever others hold.
+    /// Bytes that one apply turn may read for its responses. Memory promised to them is available regardless of what
+    /// others hold.
     pub fn left_for_answers(&self) -> usize {
         let promised = self.charged(Part::Promised) / HELD_TIMES;
         self.left().max(self.bytes_max / ANSWERS_PART).saturating_add(promised)
@@ -151,12 +155,13 @@ impl Budget {
         self.reaches(self.bytes_max)
     }
 
-    /// Whether half is used. Watch streams hold little from then on, so that clients who read nothing leave the rest to requests.
+    /// Whether half of the budget is used. From then on watch streams buffer little, so that clients that do not read
+    /// leave the rest to requests.
     pub fn is_short(&self) -> bool {
         self.reaches(self.bytes_max.div_ceil(2))
     }
 
-    /// Whether so much is charged. Far below that, it reads nothing that other threads write often.
+    /// Whether at least `bytes` are charged. Far below that, it reads no counter that other threads write often.
     fn reaches(&self, bytes: usize) -> bool {
         self.accounts.charged_at_most() >= bytes && self.bytes_max - self.left() >= bytes
     }
@@ -181,23 +186,24 @@ impl Budget {
         share.inspect(|share| share.log_rejection(reason));
     }
 
-    /// What was refused since the start.
+    /// Number of requests rejected since startup.
     pub fn refused(&self) -> u64 {
         self.refused.load(Ordering::Relaxed)
     }
 
-    /// Counts these bytes until the charge is dropped.
+    /// Charges these bytes until the returned value is dropped.
     pub fn charge(self: &Arc<Self>, part: Part, bytes: usize) -> Charge {
         Charge::to(self.account(), part, bytes)
     }
 
-    /// The account of the calling thread. Unlike the budget, it can be held without a write that all threads share.
+    /// The account of the calling thread. Unlike the budget, it can be cloned without writing to a counter that all
+    /// threads share.
     pub(crate) fn account(&self) -> &Arc<Account> {
         self.accounts.here()
     }
 }
 
-/// Bytes that are counted as long as this lives.
+/// Bytes charged to the budget until this value is dropped.
 #[derive(Debug)]
 pub struct Charge {
     account: Arc<Account>,
@@ -240,19 +246,19 @@ impl Charge {
         self.change(0, bytes);
     }
 
-    /// Takes back bytes that were added.
+    /// Releases bytes that were added.
     pub fn take(&self, bytes: usize) {
         self.bytes.fetch_sub(bytes, Ordering::Relaxed);
         self.change(bytes, 0);
     }
 
-    /// From now on so many.
+    /// Replaces the charged amount.
     pub fn set(&self, bytes: usize) {
         let before = self.bytes.swap(bytes, Ordering::Relaxed);
         self.change(before, bytes);
     }
 
-    /// Counts what was promised to an answer as held by the answer from now on.
+    /// Converts memory promised to a response into memory held by the response.
     pub fn kept(self) -> Charge {
         Charge::of(self.share.clone(), &self.account, Part::Answers, self.bytes())
     }
@@ -264,15 +270,16 @@ impl Drop for Charge {
     }
 }
 
-/// What one reader may hold, counted before it does.
+/// The memory allowance of one reader, charged before the reader allocates.
 ///
-/// A reader that was admitted may always hold `ROOM_BYTES_MIN`, so that what is small is answered whatever others hold. With more than that it ends when
-/// the budget is full: unlike what is under way otherwise, an answer grows by as much as its request asks for.
+/// An admitted reader may always hold `ROOM_BYTES_MIN`, so that small reads succeed regardless of what others hold.
+/// Above that, the read fails when the budget is full: unlike other work in flight, a response grows as much as its
+/// request asks for.
 #[derive(Debug)]
 pub struct Room {
     budget: Arc<Budget>,
     held: AtomicUsize,
-    /// Begins with the second step.
+    /// Created when the reader exceeds its first step.
     charge: OnceLock<Charge>,
     part: Part,
     share: Option<Arc<Share>>,
@@ -280,14 +287,14 @@ pub struct Room {
     is_deferred: AtomicBool,
 }
 
-/// More than a single key takes, by default.
+/// More than a single key and value take with the default limits.
 const ROOM_BYTES_MIN: usize = 4 << 20;
-/// A reader is charged in steps, as all share the counters.
+/// A reader is charged in steps of this size, because the counters are shared.
 const ROOM_STEP_BYTES: usize = 64 << 10;
 /// Requests, watches and peers always hold some memory. So a reader that has used all of the budget except this fraction would not fit without
 /// other readers, either.
 const OTHERS_PART: usize = 16;
-/// What is read is held once more when it is encoded.
+/// Data that is read is held a second time while it is encoded.
 pub const HELD_TIMES: usize = 2;
 
 impl Room {
@@ -303,17 +310,18 @@ impl Room {
         }
     }
 
-    /// Another reader of the same budget.
+    /// Creates another reader on the same budget.
     pub(crate) fn fork(&self) -> Room {
         Room::new(&self.budget)
     }
 
-    /// Makes the read fail at its first step if large reads of its connection must wait. The caller repeats it in its turn.
+    /// Makes the read fail at its first step if large reads of its connection must wait. The caller retries it when its
+    /// turn comes.
     pub(crate) fn allow_deferral(&self) {
         self.is_deferrable.store(true, Ordering::Relaxed);
     }
 
-    /// The connection for whose turn a failed read must wait.
+    /// If the read was deferred, the connection in whose queue it must wait.
     pub(crate) fn deferred_by(&self) -> Option<Arc<Share>> {
         self.share.clone().filter(|_| self.is_deferred.load(Ordering::Relaxed))
     }
@@ -322,17 +330,17 @@ impl Room {
         Charge::of(self.share.clone(), self.budget.account(), part, bytes)
     }
 
-    /// The same without the part of the budget that is kept for requests.
+    /// Excludes the part of the budget that is reserved for requests.
     pub fn for_watchers(self) -> Room {
         Room { part: Part::Watches, ..self }
     }
 
-    /// What one reader may hold when nobody else holds anything.
+    /// The most that one reader may hold when the budget is otherwise unused.
     pub fn bytes_max(budget: &Budget) -> usize {
         budget.bytes_max.max(ROOM_BYTES_MIN) / HELD_TIMES
     }
 
-    /// Counts what is about to be held; false when there is no room for it.
+    /// Charges bytes that are about to be held. Returns false if they do not fit.
     pub fn admits(&self, bytes: usize) -> bool {
         let bytes = bytes.saturating_mul(HELD_TIMES);
         let before = self.held.fetch_add(bytes, Ordering::Relaxed);
@@ -350,8 +358,8 @@ impl Room {
         held <= ROOM_BYTES_MIN || !self.budget.is_full_for(self.part)
     }
 
-    /// After a refusal: how many bytes of the budget must be left before the read is repeated, so that it gets further. `None` if the budget is
-    /// too small even for this reader alone.
+    /// After a rejection: the free bytes that the budget needs before a retry of the read can get further. `None` if
+    /// the budget is too small even for this reader alone.
     pub fn needed(&self) -> Option<usize> {
         let held = self.held.load(Ordering::Relaxed);
         (held < self.budget.bytes_max - self.budget.bytes_max / OTHERS_PART).then_some(held)
@@ -362,7 +370,7 @@ impl Room {
         self.charge.into_inner()
     }
 
-    /// Keeps what was counted for a write that will read as much, until the charge is dropped.
+    /// Reserves the measured amount for a write that will read as much, until the charge is dropped.
     pub fn promise(&self) -> Charge {
         self.charge(Part::Promised, self.held.load(Ordering::Relaxed))
     }

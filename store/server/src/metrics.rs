@@ -1,7 +1,8 @@
-//! What a server counts and measures, under etcd's metric names, so that existing dashboards and alerts work.
+//! The server's Prometheus metrics. They use etcd's names, so that existing dashboards and alerts work.
 //!
-//! Every part gets its handles from here and feeds them; gauges that merely show the member's state are set when somebody scrapes
-//! (`http`). Nothing is registered that nobody feeds, but for what never happens here (`never`).
+//! Each component gets its handles here and updates them. Gauges that only mirror the member's state are set at scrape
+//! time (`http`). Every registered metric is updated somewhere, except the stubs for events that cannot happen in
+//! Quorate (`never`).
 
 mod alarms;
 mod clients;
@@ -91,7 +92,7 @@ impl Metrics {
         }
     }
 
-    /// Registers what another part measures under names of its own.
+    /// Registers a collector that another component defines.
     pub fn add(&self, collector: impl Collector + 'static) {
         register(&self.registry, collector);
     }
@@ -105,7 +106,7 @@ impl Metrics {
         self.process.runs_in(runtimes);
     }
 
-    /// Everything in Prometheus' text format.
+    /// Renders all metrics in the Prometheus text format.
     pub fn render(&self) -> Vec<u8> {
         self.process.look();
         self.grpc.show();
@@ -114,7 +115,7 @@ impl Metrics {
         let mut text = Vec::with_capacity(128 * 1024);
         TextEncoder::new()
             .encode(&self.registry.gather(), &mut text)
-            .expect("every family has a sample and a Vec takes all bytes");
+            .expect("every metric family has a sample, and writing to a Vec cannot fail");
         text
     }
 }
@@ -122,7 +123,7 @@ impl Metrics {
 /// The content type of [`Metrics::render`].
 pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-const DISTINCT: &str = "names are written once, in this module, and a test registers them all";
+const DISTINCT: &str = "metric names are valid and unique (covered by a test)";
 
 fn register(registry: &Registry, collector: impl Collector + 'static) {
     registry.register(Box::new(collector)).expect(DISTINCT);
@@ -140,7 +141,7 @@ fn float_gauge(registry: &Registry, name: &str, help: &str) -> Gauge {
     gauge
 }
 
-/// A gauge that is 1 under this label.
+/// Registers a gauge with the constant value 1 and this label.
 fn labelled_one(registry: &Registry, name: &str, help: &str, label: &str, value: &str) {
     let gauge = IntGauge::with_opts(Opts::new(name, help).const_label(label, value)).expect(DISTINCT);
     gauge.set(1);
@@ -153,9 +154,10 @@ fn counter(registry: &Registry, name: &str, help: &str) -> IntCounter {
     counter
 }
 
-/// A histogram whose buckets begin at `start` and grow by `factor`.
+/// Registers a histogram whose buckets start at `start` and grow by `factor`.
 fn histogram(registry: &Registry, name: &str, help: &str, (start, factor, count): (f64, f64, usize)) -> Histogram {
-    let buckets = prometheus::exponential_buckets(start, factor, count).expect("bounds are positive and growing");
+    let buckets =
+        prometheus::exponential_buckets(start, factor, count).expect("bucket bounds are positive and increasing");
     let histogram = Histogram::with_opts(HistogramOpts::new(name, help).buckets(buckets)).expect(DISTINCT);
     register(registry, histogram.clone());
     histogram
@@ -173,7 +175,7 @@ fn gauges(registry: &Registry, name: &str, help: &str, labels: &[&str]) -> IntGa
     vec
 }
 
-/// As [`histogram`], one for each value of the labels.
+/// Like [`histogram`], with labels.
 fn histograms(
     registry: &Registry,
     name: &str,
@@ -181,7 +183,8 @@ fn histograms(
     (start, factor, count): (f64, f64, usize),
     labels: &[&str],
 ) -> HistogramVec {
-    let buckets = prometheus::exponential_buckets(start, factor, count).expect("bounds are positive and growing");
+    let buckets =
+        prometheus::exponential_buckets(start, factor, count).expect("bucket bounds are positive and increasing");
     let vec = HistogramVec::new(HistogramOpts::new(name, help).buckets(buckets), labels).expect(DISTINCT);
     register(registry, vec.clone());
     vec
@@ -218,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn clients_that_make_up_versions_are_counted_together() {
+    fn excess_client_versions_are_counted_together() {
         let metrics = Metrics::new(false);
         metrics.server.asked(false, Some("3.7"));
         (0..1_000).for_each(|made_up| metrics.server.asked(false, Some(&format!("x{made_up}"))));

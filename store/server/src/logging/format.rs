@@ -1,4 +1,4 @@
-//! One line of the log, as zap writes it: JSON, or columns for a console.
+//! Formats one log line as zap does: as JSON, or in columns for a console.
 
 use std::fmt::{self, Write};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -53,7 +53,7 @@ impl Line {
         self.level
     }
 
-    /// The line with its newline.
+    /// Renders the line, including its newline.
     pub fn render(&self, format: LogFormat) -> String {
         match format {
             LogFormat::Json => self.render_json(),
@@ -135,7 +135,7 @@ impl Visit for Line {
     }
 }
 
-/// Rust's field names with the dashes of zap's.
+/// Displays a Rust field name with dashes instead of underscores, as in etcd's log.
 struct Dashed<'a>(&'a str);
 
 impl fmt::Display for Dashed<'_> {
@@ -144,7 +144,7 @@ impl fmt::Display for Dashed<'_> {
     }
 }
 
-/// The last folder, the file and the line, as zap's short caller.
+/// The last directory, the file and the line, like zap's short caller.
 pub fn caller(file: &str, line: u32) -> String {
     let short = file.rmatch_indices('/').nth(1).map_or(file, |(at, _)| &file[at + 1..]);
     format!("{short}:{line}")
@@ -164,8 +164,8 @@ impl fmt::Display for Timestamp {
     }
 }
 
-/// Year, month and day of a day since 1970-01-01, in the Gregorian calendar: counts in eras of 400 years that begin in March,
-/// so that the leap day is the last of its year.
+/// Converts days since 1970-01-01 to a Gregorian year, month and day. Counts in 400-year eras that start in March, so
+/// that the leap day is the last day of its year.
 fn date(days_since_1970: u64) -> (u64, u64, u64) {
     let days = days_since_1970 + 719_468;
     let (era, day_of_era) = (days / 146_097, days % 146_097);
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_names_its_file_without_the_folders_above_the_module() {
+    fn the_caller_has_only_the_last_directory_and_the_file() {
         assert_eq!(caller("store/server/src/wal/segment.rs", 7), "wal/segment.rs:7");
         assert_eq!(caller("main.rs", 7), "main.rs:7");
     }

@@ -1,40 +1,42 @@
-//! systemd's journal, by its own protocol: a datagram of fields for each line. Fields and priorities are those that etcd sends.
+//! Logs to the systemd journal with its native protocol: one datagram of fields per line. The fields and priorities are
+//! etcd's.
 
 use std::io::{self, ErrorKind};
 use std::os::unix::net::UnixDatagram;
 use std::path::Path;
 use std::time::Duration;
 
-/// Where the journal listens.
+/// The journal's socket.
 pub const SOCKET: &str = "/run/systemd/journal/socket";
 
-/// So long a line waits for a journal that reads nothing; those behind it wait no more until it reads again. Whoever logs holds up others: the
-/// driver's thread its heartbeats.
-const PATIENCE: Duration = Duration::from_millis(10);
+/// How long a line waits for a journal that is not reading. Later lines do not wait until the journal reads again.
+/// Logging blocks the calling thread, which for the driver would delay heartbeats.
+const WRITE_TIMEOUT: Duration = Duration::from_millis(10);
 
 pub struct Journal {
     socket: UnixDatagram,
     identifier: String,
-    /// Lines that it did not take since it read last.
+    /// Lines dropped since the journal last accepted one.
     lost: u64,
 }
 
 impl Journal {
     /// # Errors
-    /// Nobody listens there.
+    /// No process listens on `path`.
     pub fn connect(path: &Path) -> io::Result<Journal> {
         let socket = UnixDatagram::unbound()?;
         socket.connect(path)?;
-        socket.set_write_timeout(Some(PATIENCE))?;
+        socket.set_write_timeout(Some(WRITE_TIMEOUT))?;
         let program = std::env::args_os().next().unwrap_or_default();
         let name = Path::new(&program).file_name().unwrap_or_default();
         Ok(Journal { socket, identifier: name.to_string_lossy().into_owned(), lost: 0 })
     }
 
-    /// A line that the journal does not read in time is counted, and the next one that it reads says so.
+    /// Writes a line. If the journal does not read it in time, it is dropped and counted; the count is reported before
+    /// the next accepted line.
     ///
     /// # Errors
-    /// The journal is gone, or the line is longer than a datagram.
+    /// The journal has closed its socket, or the line does not fit into a datagram.
     pub fn write(&mut self, level: &str, line: &[u8]) -> io::Result<()> {
         if self.lost > 0 {
             let note = format!("{} lines are missing here, because the journal did not read them in time", self.lost);
@@ -52,7 +54,7 @@ impl Journal {
         Ok(())
     }
 
-    /// False when the journal does not read.
+    /// Returns false if the journal is not reading.
     fn send(&self, level: &str, line: &[u8]) -> io::Result<bool> {
         let mut entry = Vec::with_capacity(line.len() + 128);
         field(&mut entry, "MESSAGE", line.strip_suffix(b"\n").unwrap_or(line));
@@ -65,7 +67,7 @@ impl Journal {
     }
 }
 
-/// syslog's number for a level.
+/// The syslog priority of a level.
 fn priority(level: &str) -> &'static [u8] {
     match level {
         "debug" => b"7",
@@ -76,7 +78,7 @@ fn priority(level: &str) -> &'static [u8] {
     }
 }
 
-/// A value with a newline has its length before it.
+/// Appends a field. A value that contains a newline is prefixed with its length.
 fn field(entry: &mut Vec<u8>, name: &str, value: &[u8]) {
     entry.extend_from_slice(name.as_bytes());
     if value.contains(&b'\n') {
@@ -95,8 +97,8 @@ mod tests {
 
     #[test]
     fn a_line_is_an_entry_with_its_priority() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("socket");
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("socket");
         assert!(Journal::connect(&path).is_err(), "nobody listens");
         let listener = UnixDatagram::bind(&path).unwrap();
         let mut journal = Journal::connect(&path).unwrap();
@@ -111,11 +113,11 @@ mod tests {
     }
 
     #[test]
-    fn a_journal_that_does_not_read_holds_nobody_up_and_is_told_what_it_missed() {
+    fn a_stalled_journal_does_not_block_and_later_gets_the_count_of_dropped_lines() {
         /// More than the kernel keeps for one socket.
         const LINES: usize = 20_000;
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("socket");
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("socket");
         let listener = UnixDatagram::bind(&path).unwrap();
         let mut journal = Journal::connect(&path).unwrap();
         (0..LINES).for_each(|_| journal.write("info", b"line\n").unwrap());

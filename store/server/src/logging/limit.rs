@@ -47,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_failing_peer_is_logged_when_the_error_is_another_one_and_now_and_then() {
+    fn an_error_is_logged_when_it_changes_or_the_interval_has_passed() {
         let (mut failing, start) = (RateLimit::default(), Instant::now());
         assert!(failing.allows("refused", start));
         assert!(!failing.allows("refused", start + LOG_EVERY / 2));
@@ -57,11 +57,11 @@ mod tests {
     }
 
     #[test]
-    fn errors_that_take_turns_are_logged_no_more_often_than_one() {
+    fn alternating_errors_are_each_logged_once_per_interval() {
         let (mut failing, start) = (RateLimit::default(), Instant::now());
         let tries = (0..20).map(|turn| ["refused", "timed out"][turn % 2]);
         assert_eq!(tries.filter(|error| failing.allows(error, start)).collect::<Vec<_>>(), ["refused", "timed out"]);
         let numbered = (0..20).filter(|number| failing.allows(&format!("error {number}"), start));
-        assert_eq!(numbered.count(), ERRORS_MAX - 2, "whatever they say");
+        assert_eq!(numbered.count(), ERRORS_MAX - 2, "the number of distinct errors is limited");
     }
 }

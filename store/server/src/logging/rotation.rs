@@ -1,6 +1,6 @@
-//! A log file that is put aside when it is full, and what becomes of those that were: names and rules are etcd's (`lumberjack`'s).
+//! Rotation, compression and retention of log files, with the names and rules of etcd (`lumberjack`).
 //!
-//! `quorate.log` becomes `quorate-2006-01-02T15-04-05.000.log` beside it.
+//! `quorate.log` is rotated to `quorate-2006-01-02T15-04-05.000.log` in the same directory.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
@@ -22,19 +22,19 @@ pub struct LogFile {
     path: PathBuf,
     file: File,
     bytes: u64,
-    /// `None`: it grows for ever.
+    /// `None` disables rotation.
     rotation: Option<Rotation>,
-    /// Deletes and compresses old files; one at a time.
-    tidying: Option<JoinHandle<()>>,
+    /// The thread that deletes and compresses old files. At most one runs at a time.
+    cleanup: Option<JoinHandle<()>>,
 }
 
 impl LogFile {
     pub fn open(path: &Path, rotation: Option<Rotation>) -> io::Result<LogFile> {
         let file = append(path)?;
         let metadata = file.metadata()?;
-        // A device or a pipe is not to be renamed.
+        // A device or a pipe must not be renamed.
         let rotation = rotation.filter(|_| metadata.is_file());
-        Ok(LogFile { path: path.to_owned(), file, bytes: metadata.len(), rotation, tidying: None })
+        Ok(LogFile { path: path.to_owned(), file, bytes: metadata.len(), rotation, cleanup: None })
     }
 
     pub fn write(&mut self, line: &[u8]) -> io::Result<()> {
@@ -43,7 +43,7 @@ impl LogFile {
             && self.bytes > 0
             && self.bytes + bytes > rotation.bytes_max
         {
-            // A file that cannot be put aside goes on growing: a line is worth more than a limit.
+            // If rotation fails, the file keeps growing: exceeding the limit is better than losing a line.
             let _ = self.rotate(&rotation, Timestamp::now());
         }
         self.file.write_all(line)?;
@@ -52,19 +52,19 @@ impl LogFile {
     }
 
     fn rotate(&mut self, rotation: &Rotation, now: Timestamp) -> io::Result<()> {
-        let aside = Names::of(&self.path).aside(&time(rotation, now));
-        if aside.exists() {
+        let rotated = Names::of(&self.path).rotated(&time(rotation, now));
+        if rotated.exists() {
             return Ok(());
         }
-        fs::rename(&self.path, aside)?;
+        fs::rename(&self.path, rotated)?;
         self.file = append(&self.path)?;
         self.bytes = 0;
-        if self.tidying.as_ref().is_none_or(JoinHandle::is_finished) {
+        if self.cleanup.as_ref().is_none_or(JoinHandle::is_finished) {
             let (path, rotation) = (self.path.clone(), rotation.clone());
-            let tidy = move || {
-                let _ = tidy(&path, &rotation, now);
+            let clean_up = move || {
+                let _ = clean_up(&path, &rotation, now);
             };
-            self.tidying = Some(std::thread::Builder::new().name("log-rotation".to_owned()).spawn(tidy)?);
+            self.cleanup = Some(std::thread::Builder::new().name("log-rotation".to_owned()).spawn(clean_up)?);
         }
         Ok(())
     }
@@ -79,9 +79,9 @@ fn time(rotation: &Rotation, at: Timestamp) -> String {
     at.to_zoned(zone).strftime(TIME).to_string()
 }
 
-/// How the files that were put aside are called: what stands before and after the time.
+/// The naming pattern of rotated files: the text before and after the timestamp.
 struct Names {
-    folder: PathBuf,
+    dir: PathBuf,
     before: String,
     after: String,
 }
@@ -91,21 +91,17 @@ impl Names {
         let text = |part: Option<&std::ffi::OsStr>| part.unwrap_or_default().to_string_lossy().into_owned();
         let extension = text(path.extension());
         Names {
-            folder: path
-                .parent()
-                .map(Path::to_owned)
-                .filter(|folder| !folder.as_os_str().is_empty())
-                .unwrap_or(".".into()),
+            dir: path.parent().map(Path::to_owned).filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(".".into()),
             before: format!("{}-", text(path.file_stem())),
             after: if extension.is_empty() { extension } else { format!(".{extension}") },
         }
     }
 
-    fn aside(&self, time: &str) -> PathBuf {
-        self.folder.join(format!("{}{time}{}", self.before, self.after))
+    fn rotated(&self, time: &str) -> PathBuf {
+        self.dir.join(format!("{}{time}{}", self.before, self.after))
     }
 
-    /// The time in a name, if it is one of these.
+    /// The timestamp in a file name, if the name matches the pattern.
     fn time<'a>(&self, name: &'a str) -> Option<&'a str> {
         let name = name.strip_suffix(COMPRESSED).unwrap_or(name);
         let time = name.strip_prefix(&self.before)?.strip_suffix(&self.after)?;
@@ -113,17 +109,17 @@ impl Names {
     }
 }
 
-/// Deletes what is too old or one too many, and compresses the rest if that is asked for.
-fn tidy(path: &Path, rotation: &Rotation, now: Timestamp) -> io::Result<()> {
+/// Deletes rotated files beyond the age or count limit, and compresses the rest if configured.
+fn clean_up(path: &Path, rotation: &Rotation, now: Timestamp) -> io::Result<()> {
     let names = Names::of(path);
     let mut old = Vec::new();
-    for entry in fs::read_dir(&names.folder)? {
+    for entry in fs::read_dir(&names.dir)? {
         let entry = entry?;
         if let Some(time) = entry.file_name().to_str().and_then(|name| names.time(name)) {
             old.push((time.to_owned(), entry.path()));
         }
     }
-    // The newest first: times sort as texts.
+    // Newest first. The timestamps sort lexicographically.
     old.sort_by(|one, other| other.cmp(one));
     let since = rotation.days_max.map(|days| {
         let age = SignedDuration::from_hours(24 * i64::from(days));
@@ -156,49 +152,47 @@ mod tests {
     const RULES: Rotation =
         Rotation { bytes_max: 10, days_max: Some(2), backups_max: Some(2), local_time: false, compress: true };
 
-    fn names(folder: &Path) -> Vec<String> {
-        let mut names: Vec<String> = fs::read_dir(folder)
-            .unwrap()
-            .map(|entry| entry.unwrap().file_name().to_string_lossy().into_owned())
-            .collect();
+    fn names(dir: &Path) -> Vec<String> {
+        let mut names: Vec<String> =
+            fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().file_name().to_string_lossy().into_owned()).collect();
         names.sort();
         names
     }
 
     #[test]
-    fn a_full_file_is_put_aside_under_its_time_and_the_old_ones_are_compressed_and_deleted() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("q.log");
+    fn a_full_file_is_rotated_and_old_files_are_compressed_and_deleted() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("q.log");
         let mut log = LogFile::open(&path, Some(RULES)).unwrap();
         let at = |hour: i64| Timestamp::from_second(1_800_000_000 + 3600 * hour).unwrap();
         for (hour, line) in [(0, "one\n"), (1, "two\n"), (2, "three\n")] {
             log.write(line.as_bytes()).unwrap();
             log.rotate(&RULES, at(hour)).unwrap();
-            log.tidying.take().unwrap().join().unwrap();
+            log.cleanup.take().unwrap().join().unwrap();
         }
         assert_eq!(
-            names(folder.path()),
+            names(dir.path()),
             ["q-2027-01-15T09-00-00.000.log.gz", "q-2027-01-15T10-00-00.000.log.gz", "q.log"]
         );
-        tidy(&path, &RULES, at(50)).unwrap();
+        clean_up(&path, &RULES, at(50)).unwrap();
         assert_eq!(
-            names(folder.path()),
+            names(dir.path()),
             ["q-2027-01-15T10-00-00.000.log.gz", "q.log"],
-            "two days are over for the first"
+            "the older file is more than two days old"
         );
-        let packed = File::open(folder.path().join("q-2027-01-15T10-00-00.000.log.gz")).unwrap();
+        let packed = File::open(dir.path().join("q-2027-01-15T10-00-00.000.log.gz")).unwrap();
         assert_eq!(io::read_to_string(flate2::read::GzDecoder::new(packed)).unwrap(), "three\n");
     }
 
     #[test]
     fn a_line_that_does_not_fit_any_more_goes_into_a_new_file() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("q");
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("q");
         let mut log = LogFile::open(&path, Some(Rotation { compress: false, ..RULES })).unwrap();
         log.write(b"12345678\n").unwrap();
         log.write(b"a line of its own that is longer than the limit\n").unwrap();
-        assert_eq!(names(folder.path()).len(), 2);
+        assert_eq!(names(dir.path()).len(), 2);
         assert_eq!(fs::read_to_string(&path).unwrap(), "a line of its own that is longer than the limit\n");
-        log.tidying.take().unwrap().join().unwrap();
+        log.cleanup.take().unwrap().join().unwrap();
     }
 }

@@ -1,4 +1,4 @@
-//! Where lines go: standard error, standard output, the journal, files.
+//! Log outputs: standard error, standard output, the systemd journal, and files.
 
 use std::io::{self, Write};
 use std::path::Path;
@@ -9,7 +9,7 @@ use super::rotation::LogFile;
 use super::{Error, LogOutput};
 use crate::config::Rotation;
 
-/// The open outputs; a line goes to all of them, whole lines never mix.
+/// The open outputs. Each line goes to all of them, and lines never interleave.
 pub struct Sinks(Mutex<Vec<Sink>>);
 
 enum Sink {
@@ -38,14 +38,14 @@ impl Sinks {
         Ok(Sinks(Mutex::new(outputs.iter().map(open).collect::<Result<_, _>>()?)))
     }
 
-    /// Writes a line to every output. One that cannot be written (a closed pipe, a full disk) is passed over: a server does not
-    /// stop for its log.
+    /// Writes a line to every output. Write errors (a closed pipe, a full disk) are ignored: a logging failure must not
+    /// stop the server.
     pub fn write(&self, level: &str, line: &[u8]) {
         for sink in self.0.lock().unwrap_or_else(PoisonError::into_inner).iter_mut() {
             let _ = match sink {
                 Sink::Stderr => io::stderr().write_all(line),
                 Sink::Stdout => io::stdout().lock().write_all(line).and_then(|()| io::stdout().flush()),
-                // As in etcd, what the journal does not take is not lost.
+                // As in etcd, a line that cannot be sent to the journal goes to standard error.
                 Sink::Journal(journal) => journal.write(level, line).or_else(|_| io::stderr().write_all(line)),
                 Sink::File(file) => file.write(line),
             };

@@ -1,13 +1,13 @@
-//! Lines as they reach a file, and what a panic leaves behind.
+//! Tests of the log lines written to a file, and of panic logging.
 
 use super::*;
 
 use serde_json::Value;
 
-/// Logs into a file with a subscriber of this thread alone; gives back what is written.
+/// Logs to a file with a thread-local subscriber, and returns the file's content.
 fn logged(format: LogFormat, level: LogLevel, events: impl FnOnce(&reload::Handle<Targets, Registry>)) -> String {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("log");
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("log");
     let sinks = Sinks::open(&[LogOutput::File(path.clone())], None).unwrap();
     let (filter, handle) = reload::Layer::new(targets(level));
     let layer = ZapLayer { output: Arc::new(Output { format, sinks }) };
@@ -53,7 +53,7 @@ fn the_level_holds_and_can_be_changed_while_running() {
     assert!(text.contains("shown") && !text.contains("hidden"), "{text}");
 }
 
-/// Runs in a process of its own (see the test below), because its panic ends it.
+/// Runs in a separate process (see the test below), because its panic aborts the process.
 #[test]
 #[ignore = "started by the test of panics"]
 fn panics_in_a_thread() {
@@ -65,9 +65,9 @@ fn panics_in_a_thread() {
 }
 
 #[test]
-fn a_panic_of_any_thread_is_logged_and_ends_the_process() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("log");
+fn a_panic_in_any_thread_is_logged_and_aborts_the_process() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("log");
     let output = std::process::Command::new(std::env::current_exe().unwrap())
         .args(["--ignored", "--exact", "logging::tests::panics_in_a_thread"])
         .env("QUORATE_TEST_LOG", &path)

@@ -1,5 +1,6 @@
-//! The counters of the budget. Each thread charges an account of its own (`places`), which passes its changes on to the totals only when they have added
-//! up to a step. So most charges write nothing that other threads read, and the totals are still never far from the truth.
+//! The counters of the memory budget. Each thread charges a separate account (`places`), which flushes its changes to
+//! the totals only when they add up to a step. Most charges therefore write nothing that other threads read, and the
+//! error of the totals stays bounded.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicIsize, Ordering};
@@ -7,9 +8,9 @@ use std::sync::atomic::{AtomicIsize, Ordering};
 use super::Part;
 use crate::places::{Apart, PLACES, Places};
 
-/// All accounts together keep at most this part of the budget from the totals.
-const UNTOLD_PART: usize = 16;
-/// Counters in all accounts.
+/// The unflushed changes of all accounts total at most this fraction of the budget.
+const UNFLUSHED_PART: usize = 16;
+/// Number of counters in all accounts.
 const COUNTERS: usize = PLACES * Part::ALL.len();
 
 /// Bytes by part.
@@ -22,20 +23,20 @@ pub(super) struct Accounts {
     step_bytes: usize,
 }
 
-/// What one thread charges.
+/// The charges of one thread.
 #[derive(Debug)]
 pub(crate) struct Account {
-    /// What the totals do not have yet.
-    untold: Counters,
+    /// Changes that have not been flushed to the totals.
+    unflushed: Counters,
     totals: Arc<Counters>,
     step_bytes: usize,
 }
 
 impl Accounts {
-    /// For a budget of this size.
+    /// Creates the accounts for a budget of this size.
     pub fn new(bytes_max: usize) -> Accounts {
-        let (totals, step_bytes) = (Arc::<Counters>::default(), bytes_max / UNTOLD_PART / COUNTERS);
-        let account = || Arc::new(Account { untold: Counters::default(), totals: Arc::clone(&totals), step_bytes });
+        let (totals, step_bytes) = (Arc::<Counters>::default(), bytes_max / UNFLUSHED_PART / COUNTERS);
+        let account = || Arc::new(Account { unflushed: Counters::default(), totals: Arc::clone(&totals), step_bytes });
         Accounts { accounts: Places::new(account), totals, step_bytes }
     }
 
@@ -43,13 +44,14 @@ impl Accounts {
         self.accounts.here()
     }
 
-    /// Exact, but for a step that is passed on at this moment. The totals are read first, so that no step counts twice.
+    /// Exact, except for a step that is being flushed concurrently. The totals are read first, so that no step counts
+    /// twice.
     pub fn charged(&self, part: Part) -> usize {
-        let all = [&*self.totals].into_iter().chain(self.accounts.all().map(|account| &account.untold));
+        let all = [&*self.totals].into_iter().chain(self.accounts.all().map(|account| &account.unflushed));
         sum(all.map(|counters| &counters.0[part as usize]))
     }
 
-    /// Of all parts, by the totals alone.
+    /// An upper bound on the charges of all parts, computed from the totals alone.
     pub fn charged_at_most(&self) -> usize {
         sum(self.totals.0.iter()).saturating_add(COUNTERS * self.step_bytes)
     }
@@ -65,9 +67,9 @@ impl Account {
         if before == now {
             return;
         }
-        let (untold, change) = (&self.untold.0[part as usize], now.wrapping_sub(before).cast_signed());
-        if untold.fetch_add(change, Ordering::Relaxed).wrapping_add(change).unsigned_abs() > self.step_bytes {
-            self.totals.0[part as usize].fetch_add(untold.swap(0, Ordering::Relaxed), Ordering::Relaxed);
+        let (unflushed, change) = (&self.unflushed.0[part as usize], now.wrapping_sub(before).cast_signed());
+        if unflushed.fetch_add(change, Ordering::Relaxed).wrapping_add(change).unsigned_abs() > self.step_bytes {
+            self.totals.0[part as usize].fetch_add(unflushed.swap(0, Ordering::Relaxed), Ordering::Relaxed);
         }
     }
 }

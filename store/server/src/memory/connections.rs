@@ -1,4 +1,4 @@
-//! The open client connections: which hold the most memory, and which are closed when others wait for it.
+//! Tracks the memory of open client connections, and closes stalled connections when other requests wait for memory.
 //!
 //! Invariant: a connection is closed only while a request needs memory, and only if the member waits for that connection's client.
 
@@ -35,7 +35,7 @@ pub(super) struct Connections {
 #[derive(Debug, Default)]
 struct State {
     open: Slab<Connection>,
-    /// By part.
+    /// The time of the last scan, by part.
     scanned: [Option<Instant>; Part::ALL.len()],
 }
 
@@ -78,7 +78,7 @@ impl Drop for Registration {
 }
 
 impl Budget {
-    /// Gives a new connection its share.
+    /// Registers a new connection and creates its share.
     pub(crate) fn connect(self: &Arc<Self>, remote: Arc<str>) -> Registration {
         let share = Arc::new(Share::new(self.clone(), remote));
         let key = self.connections.state().open.insert(Connection { share: share.clone(), progress: None });
@@ -111,7 +111,7 @@ impl Connections {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// At least 1.
+    /// The number of open connections, but at least 1.
     pub fn count(&self) -> usize {
         self.state().open.len().max(1)
     }

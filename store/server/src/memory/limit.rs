@@ -43,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_default_is_a_quarter_of_the_least_that_limits_the_process() {
+    fn the_default_is_a_quarter_of_the_lowest_memory_limit() {
         let gib = 1usize << 30;
         for (files, expected) in [
             (vec![], DEFAULT_BYTES_MIN),

@@ -29,7 +29,7 @@ async fn wait_while(is_blocked: impl Fn() -> bool) {
 }
 
 impl Budget {
-    /// Completes when this many bytes are left.
+    /// Completes when this many bytes are free.
     pub(crate) async fn wait_for(&self, bytes: usize) {
         wait_while(|| self.relieve_if(self.left() < bytes)).await;
     }
@@ -41,7 +41,7 @@ impl Budget {
         if is_deferred { None } else { self.unmeasured.try_acquire_many(kibibytes).ok() }
     }
 
-    /// Waits as a read of this size would, and keeps the memory for the response of a write.
+    /// Waits as a read of this size would, and reserves the memory for the response of a write.
     pub(crate) async fn promise(self: &Arc<Self>, bytes: usize) -> Charge {
         let (bytes, mut _turn) = (bytes.saturating_mul(HELD_TIMES).min(self.bytes_max), None);
         // Without a quorum, promises last until their writes time out. Serializable reads must not wait for that.
@@ -62,7 +62,7 @@ impl Budget {
         self.charge(Part::Promised, bytes)
     }
 
-    /// Returns its argument.
+    /// Closes stalled connections if `lacks_memory` is true. Returns its argument.
     fn relieve_if(&self, lacks_memory: bool) -> bool {
         if lacks_memory {
             self.connections.relieve(&[Part::Requests, Part::Answers], self.available());
@@ -70,7 +70,8 @@ impl Budget {
         lacks_memory
     }
 
-    /// Connections that have responses pending wait from half of the budget on, and the others from three quarters.
+    /// Connections with pending responses wait once responses hold half of the budget; idle connections wait at three
+    /// quarters.
     fn is_congested(&self, is_idle: bool) -> bool {
         let quarters = if is_idle { 3 } else { 2 };
         // The first comparison reads nothing that other threads write often.

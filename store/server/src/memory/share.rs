@@ -122,7 +122,7 @@ impl Share {
         self.evicted.cancelled().await;
     }
 
-    /// While authentication is enabled, a connection is anonymous until one of its calls has named a user.
+    /// While authentication is enabled, a connection is anonymous until one of its calls has identified a user.
     pub fn authenticate(&self, is_enabled: bool, names_user: impl FnOnce() -> bool) {
         if is_enabled && !self.has_user.load(Ordering::Relaxed) {
             self.has_user.store(names_user(), Ordering::Relaxed);
@@ -174,7 +174,7 @@ impl Share {
         }
         if self.budget.is_full() {
             self.budget.connections.relieve(&[Part::Requests, Part::Answers], available);
-            // Modest connections may together exceed the budget by a quarter, instead of failing because of a greedy one.
+            // Light connections may together exceed the budget by a quarter, instead of failing because of a heavy one.
             return self.held_bytes() <= available / 4 / self.budget.connections.count();
         }
         self.get(Counter::RequestBytes) < available - available / 4
@@ -186,7 +186,7 @@ impl Share {
         Ok(self.tally(Counter::Streams, 1))
     }
 
-    /// Counts a call such as Status separately, so that it works on a connection that has all its streams.
+    /// Counts a call such as Status separately, so that it works on a connection that has reached its stream limit.
     pub fn open_reserved_call(self: Arc<Self>) -> Result<Tally, LimitReached> {
         self.check(Counter::ReservedCalls, "status, login and membership calls", self.streams_max())?;
         Ok(self.tally(Counter::ReservedCalls, 1))

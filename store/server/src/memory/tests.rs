@@ -3,11 +3,11 @@
 use super::*;
 
 #[test]
-fn a_full_budget_admits_nothing_new_until_a_charge_ends() {
+fn a_full_budget_admits_nothing_new_until_a_charge_is_dropped() {
     let budget = Budget::new(100);
     let request = budget.charge(Part::Requests, 60);
     assert!(budget.admits());
-    // What is under way is counted beyond the bound, not cut off.
+    // Work in flight is charged beyond the limit instead of being aborted.
     let answer = budget.charge(Part::Answers, 30);
     answer.add(20);
     assert_eq!((budget.charged(Part::Requests), budget.charged(Part::Answers)), (60, 50));
@@ -40,7 +40,7 @@ fn small_charges_of_many_threads_fill_the_budget_to_the_byte() {
 }
 
 #[test]
-fn watchers_leave_a_quarter_to_requests_and_get_nothing_of_it() {
+fn watchers_cannot_use_the_quarter_reserved_for_requests() {
     let mib = 1 << 20;
     let budget = Budget::new(64 * mib);
     let _watchers = [Part::Watches, Part::Versions].map(|part| budget.charge(part, 50 * mib));
@@ -52,7 +52,7 @@ fn watchers_leave_a_quarter_to_requests_and_get_nothing_of_it() {
 }
 
 #[test]
-fn what_was_found_to_fit_before_a_write_fits_when_it_is_carried_out() {
+fn memory_promised_before_a_write_is_available_when_it_is_applied() {
     let mib = 1 << 20;
     let budget = Budget::new(64 * mib);
     let room = Room::new(&budget);
@@ -61,21 +61,21 @@ fn what_was_found_to_fit_before_a_write_fits_when_it_is_carried_out() {
     drop(room);
     let others = budget.charge(Part::Requests, 10 * mib);
     assert!(budget.is_full());
-    assert!(budget.left_for_answers() >= (30 + 16) * mib, "others' answers take nothing of it");
+    assert!(budget.left_for_answers() >= (30 + 16) * mib, "other responses do not reduce the promise");
     let held = promised.kept();
     let charged = [Part::Promised, Part::Answers].map(|part| budget.charged(part));
-    assert_eq!(charged, [0, 60 * mib], "it is read");
+    assert_eq!(charged, [0, 60 * mib], "the promise has become a response");
     drop((held, others));
     assert_eq!(budget.left_for_answers(), 64 * mib);
 }
 
 #[test]
-fn a_reader_may_hold_a_little_always_and_more_only_while_the_budget_is_not_full() {
+fn a_reader_may_always_hold_a_little_and_more_only_while_the_budget_is_not_full() {
     let mib = 1 << 20;
     let budget = Budget::new(64 * mib);
     let (large, small) = (Room::new(&budget), Room::new(&budget));
     assert!(small.admits(1_000));
-    assert_eq!(budget.charged(Part::Answers), 0, "what is small costs no one anything");
+    assert_eq!(budget.charged(Part::Answers), 0, "a small read is not charged");
     let read = (0..1_000).take_while(|_| large.admits(mib)).count();
     assert_eq!(read, 31, "a list of half the budget, which is held twice");
     assert!(budget.is_full() && !large.admits(mib));

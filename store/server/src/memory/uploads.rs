@@ -82,7 +82,7 @@ impl Budget {
         if let Ok(permit) = pool.try_acquire_many(count) {
             return Some(permit);
         }
-        // Boxed, because every write would have to hold it.
+        // Boxed, so that it does not enlarge the future of every write.
         Box::pin(async {
             let _waiting = share.clone().tally(Counter::WaitingProposals, 1);
             let _head = share.proposals.lock().await;
@@ -156,7 +156,7 @@ pub(crate) struct Upload {
 }
 
 struct Current {
-    /// What the connection may have buffered of it.
+    /// Charge for the bytes of the request that the connection may have buffered.
     _window: Charge,
     unreceived: Tally,
     waiting: Option<BoxFuture<'static, Reservation>>,

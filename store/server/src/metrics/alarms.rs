@@ -1,4 +1,4 @@
-//! Which alarms are raised, by member and type.
+//! The gauge of active alarms, by member and type.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};
@@ -10,10 +10,11 @@ use quorate_core::log::MemberId;
 use super::gauges;
 use super::registry::Registry;
 
-/// Alarms that are no longer raised and still shown, as 0: any client may raise them in the name of members that do not exist.
-const LOWERED_SHOWN_MAX: usize = 64;
+/// Maximum number of disarmed alarms still exported as 0. It is bounded because any client can raise alarms for members
+/// that do not exist.
+const DISARMED_EXPORTED_MAX: usize = 64;
 
-/// Set when somebody scrapes.
+/// Updated at scrape time.
 pub struct Alarms {
     raised: IntGaugeVec,
     shown: Mutex<BTreeSet<(MemberId, i32)>>,
@@ -26,15 +27,15 @@ impl Alarms {
         Alarms { raised, shown: Mutex::default() }
     }
 
-    /// Shows 1 for these, and 0 for those that were shown before.
+    /// Exports 1 for these alarms, and 0 for previously exported ones.
     pub fn set(&self, raised: &[AlarmMember]) {
         let raised: BTreeSet<_> = raised.iter().map(|alarm| (alarm.member_id, alarm.alarm)).collect();
         let mut shown = self.shown.lock().unwrap_or_else(PoisonError::into_inner);
-        let lowered: Vec<_> = shown.difference(&raised).copied().collect();
-        for (count, alarm) in (1..).zip(lowered) {
-            if count > LOWERED_SHOWN_MAX {
+        let disarmed: Vec<_> = shown.difference(&raised).copied().collect();
+        for (count, alarm) in (1..).zip(disarmed) {
+            if count > DISARMED_EXPORTED_MAX {
                 let (member, kind) = labels(alarm);
-                // It is there: it was shown.
+                // The series exists, because the alarm was exported.
                 let _ = self.raised.remove_label_values(&[&member, &kind]);
                 shown.remove(&alarm);
             } else {
@@ -53,7 +54,7 @@ impl Alarms {
     }
 }
 
-/// As Go writes them: the id in hex, and a number for a type that has no name.
+/// The labels as Go formats them: the ID in hexadecimal, and a number for a type without a name.
 fn labels((member, kind): (MemberId, i32)) -> (String, String) {
     let name = AlarmType::try_from(kind).map_or_else(|_| kind.to_string(), |kind| kind.as_str_name().to_owned());
     (format!("{member:x}"), name)
@@ -92,13 +93,13 @@ mod tests {
     }
 
     #[test]
-    fn alarms_of_members_that_a_client_made_up_do_not_stay_for_ever() {
+    fn the_series_of_disarmed_alarms_are_bounded() {
         let registry = Registry::default();
         let alarms = Alarms::new(&registry);
         for member in 1..=1_000 {
             alarms.set(&[raised(member, AlarmType::Nospace.into())]);
         }
-        assert_eq!(shown(&registry).len(), LOWERED_SHOWN_MAX + 1);
+        assert_eq!(shown(&registry).len(), DISARMED_EXPORTED_MAX + 1);
         alarms.set(&[]);
         assert!(shown(&registry).iter().all(|line| line.ends_with(" 0")));
     }

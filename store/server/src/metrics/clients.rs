@@ -56,7 +56,7 @@ impl Clients {
             && known.len() < VERSIONS_MAX
             && find(&known, version).is_none()
         {
-            self.meet(version);
+            self.add_version(version);
             known = self.known.load();
         }
         let client = version.and_then(|version| find(&known, version)).unwrap_or(&self.others);
@@ -67,8 +67,8 @@ impl Clients {
         count.inc();
     }
 
-    /// Adds a version, unless others took the last places.
-    fn meet(&self, version: &str) {
+    /// Adds a version, unless other threads have taken the last slots.
+    fn add_version(&self, version: &str) {
         self.known.rcu(|known| {
             let mut known = Vec::clone(known);
             if known.len() < VERSIONS_MAX && find(&known, version).is_none() {

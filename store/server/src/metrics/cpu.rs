@@ -1,5 +1,5 @@
-//! The process metrics of the Prometheus library, but with the processor time in microseconds. The library counts whole seconds, so the
-//! rate would jump.
+//! The process metrics of the Prometheus library, but with CPU time at microsecond resolution. The library counts whole
+//! seconds, so the rate would jump.
 
 use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeVal;
@@ -43,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn processor_time_is_shown_in_fractions_of_a_second() {
+    fn cpu_time_has_subsecond_resolution() {
         let process = ThisProcess::new();
         let shown = || {
             let families = process.collect();

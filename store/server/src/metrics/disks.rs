@@ -1,4 +1,4 @@
-//! The size and the free space of a member's disks, read when the metrics are requested.
+//! The capacity and free space of a member's file systems, read at scrape time.
 
 use std::path::{Path, PathBuf};
 
@@ -10,19 +10,19 @@ use super::DISTINCT;
 use crate::volume::Volume;
 
 pub struct Disks {
-    /// The kind of data, and its folder.
-    folders: Vec<(&'static str, PathBuf)>,
+    /// The kind of data, and its directory.
+    dirs: Vec<(&'static str, PathBuf)>,
     size_bytes: IntGaugeVec,
     available_bytes: IntGaugeVec,
 }
 
 impl Disks {
-    /// For the data folder, and the folder of the log if it is separate.
+    /// Takes the data directory, and the WAL directory if it is separate.
     pub fn new(data: &Path, log: Option<&Path>) -> Disks {
         let gauges = |name, help| IntGaugeVec::new(Opts::new(name, help), &["disk"]).expect(DISTINCT);
         let log = log.map(|log| ("wal", log.to_owned()));
         Disks {
-            folders: [("data", data.to_owned())].into_iter().chain(log).collect(),
+            dirs: [("data", data.to_owned())].into_iter().chain(log).collect(),
             size_bytes: gauges("quorate_disk_size_bytes", "Capacity of the data or WAL file system."),
             available_bytes: gauges("quorate_disk_available_bytes", "Available space on the data or WAL file system."),
         }
@@ -35,9 +35,9 @@ impl Collector for Disks {
     }
 
     fn collect(&self) -> Vec<MetricFamily> {
-        for (kind, folder) in &self.folders {
-            // The folder may not exist yet. If nothing can be read, the old value stays.
-            let Some(Volume { size_bytes, free_bytes }) = Volume::of_future(folder) else { continue };
+        for (kind, dir) in &self.dirs {
+            // The directory may not exist yet. If it cannot be measured, the old value stays.
+            let Some(Volume { size_bytes, free_bytes }) = Volume::of_future(dir) else { continue };
             for (gauge, bytes) in [(&self.size_bytes, size_bytes), (&self.available_bytes, free_bytes)] {
                 gauge.with_label_values(&[kind]).set(i64::try_from(bytes).unwrap_or(i64::MAX));
             }
@@ -51,9 +51,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_folder_that_is_not_made_yet_tells_of_the_disk_that_it_will_be_on() {
-        let folder = tempfile::tempdir().unwrap();
-        let disks = Disks::new(&folder.path().join("not/yet"), Some(folder.path()));
+    fn a_missing_directory_reports_the_file_system_that_will_hold_it() {
+        let dir = tempfile::tempdir().unwrap();
+        let disks = Disks::new(&dir.path().join("not/yet"), Some(dir.path()));
         let found = disks.collect();
         let values =
             |at: usize| found[at].get_metric().iter().map(|metric| metric.get_gauge().get_value()).collect::<Vec<_>>();

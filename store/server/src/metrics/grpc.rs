@@ -1,7 +1,7 @@
-//! Counts of every gRPC method, as the middleware of etcd's server exports them.
+//! Counters for every gRPC method, as etcd's server middleware exports them.
 //!
-//! All series exist from the start, and a call finds its counters by one look-up, without formatting or locking. Threads count separately
-//! (`places`).
+//! All series exist from startup, and a call finds its counters with one lookup, without formatting or locking. Each
+//! thread counts separately (`places`).
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -97,7 +97,7 @@ const METHODS: &[(&str, Kind, &[&str])] = &[
     ("grpc.health.v1.Health", ServerStream, &["Watch"]),
 ];
 
-/// The counters in one place.
+/// The counters of one thread slot.
 #[derive(Default)]
 struct Tally {
     started: AtomicU64,
@@ -109,7 +109,7 @@ struct Tally {
 /// The counters of all methods by path.
 pub struct Grpc {
     methods: HashMap<String, Arc<Method>>,
-    /// Locked while the values are added.
+    /// Held while the per-thread values are summed.
     shows: Mutex<()>,
 }
 
@@ -168,7 +168,7 @@ impl Grpc {
         Grpc { methods, shows: Mutex::default() }
     }
 
-    /// Adds the values of all threads, for the metrics.
+    /// Sums the values of all threads into the exported counters.
     pub(super) fn show(&self) {
         let _shows = self.shows.lock().unwrap_or_else(PoisonError::into_inner);
         self.methods.values().for_each(|method| method.show());
@@ -218,7 +218,7 @@ impl Method {
         self.tally().sent.fetch_add(messages, Ordering::Relaxed);
     }
 
-    /// Counts the end of a call. A code beyond gRPC's counts as Unknown, as gRPC says.
+    /// Counts a completed call. An undefined code counts as Unknown, as gRPC specifies.
     pub fn handled(&self, code: i32, seconds: f64) {
         let unknown = &self.handled[2];
         match code {

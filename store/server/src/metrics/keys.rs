@@ -1,4 +1,4 @@
-//! A number of keys that is not shown before it is known.
+//! The gauge of live keys, which is not exported until the number is known.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,7 +10,7 @@ use prometheus::proto::MetricFamily;
 use super::registry::Registry;
 use super::{DISTINCT, register};
 
-/// Clones share it. Fed by the storage thread.
+/// Updated by the storage thread. Clones share the same gauge.
 #[derive(Clone)]
 pub struct Keys {
     gauge: IntGauge,

@@ -1,4 +1,4 @@
-//! Leases: what was applied on this member, and what it did as leader.
+//! Lease metrics: the changes applied on this member, and its renewals and expirations as leader.
 
 use prometheus::{Histogram, IntCounter};
 use quorate_core::apply::LeaseChange;
@@ -9,9 +9,9 @@ use super::{counter, histogram};
 pub struct Lease {
     granted: IntCounter,
     revoked: IntCounter,
-    /// Fed by who answers keep-alives, on the leader.
+    /// Updated by the keep-alive handler, on the leader.
     pub renewed: IntCounter,
-    /// Fed by who lets leases expire, on the leader.
+    /// Updated when leases expire, on the leader.
     pub expired: IntCounter,
     ttl_seconds: Histogram,
 }
@@ -32,7 +32,7 @@ impl Lease {
         }
     }
 
-    /// Counts what was applied.
+    /// Counts applied lease changes.
     pub fn applied(&self, changes: &[LeaseChange]) {
         for change in changes {
             match change {

@@ -1,4 +1,4 @@
-//! The memory budget, set when somebody scrapes.
+//! Metrics of the memory budget, set at scrape time.
 
 use prometheus::{IntCounter, IntGauge, IntGaugeVec, Opts};
 
@@ -48,7 +48,7 @@ impl Memory {
         for part in Part::ALL {
             self.charged.with_label_values(&[part.label()]).set(signed(budget.charged(part)));
         }
-        // Two scrapes at once may both see the same growth; a counter that is ahead by it is corrected by the next.
+        // Two concurrent scrapes may both add the same increase. A later scrape corrects a counter that is ahead.
         self.refused.inc_by(budget.refused().saturating_sub(self.refused.get()));
         self.evictions.inc_by(budget.evictions().saturating_sub(self.evictions.get()));
         self.waiting.set(signed(budget.waiting_uploads()));

@@ -1,4 +1,5 @@
-//! Families of etcd for what never happens here: dashboards find them, they stay at 0, and their help says why.
+//! Stubs for etcd metrics that do not apply to Quorate. They exist so that dashboards find them. They stay at 0, and
+//! their help says why.
 
 use super::parts::DISK;
 use super::registry::Registry;

@@ -1,5 +1,5 @@
-//! A histogram of something frequent. Threads note its values in places of their own (`places`), from which they come into the histogram when the
-//! metrics are requested.
+//! A histogram for frequent observations. Each thread buffers its values separately (`places`), and the buffers are
+//! flushed to the histogram at scrape time.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -8,25 +8,25 @@ use prometheus::local::LocalHistogram;
 
 use crate::places::Places;
 
-/// See the module.
-pub(super) struct Noted(Places<Mutex<LocalHistogram>>);
+/// Per-thread buffers in front of a histogram.
+pub(super) struct BufferedHistogram(Places<Mutex<LocalHistogram>>);
 
-fn lock(place: &Mutex<LocalHistogram>) -> MutexGuard<'_, LocalHistogram> {
-    // A panic ends the process.
-    place.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock(slot: &Mutex<LocalHistogram>) -> MutexGuard<'_, LocalHistogram> {
+    // The lock cannot be poisoned, because a panic aborts the process.
+    slot.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-impl Noted {
-    pub fn new(histogram: &Histogram) -> Noted {
-        Noted(Places::new(|| Mutex::new(histogram.local())))
+impl BufferedHistogram {
+    pub fn new(histogram: &Histogram) -> BufferedHistogram {
+        BufferedHistogram(Places::new(|| Mutex::new(histogram.local())))
     }
 
     pub fn observe(&self, value: f64) {
         lock(self.0.here()).observe(value);
     }
 
-    /// Brings everything that was noted into the histogram.
+    /// Flushes all buffered values to the histogram.
     pub fn show(&self) {
-        self.0.all().for_each(|place| lock(place).flush());
+        self.0.all().for_each(|slot| lock(slot).flush());
     }
 }

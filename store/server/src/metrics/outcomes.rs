@@ -4,21 +4,21 @@ use std::sync::OnceLock;
 
 use prometheus::Histogram;
 
-use super::noted::Noted;
+use super::noted::BufferedHistogram;
 
 /// Two histograms. Each appears in the metrics after its first value.
 #[derive(Default)]
-pub(super) struct Outcomes([OnceLock<Noted>; 2]);
+pub(super) struct Outcomes([OnceLock<BufferedHistogram>; 2]);
 
 impl Outcomes {
     /// Adds a duration; `look_up` finds the histogram at its first use.
     pub fn observe(&self, succeeded: bool, seconds: f64, look_up: impl FnOnce() -> Histogram) {
-        self.0[usize::from(succeeded)].get_or_init(|| Noted::new(&look_up())).observe(seconds);
+        self.0[usize::from(succeeded)].get_or_init(|| BufferedHistogram::new(&look_up())).observe(seconds);
     }
 
-    /// Brings everything that was noted into the histograms.
+    /// Flushes all buffered values to the histograms.
     pub fn show(&self) {
-        self.0.iter().filter_map(OnceLock::get).for_each(Noted::show);
+        self.0.iter().filter_map(OnceLock::get).for_each(BufferedHistogram::show);
     }
 }
 

@@ -1,4 +1,4 @@
-//! The metrics of each part, named and bucketed as etcd's.
+//! The metrics of each component, with etcd's names and buckets.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -8,8 +8,8 @@ use prometheus::{Gauge, Histogram, HistogramVec, IntCounter, IntCounterVec, IntG
 use quorate_api::etcdserverpb::{self as pb, response_op::Response};
 use quorate_core::apply::{Outcome, Response as Applied};
 
+use super::buffered::BufferedHistogram;
 use super::clients::Clients;
-use super::noted::Noted;
 use super::outcomes::Outcomes;
 use super::registry::Registry;
 use super::{Keys, counter, counters, float_gauge, gauge, gauges, histogram, histograms, labelled_one, register};
@@ -23,7 +23,7 @@ const APPLY: (f64, f64, usize) = (0.0001, 2.0, 20);
 /// The frequent requests, with etcd's names.
 const FREQUENT: [&str; 5] = ["Range", "Put", "Txn", "ReadonlyTxn", "DeleteRange"];
 
-/// Raft, leadership and limits. Gauges are set when somebody scrapes, counters are fed by whom they concern.
+/// Raft, leadership and limits. Gauges are set at scrape time; counters are updated by their components.
 pub struct Server {
     registry: Registry,
     cluster_version: IntGaugeVec,
@@ -31,26 +31,26 @@ pub struct Server {
     pub is_leader: IntGauge,
     pub is_learner: IntGauge,
     pub voters: IntGauge,
-    /// Fed by the driver when it sees another leader.
+    /// Updated by the driver when the leader changes.
     pub leader_changes: IntCounter,
     pub proposals_committed: IntGauge,
     pub proposals_applied: IntGauge,
-    /// Waiting proposals; fed by propose.
+    /// Proposals that await their result.
     pub proposals_pending: IntGauge,
-    /// Failed, timed out, or given up by their clients (`under_way`).
+    /// Proposals that failed, timed out, or were abandoned by their clients (`under_way`).
     pub(super) proposals_failed: IntCounter,
     pub quota_bytes: Gauge,
     applies: HistogramVec,
-    /// Applies above the warning limit; fed by apply.
+    /// Applies above the warning duration; updated by apply.
     pub slow_apply: IntCounter,
     read_indexes_failed: IntCounter,
     read_indexes_slow: IntCounter,
-    /// Heartbeats that a leader sent later than it should; fed by the driver.
+    /// Heartbeats that the leader sent late; updated by the driver.
     pub heartbeats_late: IntCounter,
-    /// Fed by who asks for a promotion, on the leader.
+    /// Successful learner promotions; updated on the leader.
     pub promotions: IntCounter,
     promotions_failed: IntCounterVec,
-    /// 1 while a snapshot replaces the state; fed by the driver.
+    /// 1 while a snapshot replaces the state; updated by the driver.
     pub snapshot_applying: IntGauge,
     clients: Clients,
     requests: HistogramVec,
@@ -150,7 +150,7 @@ impl Server {
         }
     }
 
-    /// Major and minor are told.
+    /// Exports the major and minor parts of the version.
     pub fn set_cluster_version(&self, version: &str) {
         self.cluster_version.reset();
         self.cluster_version.with_label_values(&[version::minor(version)]).set(1);
@@ -162,9 +162,9 @@ impl Server {
     }
 
     /// Records a request of etcd's type (`under_way`).
-    pub(super) fn requested(&self, kind: &str, began: Instant, succeeded: bool) {
-        let seconds = began.elapsed().as_secs_f64();
-        let look_up = || self.requests.with_label_values(&[kind, truth(succeeded)]);
+    pub(super) fn requested(&self, kind: &str, started: Instant, succeeded: bool) {
+        let seconds = started.elapsed().as_secs_f64();
+        let look_up = || self.requests.with_label_values(&[kind, bool_label(succeeded)]);
         match FREQUENT.iter().position(|known| *known == kind) {
             Some(at) => self.frequent[at].observe(succeeded, seconds, look_up),
             None => look_up().observe(seconds),
@@ -172,24 +172,24 @@ impl Server {
     }
 
     /// Records the execution of a range.
-    pub fn ranged(&self, began: Instant, succeeded: bool) {
-        let look_up = || self.ranges.with_label_values(&[truth(succeeded)]);
-        self.ranged.observe(succeeded, began.elapsed().as_secs_f64(), look_up);
+    pub fn ranged(&self, started: Instant, succeeded: bool) {
+        let look_up = || self.ranges.with_label_values(&[bool_label(succeeded)]);
+        self.ranged.observe(succeeded, started.elapsed().as_secs_f64(), look_up);
     }
 
-    /// Brings the durations that threads have noted into their histograms.
+    /// Flushes the buffered durations to their histograms.
     pub(super) fn show(&self) {
         self.frequent.iter().chain([&self.ranged]).for_each(Outcomes::show);
     }
 
-    /// Records what a batch of commands took; each counts with its share.
+    /// Records the duration of a batch of commands. Each command counts with an equal share.
     pub fn applied(&self, outcomes: &[Outcome], took: Duration) {
         let share = took.as_secs_f64() / outcomes.len().max(1) as f64;
-        // Most batches are of one kind, and a look-up costs more than an observation.
+        // Most batches are of one kind, and a lookup costs more than an observation.
         let mut last: Option<((&str, bool), Histogram)> = None;
         for outcome in outcomes {
             let Some(kind) = outcome.kind else { continue };
-            let (labels, success) = ((kind, outcome.result.is_ok()), truth(outcome.result.is_ok()));
+            let (labels, success) = ((kind, outcome.result.is_ok()), bool_label(outcome.result.is_ok()));
             if last.as_ref().is_none_or(|(known, _)| *known != labels) {
                 last = Some((labels, self.applies.with_label_values(&["v3", kind, success])));
             }
@@ -199,13 +199,13 @@ impl Server {
         }
     }
 
-    /// Counts a round of ReadIndex that was not answered in time.
+    /// Counts a ReadIndex round that timed out.
     pub fn read_index_timed_out(&self) {
         self.read_indexes_failed.inc();
         self.read_indexes_slow.inc();
     }
 
-    /// Shows which feature gates of etcd are on, by name and stage.
+    /// Exports which etcd feature gates are enabled, by name and stage.
     pub fn show_gates<'a>(&self, gates: impl IntoIterator<Item = (&'a str, &'a str, bool)>) {
         let help = "1 if the etcd feature gate is enabled, by --feature-gates or by default.";
         let shown = gauges(&self.registry, "etcd_server_feature_enabled", help, &["name", "stage"]);
@@ -214,7 +214,7 @@ impl Server {
         }
     }
 
-    /// Records a promotion that was refused or failed.
+    /// Records a promotion that was rejected or failed.
     pub fn promotion_failed(&self, reason: &str) {
         self.promotions_failed.with_label_values(&[reason]).inc();
     }
@@ -227,12 +227,12 @@ impl Server {
     }
 }
 
-/// A label's value, as Go writes it.
-fn truth(value: bool) -> &'static str {
+/// A boolean label value, as Go formats it.
+fn bool_label(value: bool) -> &'static str {
     if value { "true" } else { "false" }
 }
 
-/// Log and backend; fed by the WAL and the backend.
+/// Disk metrics; updated by the WAL and the backend.
 pub struct Disk {
     pub wal_write: Histogram,
     pub wal_written_bytes: IntGauge,
@@ -241,13 +241,13 @@ pub struct Disk {
     backend_commit_write: Histogram,
     flush: Histogram,
     flush_sync: Histogram,
-    /// Of the state, to a client; fed by who sends it.
+    /// Time to send a database snapshot to a client.
     pub snapshot: Histogram,
     pub defrag: Histogram,
     pub defrag_inflight: IntGauge,
-    /// Fed by the driver.
+    /// Updated by the driver.
     pub full: IntGauge,
-    /// What the scrub reread, and how often it came to the end.
+    /// The versions and bytes that the scrub has verified, and its completed passes.
     pub scrubbed_versions: IntCounter,
     pub scrubbed_bytes: IntCounter,
     pub scrub_passes: IntCounter,
@@ -305,51 +305,51 @@ impl Disk {
 }
 
 impl Disk {
-    /// A batch was written.
+    /// Records the write of a batch.
     pub fn committed(&self, took: Duration) {
         self.backend_commit.observe(took.as_secs_f64());
         self.backend_commit_write.observe(took.as_secs_f64());
     }
 
-    /// What was applied is durable in the database.
+    /// Records a flush, which makes the applied state durable in the database.
     pub fn flushed(&self, took: Duration) {
         self.flush.observe(took.as_secs_f64());
         self.flush_sync.observe(took.as_secs_f64());
     }
 }
 
-/// The key space. Totals are fed by what executes the operations, gauges when somebody scrapes.
+/// The key space. Counters are updated as operations execute; gauges are set at scrape time.
 pub struct Mvcc {
     pub puts: IntCounter,
     pub deletes: IntCounter,
     pub ranges: IntCounter,
     pub txns: IntCounter,
-    /// Under two names, see `new`.
+    /// Exported under two names, see `new`.
     pub db_total_bytes: [IntGauge; 2],
     pub db_in_use_bytes: IntGauge,
     pub current_revision: IntGauge,
     pub compact_revision: IntGauge,
-    /// Of users and roles.
+    /// The revision of the auth store.
     pub auth_revision: IntGauge,
-    /// Fed by the storage thread, as it sweeps.
+    /// Updated by the storage thread as it sweeps.
     pub swept_revision: IntGauge,
     pub hash: Histogram,
     pub hash_rev: Histogram,
-    /// Keys and values that were put; fed by apply.
+    /// Bytes of keys and values put; updated by apply.
     pub put_bytes: IntGauge,
     pub open_views: IntGauge,
     pub keys: Keys,
     pub compaction: Compaction,
 }
 
-/// Compactions and the sweep behind them; fed by the storage thread.
+/// History compactions and their sweeps; updated by the storage thread.
 pub struct Compaction {
     pub deleted_versions: IntCounter,
-    /// Seconds since 1970; 0 after a start.
+    /// Unix time of the last compaction; 0 after startup.
     pub last: IntGauge,
-    /// How long each step of the sweep holds up what is to be applied.
+    /// How long each step of the sweep blocks applies.
     pause: Histogram,
-    /// From a compaction to the end of the sweep behind it.
+    /// Time from a compaction to the end of its sweep.
     total: Histogram,
 }
 
@@ -377,12 +377,12 @@ impl Compaction {
         }
     }
 
-    pub fn paused(&self, began: Instant) {
-        self.pause.observe(began.elapsed().as_secs_f64() * 1000.0);
+    pub fn paused(&self, started: Instant) {
+        self.pause.observe(started.elapsed().as_secs_f64() * 1000.0);
     }
 
-    pub fn done(&self, began: Instant) {
-        self.total.observe(began.elapsed().as_secs_f64() * 1000.0);
+    pub fn done(&self, started: Instant) {
+        self.total.observe(started.elapsed().as_secs_f64() * 1000.0);
     }
 }
 
@@ -393,7 +393,7 @@ impl Mvcc {
             deletes: counter(r, "etcd_mvcc_delete_total", "Deletes seen by this member."),
             ranges: counter(r, "etcd_mvcc_range_total", "Ranges seen by this member."),
             txns: counter(r, "etcd_mvcc_txn_total", "Transactions seen by this member."),
-            // The second is the name of etcd before 3.4, which dashboards still ask for.
+            // The second name is from etcd before 3.4. Dashboards still query it.
             db_total_bytes: ["etcd_mvcc_db_total_size_in_bytes", "etcd_debugging_mvcc_db_total_size_in_bytes"]
                 .map(|name| gauge(r, name, "Size of the database in bytes.")),
             db_in_use_bytes: gauge(r, "etcd_mvcc_db_total_size_in_use_in_bytes", "Database bytes in use."),
@@ -421,7 +421,7 @@ impl Mvcc {
 }
 
 impl Mvcc {
-    /// Counts what applied commands did, on whichever member they were proposed.
+    /// Counts the operations of applied commands, regardless of which member proposed them.
     pub fn applied(&self, outcomes: &[Outcome]) {
         for outcome in outcomes {
             match &outcome.result {
@@ -433,7 +433,7 @@ impl Mvcc {
         }
     }
 
-    /// Counts a transaction by its operations; one with a single operation is not one, as in etcd.
+    /// Counts the operations of a transaction. As in etcd, it counts as a transaction only if it has more than one.
     pub fn txn(&self, response: &pb::TxnResponse) {
         if self.operations(response) > 1 {
             self.txns.inc();
@@ -458,7 +458,7 @@ impl Mvcc {
     }
 }
 
-/// Watches; set when somebody scrapes.
+/// Watch metrics; set at scrape time.
 pub struct Watch {
     pub streams: IntGauge,
     pub watchers: IntGauge,
@@ -485,14 +485,14 @@ impl Watch {
     }
 }
 
-/// What the tasks of watch streams do; fed by them. Clones share it.
+/// Timings of the watch stream tasks. Clones share the same histograms.
 #[derive(Clone)]
 pub struct SendLoop {
-    /// Answers to what a client asks of its watchers.
+    /// Time to handle a client's control request.
     pub control: Histogram,
     pub progress: Histogram,
-    events: Arc<Noted>,
-    event: Arc<Noted>,
+    events: Arc<BufferedHistogram>,
+    event: Arc<BufferedHistogram>,
 }
 
 impl SendLoop {
@@ -500,19 +500,19 @@ impl SendLoop {
         let seconds = |name: &str, help: &str| {
             histogram(r, &format!("etcd_debugging_server_watch_send_loop_{name}_seconds"), help, DISK)
         };
-        let noted = |histogram| Arc::new(Noted::new(&histogram));
+        let buffered = |histogram| Arc::new(BufferedHistogram::new(&histogram));
         SendLoop {
             control: seconds("control_stream_duration", "Time to handle a control request on a watch stream."),
             progress: seconds("progress_duration", "Time to queue the progress notifications of a watch stream."),
-            events: noted(seconds(
+            events: buffered(seconds(
                 "watch_stream_duration",
                 "Time to queue events for all watchers of a watch stream. Excludes waiting for the client.",
             )),
-            event: noted(seconds("watch_stream_duration_per_event", "Time per event to queue watch events.")),
+            event: buffered(seconds("watch_stream_duration_per_event", "Time per event to queue watch events.")),
         }
     }
 
-    /// So many events were handed over.
+    /// Records the time taken to queue this many events.
     pub fn sent(&self, took: Duration, events: usize) {
         if events > 0 {
             self.events.observe(took.as_secs_f64());
@@ -526,7 +526,7 @@ impl SendLoop {
     }
 }
 
-/// Requests for `/metrics`; fed by its page.
+/// Requests for `/metrics`; updated by that endpoint.
 pub struct Scrapes {
     pub in_flight: IntGauge,
     pub answered: IntCounter,
@@ -541,7 +541,7 @@ impl Scrapes {
     }
 }
 
-/// Traffic with clients; fed by the listeners. Peers bring their own.
+/// Client traffic; updated by the listeners. Peer traffic has separate metrics.
 pub struct Network {
     pub client_received_bytes: IntCounter,
     pub client_sent_bytes: IntCounter,
@@ -562,7 +562,7 @@ impl Network {
     }
 }
 
-/// Answers of `/health`, `/livez` and `/readyz`.
+/// Results of `/health`, `/livez` and `/readyz`.
 pub struct Health {
     pub success: IntCounter,
     pub failures: IntCounter,

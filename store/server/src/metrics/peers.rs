@@ -1,4 +1,4 @@
-//! Traffic with the other members, by their ids: what links show, when somebody scrapes, and what connections count.
+//! Peer traffic metrics, by member ID. Link state is read at scrape time; the connections count the rest.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};
@@ -15,7 +15,7 @@ pub struct Peers {
     sent_bytes: IntCounterVec,
     received_bytes: IntCounterVec,
     active: IntGaugeVec,
-    /// The members whose connections are shown.
+    /// The members whose connections are exported.
     shown: Mutex<BTreeSet<MemberId>>,
     known: IntGaugeVec,
     round_trip: HistogramVec,
@@ -86,10 +86,10 @@ impl Peers {
         self.disconnected.with_label_values(&[&format!("{local:x}"), &format!("{remote:x}")]).inc();
     }
 
-    /// Shows the connections of member `local`. A removed member is not shown as a missing peer.
+    /// Exports the connections of member `local`. A removed member is not exported as a disconnected peer.
     pub fn set<'a>(&self, local: MemberId, links: impl IntoIterator<Item = (&'a MemberId, &'a Link)>) {
         let local = format!("{local:x}");
-        // etcd counts a member among those that it knows.
+        // etcd includes the local member among the known peers.
         self.known.with_label_values(&[&local, &local]).set(1);
         let mut shown = self.shown.lock().unwrap_or_else(PoisonError::into_inner);
         let mut gone = std::mem::take(&mut *shown);
@@ -104,7 +104,7 @@ impl Peers {
             let between = [local.as_str(), remote.as_str()];
             self.active.with_label_values(&between).set(i64::from(link.connected_since.is_some()));
             self.known.with_label_values(&between).set(1);
-            // Shown from the beginning: what first appears with a failure has no rate of failures then.
+            // Export these from the start: a series that first appears with a failure shows no rate for it.
             self.sent_failures.with_label_values(&[&remote]).inc_by(0);
             self.received_failures.with_label_values(&[&remote]).inc_by(0);
             self.disconnected.with_label_values(&between).inc_by(0);
@@ -123,7 +123,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_member_that_was_removed_is_not_shown_as_one_that_is_away() {
+    fn a_removed_member_is_not_exported_as_disconnected() {
         let (peers, link) = (Peers::new(&Registry::default()), Link::default());
         let away = || peers.active.collect().iter().map(|family| family.get_metric().len()).sum::<usize>();
         peers.set(1, [(&2, &link), (&3, &link)]);

@@ -1,4 +1,4 @@
-//! What the system says of this process, beside what the client library shows by itself; looked up when somebody scrapes.
+//! Process metrics that the Prometheus library does not export itself. They are read from the OS at scrape time.
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ pub(super) struct Process {
     sent_bytes: IntCounter,
     tasks: IntGauge,
     threads: IntGauge,
-    /// Under two names of Go's client library, which dashboards for etcd ask for.
+    /// Exported under two names of Go's client library, which etcd dashboards query.
     allocated_bytes: [IntGauge; 2],
     /// All runtimes with tasks; if empty, only the runtime of the caller is counted.
     runtimes: ArcSwap<Vec<Handle>>,
@@ -67,7 +67,7 @@ impl Process {
         runtimes.iter().map(count).sum()
     }
 
-    /// Reads it all anew; what cannot be read keeps its value.
+    /// Refreshes all values. A value that cannot be read stays unchanged.
     pub fn look(&self) {
         let count = std::fs::read_dir("/proc/self/fd").map_or(0, |files| files.count());
         self.fds_used.set(i64::try_from(count).unwrap_or(i64::MAX));
@@ -93,13 +93,14 @@ impl Process {
     }
 }
 
-/// Bytes of the file `status` that are in RAM and no part of a file.
+/// Parses the anonymous resident memory, in bytes, from `/proc/self/status`.
 fn anonymous_bytes(text: &str) -> Option<i64> {
     let kib = text.lines().find_map(|line| line.strip_prefix("RssAnon:"))?.trim().strip_suffix(" kB")?;
     Some(kib.parse::<i64>().ok()? << 10)
 }
 
-/// Bytes in and out of the file `netstat`: a line of names and a line of values, both beginning with the group's.
+/// Parses the received and sent bytes from `netstat`, which has a line of names and a line of values, both prefixed
+/// with the group.
 fn octets(text: &str) -> Option<(u64, u64)> {
     let mut lines = text.lines().filter(|line| line.starts_with("IpExt:"));
     let (names, values) = (lines.next()?.split_whitespace(), lines.next()?.split_whitespace());
@@ -117,7 +118,7 @@ mod tests {
         let runtimes = [(); 2].map(|()| tokio::runtime::Builder::new_current_thread().build().unwrap());
         let process = Process::new(&Registry::default());
         process.look();
-        assert_eq!(process.tasks.get(), 0, "outside of any");
+        assert_eq!(process.tasks.get(), 0, "outside any runtime");
         process.runs_in(runtimes.iter().map(|runtime| runtime.handle().clone()).collect());
         for runtime in &runtimes {
             runtime.spawn(std::future::pending::<()>());

@@ -1,4 +1,4 @@
-//! RocksDB's own figures, set when somebody scrapes.
+//! RocksDB's internal statistics, set at scrape time.
 
 use prometheus::IntGauge;
 
@@ -8,7 +8,7 @@ use crate::backend::Metrics;
 
 type Read = fn(&Metrics) -> u64;
 
-const FIGURES: [(&str, &str, Read); 17] = [
+const GAUGES: [(&str, &str, Read); 17] = [
     ("live_file_bytes", "Size of the live RocksDB data files.", |m| m.live_file_bytes),
     ("total_file_bytes", "Size of all RocksDB data files, including obsolete files in use.", |m| m.total_file_bytes),
     ("memtable_bytes", "Memory used by RocksDB memtables.", |m| m.memtable_bytes),
@@ -34,9 +34,9 @@ pub struct Rocksdb(Vec<(IntGauge, Read)>);
 
 impl Rocksdb {
     pub(super) fn new(registry: &Registry) -> Rocksdb {
-        let figure =
+        let register =
             |(name, help, read): (&str, &str, Read)| (gauge(registry, &format!("quorate_rocksdb_{name}"), help), read);
-        Rocksdb(FIGURES.into_iter().map(figure).collect())
+        Rocksdb(GAUGES.into_iter().map(register).collect())
     }
 
     pub fn set(&self, reading: &Metrics) {

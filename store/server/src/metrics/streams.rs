@@ -1,12 +1,12 @@
-//! Streams of clients that failed although their client was still there.
+//! Counters of client streams that failed for a reason other than a client disconnect.
 
 use prometheus::IntCounter;
 
 use super::counters;
 use super::registry::Registry;
 
-/// Fed by who reads and who encodes the messages of a stream. What renewals are answered with always fits into a message, so no failed
-/// send of them is counted.
+/// Updated where stream messages are read and encoded. A keep-alive response always fits into a message, so keep-alives
+/// have no counter for failed sends.
 pub struct Streams {
     pub watch_receive: IntCounter,
     pub watch_send: IntCounter,

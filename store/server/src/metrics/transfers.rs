@@ -1,4 +1,4 @@
-//! Snapshots that travel between members, and the files that they become.
+//! Metrics of Raft snapshot transfers between members, and of saving the received files.
 
 use std::time::Instant;
 
@@ -17,7 +17,7 @@ pub struct Transfers {
     received: Direction,
     /// From a received snapshot's first chunk until all of it is verified and durable.
     pub save: Histogram,
-    /// What of it was spent in syncs.
+    /// The part of `save` spent in fsync.
     pub sync: Histogram,
 }
 
@@ -28,7 +28,7 @@ struct Direction {
     seconds: HistogramVec,
 }
 
-/// A transfer under way; one that is dropped has failed.
+/// A transfer in progress. It counts as failed if it is dropped before `done`.
 pub struct Transfer<'a> {
     direction: &'a Direction,
     other: String,
@@ -90,7 +90,7 @@ impl Transfers {
 }
 
 impl Transfer<'_> {
-    /// It arrived.
+    /// Records the transfer as successful.
     pub fn done(mut self) {
         self.succeeded = true;
     }

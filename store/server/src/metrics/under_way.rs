@@ -1,5 +1,5 @@
-//! Requests and proposals that are counted when they end. A client that gives up drops its call, and that counts as a failure, as in etcd.
-//! Otherwise an outage would not show where clients wait for less time than this member.
+//! Guards that count requests and proposals when they end. A client that times out drops its call, which counts as a
+//! failure, as in etcd. Otherwise an outage would be invisible when clients have shorter timeouts than this member.
 
 use std::time::Instant;
 
@@ -7,7 +7,7 @@ use prometheus::IntCounter;
 
 use super::Server;
 
-/// A request of a client; one that is dropped has failed.
+/// A client request in flight. It counts as failed if it is dropped before `ended`.
 pub struct Request<'a> {
     server: &'a Server,
     kind: &'static str,
@@ -28,14 +28,14 @@ impl Drop for Request<'_> {
     }
 }
 
-/// A proposal that waits for its outcome; one that is dropped has failed.
+/// A proposal that awaits its result. It counts as failed if it is dropped before `answered`.
 pub struct Proposal<'a> {
     failed: &'a IntCounter,
     is_answered: bool,
 }
 
 impl Proposal<'_> {
-    /// It has its outcome, whatever that is.
+    /// Records that the proposal has a result, successful or not.
     pub fn answered(mut self) {
         self.is_answered = true;
     }
@@ -50,12 +50,12 @@ impl Drop for Proposal<'_> {
 }
 
 impl Server {
-    /// Times a request of etcd's type (`Put`, `Range`, …) until what is returned ends.
+    /// Times a request of an etcd type (`Put`, `Range`, …) until the returned guard ends.
     pub fn request(&self, kind: &'static str) -> Request<'_> {
         Request { server: self, kind, began: Instant::now(), succeeded: false }
     }
 
-    /// Counts a proposal as failed unless what is returned is answered.
+    /// Counts a proposal as failed unless `answered` is called on the returned guard.
     pub fn proposal(&self) -> Proposal<'_> {
         Proposal { failed: &self.proposals_failed, is_answered: false }
     }
@@ -66,7 +66,7 @@ mod tests {
     use crate::metrics::Metrics;
 
     #[test]
-    fn what_a_client_gives_up_has_failed() {
+    fn abandoned_requests_and_proposals_count_as_failed() {
         let metrics = Metrics::new(false);
         metrics.server.request("Put").ended(true);
         drop(metrics.server.request("Put"));
