@@ -1,7 +1,8 @@
-//! The gRPC services: they decode, check the shape of a request, ask the store, and answer with etcd's header and errors.
+//! The gRPC services. They decode and validate a request, call the store, and respond with etcd's header and errors.
 //!
-//! `router` finds the service of a path, `interceptor` refuses what cannot run now, `guard` whom it is not for, `observe` counts and times
-//! the call; each service is a file. `direct` serves the frequent calls without the work that tonic does for streams.
+//! `router` maps a path to its service, `interceptor` rejects calls that cannot run now, `guard` rejects unauthorized
+//! callers, and `observe` counts and times the call. Each service has its own file. `direct` serves the frequent calls
+//! without tonic's per-stream overhead.
 
 mod admin;
 mod auth;
@@ -66,8 +67,8 @@ use crate::metrics::Metrics;
 use crate::store::Store;
 use crate::traces::Tracer;
 
-/// Compression that some clients use for requests. Their answers are then compressed, too (`router`), except those of Maintenance, which
-/// may be as long as the database.
+/// The compression that some clients use for requests. Their responses are then also compressed (`router`), except
+/// those of Maintenance, which can be as large as the database.
 const GZIP: CompressionEncoding = CompressionEncoding::Gzip;
 
 /// All services of the client listeners.

@@ -1,5 +1,5 @@
-//! `quorate.v1.Admin`: what the operator needs of a member, in every phase of its life. On a listener of its own, for a certificate of
-//! the operator's CA or a token; see `proto/quorate/v1/admin.proto` for the promises.
+//! `quorate.v1.Admin`: the operator's API to a member, available in every lifecycle phase. It has a dedicated listener,
+//! and requires a certificate from the operator's CA or a token. See `proto/quorate/v1/admin.proto` for the guarantees.
 
 mod live;
 mod membership;
@@ -22,11 +22,11 @@ use crate::member::{Lifecycle, Phase, Planes};
 use crate::store::{Limits, Store, Timers};
 use crate::version;
 
-/// The service; see the module. Clones share it.
+/// The `Admin` service. Clones share its state.
 #[derive(Clone)]
 pub struct AdminService {
     lifecycle: Arc<Lifecycle>,
-    /// One push at a time: what is in force is what was made durable last.
+    /// Serializes setting changes, so that the setting in effect is the one persisted last.
     changing: Arc<tokio::sync::Mutex<()>>,
     defragmentations: Arc<space::Defragmentations>,
 }
@@ -36,28 +36,30 @@ impl AdminService {
         AdminService { lifecycle, changing: Arc::default(), defragmentations: Arc::default() }
     }
 
-    /// With a token configured, a call must carry it.
+    /// Checks the admin token, if one is configured.
     fn authorize<T>(&self, request: &Request<T>) -> Result<(), Status> {
         let Some(token) = self.lifecycle.token() else { return Ok(()) };
         let given = request.metadata().get("authorization").and_then(|value| value.to_str().ok());
         let given = given.map(|value| value.strip_prefix("Bearer ").unwrap_or(value));
         let same = given.is_some_and(|given| equal_in_constant_time(given.as_bytes(), token.as_bytes()));
-        if same { Ok(()) } else { Err(Status::unauthenticated("the admin token is missing or wrong")) }
+        if same { Ok(()) } else { Err(Status::unauthenticated("the admin token is missing or invalid")) }
     }
 
-    /// As `authorize`; and nothing but the member's state is answered while its directory is refused.
+    /// Like `authorize`, but also fails while the data directory is rejected, when only the member's state may be
+    /// queried.
     fn enter<T>(&self, request: &Request<T>) -> Result<(), Status> {
         self.authorize(request)?;
         self.lifecycle.directory().map(drop).map_err(refused)
     }
 
     fn store(&self) -> Result<Arc<Store>, Status> {
-        let not_running = || Status::unavailable(format!("raft does not run: phase {:?}", self.lifecycle.phase()));
+        let not_running =
+            || Status::unavailable(format!("Raft is not running: the member is in phase {:?}", self.lifecycle.phase()));
         self.lifecycle.store().ok_or_else(not_running)
     }
 }
 
-/// Takes as long for a wrong token as for the right one.
+/// Compares tokens in a time that does not depend on where they differ.
 fn equal_in_constant_time(a: &[u8], b: &[u8]) -> bool {
     a.len() == b.len() && a.iter().zip(b).fold(0, |difference, (a, b)| difference | (a ^ b)) == 0
 }
@@ -101,7 +103,7 @@ fn wire_limits(limits: Limits) -> admin::Limits {
     }
 }
 
-/// Limits as pushed; 0 of the quota means etcd's default.
+/// Converts the limits that the operator set. A quota of 0 means etcd's default.
 pub fn parse_limits(limits: &directory::Limits) -> Limits {
     const QUOTA_DEFAULT_BYTES: u64 = 2 << 30;
     let quota_bytes = match limits.quota_bytes {
@@ -174,7 +176,7 @@ impl Admin for AdminService {
                 .as_ref()
                 .map_or(0, |member| unix_seconds().saturating_sub(member.born_unix_seconds)),
             refusal: self.lifecycle.refusal().unwrap_or_default().to_owned(),
-            // What a restart of a fenced member would have forgotten.
+            // The persisted value, because a fenced member would lose this on restart.
             leaderless: member.as_ref().is_some_and(|member| member.fenced_leaderless),
             draining: self.lifecycle.drain().is_on(),
             client_connections: self.lifecycle.drain().connections(),
@@ -226,7 +228,7 @@ impl Admin for AdminService {
         let change = membership::requested(change)?;
         let member_ids = change.members();
         let member_id = member_ids.first().copied().unwrap_or_default();
-        membership::carry_out(&store, change, expected_index).await?;
+        membership::apply_change(&store, change, expected_index).await?;
         let configuration = configuration(store.identity().cluster_id, &store.membership());
         let configuration = Some(configuration);
         Ok(Response::new(admin::ChangeMembershipResponse { member_id, configuration, member_ids }))
@@ -238,7 +240,7 @@ impl Admin for AdminService {
     ) -> Result<Response<admin::SetTimersResponse>, Status> {
         self.enter(&request)?;
         let (service, request) = (self.clone(), request.into_inner());
-        to_the_end(async move { service.push_timers(request).await }).await?;
+        run_to_completion(async move { service.push_timers(request).await }).await?;
         Ok(Response::new(admin::SetTimersResponse {}))
     }
 
@@ -265,7 +267,7 @@ impl Admin for AdminService {
             }
             Ok::<_, Status>(())
         };
-        to_the_end(push).await?;
+        run_to_completion(push).await?;
         Ok(Response::new(admin::SetLimitsResponse {}))
     }
 
@@ -284,7 +286,7 @@ impl Admin for AdminService {
             service.lifecycle.log.set_level(parsed);
             Ok::<_, Status>(())
         };
-        to_the_end(push).await?;
+        run_to_completion(push).await?;
         Ok(Response::new(admin::SetLogLevelResponse {}))
     }
 
@@ -304,7 +306,7 @@ impl Admin for AdminService {
     async fn fence(&self, request: Request<admin::FenceRequest>) -> Result<Response<admin::FenceResponse>, Status> {
         self.enter(&request)?;
         let (service, request) = (self.clone(), request.into_inner());
-        to_the_end(async move { service.push_fence(request).await }).await?;
+        run_to_completion(async move { service.push_fence(request).await }).await?;
         Ok(Response::new(admin::FenceResponse {}))
     }
 
@@ -314,7 +316,7 @@ impl Admin for AdminService {
     ) -> Result<Response<admin::RecoverResponse>, Status> {
         self.enter(&request)?;
         let (service, request) = (self.clone(), request.into_inner());
-        Ok(Response::new(to_the_end(async move { service.begin_recovery(request).await }).await?))
+        Ok(Response::new(run_to_completion(async move { service.begin_recovery(request).await }).await?))
     }
 
     async fn drain(&self, request: Request<admin::DrainRequest>) -> Result<Response<admin::DrainResponse>, Status> {
@@ -381,15 +383,15 @@ impl Admin for AdminService {
     }
 }
 
-/// Carries out a change that was begun, also when its client goes away. Otherwise the disk could say that it is made, and the running member would
-/// not follow.
-async fn to_the_end<T: Send + 'static>(
+/// Runs a change to completion even if its client disconnects. Otherwise the change could be persisted without taking
+/// effect in the running member.
+async fn run_to_completion<T: Send + 'static>(
     change: impl Future<Output = Result<T, Status>> + Send + 'static,
 ) -> Result<T, Status> {
     tokio::spawn(change).await.map_err(|error| Status::internal(error.to_string()))?
 }
 
-/// The directory syncs files: off the runtime's threads.
+/// Runs work off the runtime's threads, because data directory operations call fsync.
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Status> {
     tokio::task::spawn_blocking(work).await.map_err(|error| Status::internal(error.to_string()))
 }
@@ -406,13 +408,13 @@ fn phase(phase: Phase) -> admin::Phase {
     }
 }
 
-/// Hashes of the CA bundles in force for clients and for peers, lower-case hex; empty without a bundle.
+/// Lower-case hex hashes of the client and peer CA bundles in use; empty without a bundle.
 fn bundles(planes: &Planes) -> (String, String) {
     let sha256 = |plane: &Option<crate::tls::Plane>| plane.as_ref().map_or(String::new(), |plane| plane.ca_sha256());
     (sha256(&planes.client), sha256(&planes.peer))
 }
 
-/// What only a running member knows.
+/// Fills in the fields that only a running member has.
 async fn running_state(store: &Store, state: &mut admin::MemberStateResponse) {
     let status = store.status();
     let role = match (status.role, status.is_learner) {
@@ -468,14 +470,14 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_change_that_was_begun_is_made_also_when_its_client_goes_away() {
+    async fn a_started_change_completes_even_if_its_client_disconnects() {
         let ((kept, is_kept), (made, is_made)) = (oneshot::channel::<()>(), oneshot::channel());
         let change = async move {
             is_kept.await.unwrap();
             made.send(()).unwrap();
             Ok(())
         };
-        let mut call = Box::pin(to_the_end(change));
+        let mut call = Box::pin(run_to_completion(change));
         assert!(futures::poll!(&mut call).is_pending());
         drop(call);
         kept.send(()).unwrap();

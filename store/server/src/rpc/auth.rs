@@ -13,13 +13,13 @@ use super::router::Remote;
 use crate::access;
 use crate::store::Store;
 
-/// How often a password is checked anew because users or roles changed meanwhile.
+/// Maximum number of password checks for one login. A check is repeated if users or roles change during it.
 const CHECKS_MAX: usize = 10;
 
-/// Longest part of a user name that is logged. With a wrong password, the name can be any text.
+/// Maximum number of characters of a user name that are logged. In a failed login, the name can be any text.
 const NAME_SHOWN_MAX: usize = 64;
 
-/// The service.
+/// The Auth service.
 pub struct Auth {
     store: Store,
 }
@@ -29,38 +29,38 @@ impl Auth {
         Auth { store }
     }
 
-    /// Replicates a change; its answer is a header. The member's log tells who made it.
+    /// Replicates a change, logs the user who made it, and returns the response header.
     async fn change(&self, change: Change) -> Result<Option<pb::ResponseHeader>, Error> {
         let (kind, subject) = (change.name(), change.subject().to_owned());
         let by = self.store.caller().await?.user;
         match self.store.propose(Command::Auth(change)).await? {
             apply::Response::Auth(header) => {
-                tracing::info!(change = kind, subject, by, "users and roles were changed");
+                tracing::info!(change = kind, subject, by, "users or roles changed");
                 Ok(Some(self.store.header(header.map_or(0, |header| header.revision))))
             }
-            other => unreachable!("a change of users and roles is answered with {other:?}"),
+            other => unreachable!("unexpected response to an auth change: {other:?}"),
         }
     }
 
-    /// The text to keep of a password. Only a root may make this member work for one.
+    /// Hashes a password for storage. Hashing is expensive, so it requires the root role.
     async fn hash(&self, password: String) -> Result<String, Error> {
-        self.look(|auth, caller| auth.permit_root(caller)).await?;
+        self.query(|auth, caller| auth.permit_root(caller)).await?;
         self.store.access().hasher().hash(password).await
     }
 
-    /// Looks at the users and roles as they are now.
-    async fn look<T>(&self, look: impl FnOnce(&State, &Caller) -> Result<T, Error>) -> Result<T, Error> {
+    /// Runs a query on the up-to-date users and roles.
+    async fn query<T>(&self, query: impl FnOnce(&State, &Caller) -> Result<T, Error>) -> Result<T, Error> {
         self.store.agreed().await?;
         let caller = self.store.caller().await?;
-        look(&self.store.auth(), &caller)
+        query(&self.store.auth(), &caller)
     }
 
     fn header(&self) -> Option<pb::ResponseHeader> {
         Some(self.store.header(0))
     }
 
-    /// Refuses who does not give the password of a user.
-    async fn prove(&self, auth: &State, name: &str, password: &str) -> Result<(), Error> {
+    /// Verifies a user's password.
+    async fn verify_password(&self, auth: &State, name: &str, password: &str) -> Result<(), Error> {
         if !auth.is_enabled() {
             return Err(Error::AuthNotEnabled);
         }
@@ -72,19 +72,20 @@ impl Auth {
         if is_right { Ok(()) } else { Err(Error::AuthFailed) }
     }
 
-    /// Lets a root in to have this member rebuilt, by the users that it knows.
+    /// Authenticates a root user against this member's local auth state, for the purpose of rebuilding the member.
     async fn repairer(&self, name: &str, password: &str) -> Result<pb::AuthenticateResponse, Error> {
         let auth = self.store.auth();
-        self.prove(&auth, name, password).await?;
+        self.verify_password(&auth, name, password).await?;
         if !auth.is_root(name) {
             return Err(Error::PermissionDenied);
         }
-        // It was rebuilt just now: the client is to log in as usual.
+        // If the member has just been rebuilt, the client must log in normally.
         let token = self.store.access().repair().let_in().ok_or(Error::AuthOldRevision)?;
         Ok(pb::AuthenticateResponse { header: self.header(), token })
     }
 
-    /// Checks a password and gives out a token; again when users or roles changed meanwhile, because the password may have, too.
+    /// Checks a password and issues a token. Repeats the check if users or roles changed during it, because the
+    /// password may have changed too.
     async fn token(&self, name: String, password: String) -> Result<pb::AuthenticateResponse, Error> {
         if self.store.access().repair().is_needed() {
             return self.repairer(&name, &password).await;
@@ -92,7 +93,7 @@ impl Auth {
         self.store.linearizable().await?;
         for _ in 0..CHECKS_MAX {
             let auth = self.store.auth();
-            self.prove(&auth, &name, &password).await?;
+            self.verify_password(&auth, &name, &password).await?;
             let caller = Caller { user: name.clone(), auth_revision: auth.revision() };
             let response = match self.store.access().sign(&caller) {
                 Some(token) => pb::AuthenticateResponse { header: self.header(), token: token? },
@@ -105,25 +106,25 @@ impl Auth {
         Err(Error::AuthOldRevision)
     }
 
-    /// A simple token, which every member learns with the command.
+    /// Issues a simple token, which is replicated to every member.
     async fn assigned(&self, name: &str) -> Result<pb::AuthenticateResponse, Error> {
         let request = pb::InternalAuthenticateRequest {
             name: name.to_owned(),
             password: String::new(),
             simple_token: access::draw(),
         };
-        // The caller need not be anybody yet.
+        // The caller is not authenticated yet.
         match self.store.propose_own(Command::Auth(Change::Authenticate(request))).await? {
             apply::Response::Authenticate(response) => {
                 let revision = response.header.as_ref().map_or(0, |header| header.revision);
                 Ok(pb::AuthenticateResponse { header: Some(self.store.header(revision)), ..response })
             }
-            other => unreachable!("an authentication is answered with {other:?}"),
+            other => unreachable!("unexpected response to an authentication: {other:?}"),
         }
     }
 }
 
-/// The service: those listed hand their request on as it is, and answer with a header.
+/// Implements the service. The listed methods replicate their request unchanged and respond with only a header.
 macro_rules! auth_service {
     ($($method:ident $change:ident($request:ident) -> $response:ident;)*) => {
         #[tonic::async_trait]
@@ -133,7 +134,7 @@ macro_rules! auth_service {
                 Ok(Response::new(pb::$response { header }))
             })*
 
-            /// Anybody may know, but whoever brings a token brings a good one.
+            /// Needs no authentication, but a token that is sent must be valid.
             async fn auth_status(
                 &self,
                 _: Request<pb::AuthStatusRequest>,
@@ -179,19 +180,19 @@ macro_rules! auth_service {
             ) -> Result<Response<pb::AuthUserChangePasswordResponse>, Status> {
                 let mut request = request.into_inner();
                 let password = std::mem::take(&mut request.password);
-                // As in etcd an empty one is none, with which nobody gets in.
+                // As in etcd, an empty password means no password, and no password login succeeds.
                 request.hashed_password = if password.is_empty() { String::new() } else { self.hash(password).await? };
                 let header = self.change(Change::AuthUserChangePassword(request)).await?;
                 Ok(Response::new(pb::AuthUserChangePasswordResponse { header }))
             }
 
-            /// Everybody may ask about themselves.
+            /// Every user may query their own account.
             async fn user_get(
                 &self,
                 request: Request<pb::AuthUserGetRequest>,
             ) -> Result<Response<pb::AuthUserGetResponse>, Status> {
                 let name = request.into_inner().name;
-                let roles = self.look(|auth, caller| {
+                let roles = self.query(|auth, caller| {
                     auth.permit_root(caller).or_else(|refused| if caller.user == name { Ok(()) } else { Err(refused) })?;
                     Ok(auth.roles_of(&name)?.map(str::to_owned).collect())
                 });
@@ -203,7 +204,7 @@ macro_rules! auth_service {
                 &self,
                 _: Request<pb::AuthUserListRequest>,
             ) -> Result<Response<pb::AuthUserListResponse>, Status> {
-                let users = self.look(|auth, caller| {
+                let users = self.query(|auth, caller| {
                     auth.permit_root(caller)?;
                     Ok(auth.users().map(str::to_owned).collect())
                 });
@@ -211,13 +212,13 @@ macro_rules! auth_service {
                 Ok(Response::new(pb::AuthUserListResponse { header: self.header(), users }))
             }
 
-            /// Everybody may ask about the roles that they have.
+            /// Every user may query their own roles.
             async fn role_get(
                 &self,
                 request: Request<pb::AuthRoleGetRequest>,
             ) -> Result<Response<pb::AuthRoleGetResponse>, Status> {
                 let role = request.into_inner().role;
-                let perm = self.look(|auth, caller| {
+                let perm = self.query(|auth, caller| {
                     let is_own = || auth.roles_of(&caller.user).is_ok_and(|mut roles| roles.any(|own| own == role));
                     auth.permit_root(caller).or_else(|refused| if is_own() { Ok(()) } else { Err(refused) })?;
                     auth.permissions_of(&role)
@@ -230,7 +231,7 @@ macro_rules! auth_service {
                 &self,
                 _: Request<pb::AuthRoleListRequest>,
             ) -> Result<Response<pb::AuthRoleListResponse>, Status> {
-                let roles = self.look(|auth, caller| {
+                let roles = self.query(|auth, caller| {
                     auth.permit_root(caller)?;
                     Ok(auth.roles().map(str::to_owned).collect())
                 });

@@ -12,7 +12,7 @@ use crate::backup::{ChangeStreams, States};
 use crate::clock::unix_millis;
 use crate::store::Store;
 
-/// The service.
+/// The Backup service.
 pub struct Backup {
     store: Store,
     states: States,

@@ -1,10 +1,10 @@
-//! Keeps the beginning of a request. If the request takes long, its key and size are logged, but no values.
+//! Keeps the first bytes of a request for the slow-request log, which shows its key and size but no values.
 
 use std::fmt::Write;
 
 use prost::encoding::decode_varint;
 
-/// Enough for most keys; longer ones are cut off in the log.
+/// Enough for most keys; longer ones are truncated in the log.
 const BYTES_MAX: usize = 256;
 
 pub struct Begin {
@@ -55,7 +55,7 @@ fn keys<'a>(path: &str, message: &'a [u8]) -> Option<(&'a [u8], &'a [u8])> {
     }
 }
 
-/// The first field with this number that contains bytes, or its beginning if no more was kept.
+/// The first length-delimited field with this number, possibly truncated.
 fn field(mut message: &[u8], number: u64) -> Option<&[u8]> {
     const VARINT: u64 = 0;
     const BYTES: u64 = 2;
@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_is_told_by_its_key_and_size_and_not_by_its_value() {
+    fn a_request_is_logged_with_its_key_and_size_but_not_its_value() {
         let put = pb::PutRequest { key: "a\n".into(), value: vec![b'v'; 5_000].into(), ..Default::default() };
         let range = pb::RangeRequest { key: "a".into(), range_end: "b".into(), limit: 5, ..Default::default() };
         assert_eq!(shown("/etcdserverpb.KV/Put", &put), r#"key:"a\n" size:5007"#);
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn what_arrived_in_part_or_is_no_message_is_told_by_its_size() {
+    fn a_partial_or_invalid_request_is_logged_with_its_size() {
         let long = pb::PutRequest { key: Bytes::from(vec![b'k'; 500]), ..Default::default() };
         let text = shown("/etcdserverpb.KV/Put", &long);
         assert!(text.starts_with("key:\"kkk") && text.ends_with("size:503"), "{text}");

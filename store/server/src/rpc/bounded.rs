@@ -1,4 +1,4 @@
-//! Services whose requests may be as large as the limits in force say: the operator changes these while the member runs.
+//! Applies the current request size limit to a generated service. The operator can change the limit at runtime.
 
 use std::convert::Infallible;
 use std::task::{Context, Poll};
@@ -12,15 +12,15 @@ use super::inbound::Inbound;
 use super::router::Answer;
 use crate::store::Store;
 
-/// What a message may have beyond the largest request, as etcd: names, ids and framing around it.
+/// How far a message may exceed the request size limit, as in etcd: an allowance for names, IDs and framing.
 const MESSAGE_OVERHEAD_BYTES: usize = 512 * 1024;
 
-/// The largest message that is taken now.
+/// The current limit on the size of a message.
 pub fn message_bytes_max(store: &Store) -> usize {
     store.limits().request_bytes_max.saturating_add(MESSAGE_OVERHEAD_BYTES)
 }
 
-/// A generated service, and how it is told the size of the largest message; see the module.
+/// A generated service, with the function that sets its message size limit for each call.
 #[derive(Clone)]
 pub struct Bounded<S> {
     service: S,
@@ -53,7 +53,7 @@ where
 
     fn call(&mut self, request: Request<Inbound>) -> Answer {
         let max = message_bytes_max(&self.store);
-        // Services of tonic are references with a few settings.
+        // A tonic service is cheap to clone: a reference and a few settings.
         (self.bound)(self.service.clone(), max).call(request)
     }
 }

@@ -1,4 +1,4 @@
-//! Cluster: the members and their changes. Headers of this service have revision 0.
+//! The Cluster service: lists and changes the members. Its response headers have revision 0.
 
 use quorate_api::Error;
 use quorate_api::etcdserverpb::{self as pb, cluster_server};
@@ -9,7 +9,6 @@ use crate::clock::unix_seconds;
 use crate::config::url;
 use crate::store::Store;
 
-/// The service.
 pub struct Cluster {
     store: Store,
 }
@@ -24,7 +23,7 @@ impl Cluster {
     }
 }
 
-/// Peer URLs as they are kept: sorted, each once.
+/// Validates peer URLs, and returns them as they are stored: sorted and deduplicated.
 fn peer_urls(given: &[String]) -> Result<Vec<String>, Error> {
     if given.is_empty() {
         return Err(Error::MemberBadURLs);

@@ -1,7 +1,7 @@
-//! Serves the frequent calls of KV without the streams that tonic uses for the one request and the one answer. A request is decoded in
-//! place. An answer is encoded into one buffer of its length, on another thread if it is long; keys are sent as they are stored (`rpc/list`).
-//! The messages of RangeStream are encoded here too, because tonic would keep an uncharged buffer for each stream.
-//! Other compressed requests and all other calls go to the generated service.
+//! Serves the frequent KV calls without the streams that tonic uses for a single request and response. A request is
+//! decoded in place. A response is encoded into one buffer of its exact length, on another thread if it is long; keys
+//! are sent as they are stored (`rpc/list`). RangeStream messages are also encoded here, because tonic would keep an
+//! uncharged buffer for each stream. Other compressed requests and all other calls go to the generated service.
 
 use std::convert::Infallible;
 use std::future::poll_fn;
@@ -34,13 +34,13 @@ use super::{GZIP, held, list, list_tail};
 use crate::memory::{Budget, Part};
 use crate::store::Store;
 
-/// Each message begins with a flag and its length.
+/// Each message starts with a flag and its length.
 pub(super) const PREFIX_BYTES: usize = 5;
 
-/// Answers with more bytes are encoded on a thread for blocking work. That takes more than a tenth of a millisecond, during which the
-/// connection's thread could serve nobody else.
+/// Larger responses are encoded on a blocking thread. Encoding them takes more than 0.1 ms, during which the
+/// connection's thread could serve no other request.
 const ENCODED_HERE_BYTES_MAX: usize = 256 << 10;
-/// The same for answers with more keys, however short they are, because computing their length takes as long.
+/// The same for responses with more keys, however short, because computing their length takes as long.
 const ENCODED_HERE_KEYS_MAX: usize = 2_048;
 
 /// The service for all calls of KV.
@@ -159,7 +159,7 @@ async fn range_stream(parts: &Parts, body: &mut Inbound) -> Result<Response<Body
     Ok(response)
 }
 
-/// The number of keys in an answer, which shows how long it takes to encode.
+/// The number of keys in a response, as an estimate of its encoding time.
 trait Keys {
     fn keys(&self) -> usize;
 }
@@ -238,7 +238,7 @@ impl Received {
     }
 
     /// Whether it is one complete message. The errors have tonic's texts.
-    fn is_whole(&self, bytes_max: usize) -> Result<bool, Status> {
+    fn is_complete(&self, bytes_max: usize) -> Result<bool, Status> {
         let Some([flag, length @ ..]) = self.bytes().first_chunk::<PREFIX_BYTES>() else { return Ok(false) };
         match flag {
             0 => {}
@@ -270,14 +270,14 @@ impl Received {
 /// Reads the one message of a request.
 async fn read<Q: Message + Default>(body: &mut Inbound, bytes_max: usize) -> Result<Q, Status> {
     let mut received = Received::default();
-    // This also waits for the end of the stream, because the request has to be over before it is answered.
-    while !received.is_whole(bytes_max)? || !body.is_end_stream() {
+    // Also wait for the end of the stream, because the request must be finished before the response is sent.
+    while !received.is_complete(bytes_max)? || !body.is_end_stream() {
         let Some(frame) = poll_fn(|context| Pin::new(&mut *body).poll_frame(context)).await else { break };
         if let Ok(piece) = frame?.into_data() {
             received.add(piece);
         }
     }
-    if !received.is_whole(bytes_max)? {
+    if !received.is_complete(bytes_max)? {
         let is_missing = received.bytes().is_empty();
         let text = if is_missing { "Missing request message." } else { "Unexpected EOF decoding stream." };
         return Err(Status::internal(text));
@@ -287,7 +287,7 @@ async fn read<Q: Message + Default>(body: &mut Inbound, bytes_max: usize) -> Res
     Q::decode(message).map_err(|error| Status::internal(error.to_string()))
 }
 
-/// What precedes a message of this length.
+/// The gRPC prefix of a message of this length.
 pub(super) fn prefix(bytes: usize) -> Result<[u8; PREFIX_BYTES], Status> {
     let length = u32::try_from(bytes).map_err(|_| {
         Status::resource_exhausted(format!("Cannot return body with more than 4GB of data but got {bytes} bytes"))
@@ -304,7 +304,7 @@ pub(super) fn success() -> HeaderMap {
 /// The trailers of a call that has failed after its headers were sent.
 pub(super) fn failure(status: &Status) -> HeaderMap {
     let mut trailers = HeaderMap::new();
-    status.add_header(&mut trailers).expect("its text is percent-encoded");
+    status.add_header(&mut trailers).expect("the status message is percent-encoded");
     trailers
 }
 
@@ -332,7 +332,7 @@ fn encode<A: Message>(answer: tonic::Response<A>) -> Result<Response<Body>, Stat
     Ok(response)
 }
 
-/// The body of an answer that is already complete.
+/// The body of a fully encoded response.
 enum Whole {
     Message(Bytes),
     Trailers,
@@ -384,7 +384,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn long_answers_are_encoded_elsewhere_and_framed_as_short_ones() {
+    async fn long_responses_are_encoded_on_another_thread_and_framed_like_short_ones() {
         let answer = |keys: usize, value: usize| {
             let pair = KeyValue { key: "k".into(), value: vec![7; value].into(), ..Default::default() };
             RangeResponse { kvs: vec![pair; keys], ..Default::default() }
@@ -405,7 +405,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_answer_is_counted_without_a_gap_from_its_reading_until_it_is_sent() {
+    async fn a_response_is_charged_without_a_gap_from_read_until_sent() {
         const BYTES: usize = 1 << 20;
         let budget = Budget::new(64 << 20);
         let charged = || budget.charged(Part::Answers);
@@ -419,7 +419,7 @@ mod tests {
         let answer = held::answer(&budget, Read::new(answer, charge));
         assert_eq!(charged(), 2 * bytes, "it is about to be encoded");
         let response = encode(answer).unwrap();
-        assert_eq!(charged(), PREFIX_BYTES + bytes, "what it was made of is gone");
+        assert_eq!(charged(), PREFIX_BYTES + bytes, "the unencoded response is dropped");
         let answered = Box::pin(async move { Ok::<_, Infallible>(response) });
         let mut body = Call::accepted(answered, None, Some(Held::new(&budget))).await.into_body();
         assert_eq!(charged(), PREFIX_BYTES + bytes, "the connection has not taken it yet");
@@ -430,7 +430,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_request_is_read_however_it_is_cut_and_one_that_is_not_whole_is_refused() {
+    async fn a_request_is_read_in_any_chunking_and_an_incomplete_one_is_rejected() {
         let request = RangeRequest { key: "some key".into(), limit: 7, ..Default::default() };
         let bytes = framed(&request);
         for piece in 1..=bytes.len() {

@@ -1,4 +1,4 @@
-//! Downgrades: whether one is possible, the way back to the version before this one, and giving that up.
+//! The Downgrade RPC: validates, enables or cancels a downgrade to the previous version.
 
 use quorate_api::Error;
 use quorate_api::etcdserverpb::{self as pb, downgrade_request::DowngradeAction};
@@ -15,19 +15,19 @@ const UNKNOWN_ACTION: &str = "etcdserver: unknown method";
 /// Returns the cluster version at the time of the request, without its patch, as etcd does.
 ///
 /// # Errors
-/// etcd's, in its order; then what keeps this cluster from going back, by name.
+/// etcd's errors, in etcd's order, and then an error that names what prevents this cluster from downgrading.
 pub(super) async fn answer(store: &Store, request: pb::DowngradeRequest) -> Result<String, Error> {
-    let before = carry_out(store, request).await?;
+    let before = execute(store, request).await?;
     Ok(version::minor(&before).to_owned())
 }
 
-async fn carry_out(store: &Store, request: pb::DowngradeRequest) -> Result<String, Error> {
+async fn execute(store: &Store, request: pb::DowngradeRequest) -> Result<String, Error> {
     match DowngradeAction::try_from(request.action) {
         Ok(DowngradeAction::Validate) => Ok(validate(store, &request.version).await?.before),
         Ok(DowngradeAction::Enable) => {
             let Step { before, target } = validate(store, &request.version).await?;
             store.propose(Request::Downgrade { target: target.clone() }).await?;
-            tracing::info!(target_version = target, "a downgrade is enabled");
+            tracing::info!(target_version = target, "enabled downgrade");
             Ok(before)
         }
         Ok(DowngradeAction::Cancel) => {
@@ -44,7 +44,7 @@ async fn carry_out(store: &Store, request: pb::DowngradeRequest) -> Result<Strin
     }
 }
 
-/// Cluster versions.
+/// The cluster versions before and after a downgrade.
 struct Step {
     before: String,
     target: String,
@@ -71,7 +71,8 @@ async fn validate(store: &Store, version: &str) -> Result<Step, Error> {
     }
 }
 
-/// Major and minor of a version that etcd takes: three numbers or two, with whatever else semantic versions have.
+/// Parses the major and minor number of a version that etcd accepts: two or three numbers, with optional semver
+/// suffixes.
 fn parse(version: &str) -> Option<(i64, i64)> {
     parse_three(version).or_else(|| parse_three(&format!("{version}.0")))
 }
@@ -93,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn versions_are_taken_as_etcd_takes_them() {
+    fn versions_are_parsed_as_by_etcd() {
         for version in ["3.6", "3.6.0", "3.6.12", "03.6.1", "3.6.0-rc.1", "3.6.0+build.7", "3.6.0-a+b"] {
             assert_eq!(parse(version), Some((3, 6)), "{version}");
         }

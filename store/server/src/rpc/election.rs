@@ -1,4 +1,5 @@
-//! The Election service, as etcd's: the oldest key under an election's name leads, and its value is what the leader proclaims.
+//! etcd's Election service. The oldest key under an election's name is the leader, and its value is what the leader
+//! proclaims.
 
 use std::pin::Pin;
 
@@ -13,7 +14,6 @@ use tonic::{Request, Response, Status};
 use super::queues::{Events, Queues, told};
 use crate::access::Credentials;
 
-/// The service.
 pub struct Election {
     queues: Queues,
 }
@@ -24,8 +24,8 @@ impl Election {
     }
 }
 
-/// A leader that a client asks to act for.
-fn named(leader: Option<election::LeaderKey>) -> Result<election::LeaderKey, Status> {
+/// The leader key of a request, which is required.
+fn require_leader_key(leader: Option<election::LeaderKey>) -> Result<election::LeaderKey, Status> {
     leader.ok_or_else(|| Error::LeaderKeyMissing.into())
 }
 
@@ -37,14 +37,14 @@ impl election_server::Election for Election {
     ) -> Result<Response<election::CampaignResponse>, Status> {
         let election::CampaignRequest { name, lease, value } = request.into_inner();
         let lease = self.queues.session(lease).await.map_err(told)?;
-        let mut place = self.queues.enter(&name, lease, Some(value)).await.map_err(told)?;
-        if self.queues.turn(&name, &mut place).await? && self.queues.confirm(&place).await.map_err(told)?.is_none() {
-            // The lease ended while its owner waited: somebody else leads, or will.
-            place.keep();
+        let mut entry = self.queues.enter(&name, lease, Some(value)).await.map_err(told)?;
+        if self.queues.turn(&name, &mut entry).await? && self.queues.confirm(&entry).await.map_err(told)?.is_none() {
+            // The lease expired during the wait, so another candidate leads or will lead.
+            entry.keep();
             return Err(Error::ElectionNotLeader.into());
         }
-        let (header, rev) = (place.header, place.revision);
-        let leader = election::LeaderKey { name, key: place.keep(), rev, lease };
+        let (header, rev) = (entry.header, entry.revision);
+        let leader = election::LeaderKey { name, key: entry.keep(), rev, lease };
         Ok(Response::new(election::CampaignResponse { header, leader: Some(leader) }))
     }
 
@@ -53,7 +53,7 @@ impl election_server::Election for Election {
         request: Request<election::ProclaimRequest>,
     ) -> Result<Response<election::ProclaimResponse>, Status> {
         let election::ProclaimRequest { leader, value } = request.into_inner();
-        let election::LeaderKey { name: _, key, rev, lease } = named(leader)?;
+        let election::LeaderKey { name: _, key, rev, lease } = require_leader_key(leader)?;
         let lease = self.queues.session(lease).await.map_err(told)?;
         match self.queues.proclaim(&key, rev, lease, value).await.map_err(told)? {
             None => Err(Error::ElectionNotLeader.into()),
@@ -90,10 +90,10 @@ impl election_server::Election for Election {
         let observer = Observer { queues, name, metadata, credentials, user: None, leader: None };
         let leaders = futures::stream::unfold(Some(observer), |observer| async {
             let mut observer = observer?;
-            // The call has answered by now.
+            // The handler has returned by now, so its credentials must be put in scope again.
             let next = observer.credentials.clone().scope(observer.next()).await;
-            let goes_on = next.is_ok();
-            Some((next, goes_on.then_some(observer)))
+            let continues = next.is_ok();
+            Some((next, continues.then_some(observer)))
         });
         Ok(Response::new(Box::pin(leaders)))
     }
@@ -102,21 +102,22 @@ impl election_server::Election for Election {
         &self,
         request: Request<election::ResignRequest>,
     ) -> Result<Response<election::ResignResponse>, Status> {
-        let election::LeaderKey { key, rev, .. } = named(request.into_inner().leader)?;
+        let election::LeaderKey { key, rev, .. } = require_leader_key(request.into_inner().leader)?;
         let header = self.queues.leave(&key, rev).await.map_err(told)?;
         Ok(Response::new(election::ResignResponse { header }))
     }
 }
 
-/// Tells of each leader and of what it proclaims. One that leads for a moment only may be left out, the last one never is.
+/// Streams each leader and its proclamations. A very short-lived leader may be skipped, but the latest one never is.
 struct Observer {
     queues: Queues,
     name: bytes::Bytes,
     metadata: MetadataMap,
     credentials: Credentials,
-    /// Who observes; `None` before the first leader is looked for. The next one may come when their token has run out.
+    /// The observing user; `None` before the first lookup. It is kept because the token may expire before the next
+    /// leader is elected.
     user: Option<String>,
-    /// What happens to the key of the leader that was told of last.
+    /// Events on the key of the last reported leader.
     leader: Option<Events>,
 }
 
@@ -128,14 +129,14 @@ impl Observer {
                 Some((header, event)) if event.r#type() == EventType::Put => {
                     return Ok(election::LeaderResponse { header, kv: event.kv });
                 }
-                // It leads no more, or it is not known whether it does.
+                // The key no longer leads, or its state is unknown.
                 _ => self.leader = None,
             }
         }
     }
 
-    /// The leader; waits until there is one. Without permission to read its key, the client gets an error; etcd ends the stream without
-    /// one.
+    /// Returns the leader, waiting until there is one. A client without permission to read its key gets an error; etcd
+    /// ends the stream without one.
     async fn elected(&mut self) -> Result<election::LeaderResponse, Status> {
         let user = match self.user.take() {
             Some(user) => user,

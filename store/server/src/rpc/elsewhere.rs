@@ -1,17 +1,18 @@
-//! Refuses calls that other members can serve, in words after which clients ask those.
+//! Rejects calls that other members can serve, with errors that make clients fail over to those members.
 //!
-//! etcd's client for Go repeats a read at the next endpoint after every text with the code Unavailable that is not one of etcd's, and a write only
-//! after that of [`Error::NoConnection`], because anything else may have happened after the write. It never repeats a RangeStream. API servers of
-//! Kubernetes make their lists of such streams. After Unimplemented they use Range instead, and try streams again ten minutes later.
+//! etcd's Go client retries a read at the next endpoint after any Unavailable error whose text is not one of etcd's. It
+//! retries a write only after the text of [`Error::NoConnection`], because any other error may have occurred after the
+//! write was applied. It never retries a RangeStream. Kubernetes API servers use such streams for lists. After
+//! Unimplemented they fall back to Range, and try streams again ten minutes later.
 
 use quorate_api::Error;
 use tonic::Status;
 
-/// What a member is that cannot tell what the others have written.
-pub(super) const BEHIND: &str = "etcdserver: this member is cut off from what the others write; use another endpoint";
-/// What a member is whose own data are wrong, while others have the right ones.
-pub(super) const WRONG: &str =
-    "etcdserver: this member's data are wrong, so it serves none of them; use another endpoint";
+/// The error of a member that cannot learn the cluster's latest writes.
+pub(super) const BEHIND: &str =
+    "etcdserver: this member is cut off from the cluster's latest writes; use another endpoint";
+/// The error of a member whose data is corrupt while other members have a good copy.
+pub(super) const WRONG: &str = "etcdserver: this member's data is corrupt and is not served; use another endpoint";
 
 pub(super) const RANGE_STREAM: &str = "/etcdserverpb.KV/RangeStream";
 const WRITES: [&str; 6] = [
@@ -23,7 +24,7 @@ const WRITES: [&str; 6] = [
     "/etcdserverpb.Lease/LeaseRevoke",
 ];
 
-/// Refuses a call of which nothing has happened yet. `reason` is for people.
+/// Rejects a call that has had no effect yet. `reason` is the human-readable cause.
 pub(super) fn refuse(path: &str, reason: &str) -> Status {
     match path {
         RANGE_STREAM => Status::unimplemented(format!("{reason}, or Range")),
@@ -39,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_call_is_refused_in_the_words_after_which_clients_ask_another_member() {
+    fn each_call_is_rejected_with_an_error_that_makes_clients_fail_over() {
         const ASK_ANOTHER: &str = "there is no connection available";
         for (path, code, text) in [
             ("/etcdserverpb.KV/Range", Code::Unavailable, WRONG),
@@ -52,7 +53,7 @@ mod tests {
             assert_eq!(refused.code(), code, "{path}");
             assert!(refused.message().ends_with(text), "{path}: {refused}");
         }
-        // After a text of etcd's its client goes by the code that etcd has for it.
+        // For one of etcd's own texts, the Go client would use the code that etcd assigns to that text.
         for reason in [BEHIND, WRONG] {
             assert_eq!(Error::from_message(reason), Error::Unmapped(reason.to_owned()));
         }

@@ -1,7 +1,8 @@
-//! What a call needs of its caller whatever it asks for: who looks after a member or the cluster is a root. Calls for keys, leases and users are
-//! judged by what they ask for, where it is known.
+//! Authorization that depends only on the method: member and cluster maintenance requires the root role. Calls on keys,
+//! leases and users are authorized by their services, based on the request's content.
 //!
-//! Stands in front of the services, so that none can forget it, and a call that is not named here needs a root.
+//! The check runs in front of the services, so that none can omit it. A method that is not listed here requires the
+//! root role.
 
 use std::convert::Infallible;
 
@@ -13,8 +14,8 @@ use super::router::Answer;
 use crate::access::Credentials;
 use crate::store::Store;
 
-/// Whose services ask by themselves, for each request; and who is asked for health, which is anybody's.
-const JUDGED_BY_REQUEST: [&str; 8] = [
+/// Methods whose services authorize each request themselves, and the health service, which is open to all.
+const AUTHORIZED_BY_SERVICE: [&str; 8] = [
     "/etcdserverpb.KV/",
     "/etcdserverpb.Watch/",
     "/etcdserverpb.Lease/",
@@ -24,34 +25,34 @@ const JUDGED_BY_REQUEST: [&str; 8] = [
     "/v3electionpb.Election/",
     "/grpc.health.v1.Health/",
 ];
-/// Has this member's data replaced.
+/// The service that replaces this member's data.
 const REPAIRS: &str = "/quorate.v1.Recovery/";
 const FOR_USERS: [&str; 2] = ["/etcdserverpb.Cluster/MemberList", "/etcdserverpb.Maintenance/Status"];
-/// They concern all members, and are not looked at again when they are applied.
-const OF_THE_CLUSTER: [&str; 3] =
+/// Methods that affect all members and are not authorized again when they are applied.
+const CLUSTER_WIDE: [&str; 3] =
     ["/etcdserverpb.Cluster/", "/etcdserverpb.Maintenance/MoveLeader", "/etcdserverpb.Maintenance/Downgrade"];
 
-/// What the caller has to be.
+/// The authorization that a method requires.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Need {
     Nothing,
     User,
-    /// By the users and roles that this member knows: it may be cut off, and has to be looked after all the same.
+    /// The root role, by this member's local auth state: a member that is cut off must still be maintainable.
     Root,
-    /// The same, or who was let in for it alone.
+    /// Like `Root`, or a token that was issued only for the repair.
     Repairer,
-    /// By the users and roles as they are now.
+    /// The root role, by the cluster's current auth state.
     CurrentRoot,
 }
 
 impl Need {
     pub fn of(path: &str) -> Need {
         let is_among = |calls: &[&str]| calls.iter().any(|call| path.starts_with(call));
-        if is_among(&JUDGED_BY_REQUEST) {
+        if is_among(&AUTHORIZED_BY_SERVICE) {
             Need::Nothing
         } else if is_among(&FOR_USERS) {
             Need::User
-        } else if is_among(&OF_THE_CLUSTER) {
+        } else if is_among(&CLUSTER_WIDE) {
             Need::CurrentRoot
         } else if path.starts_with(REPAIRS) {
             Need::Repairer
@@ -60,14 +61,14 @@ impl Need {
         }
     }
 
-    async fn ask(self, store: &Store) -> Result<(), Error> {
+    async fn check(self, store: &Store) -> Result<(), Error> {
         match self {
             Need::Nothing => Ok(()),
             Need::User => store.require_user().await,
             Need::Repairer if store.access().repair().knows(&Credentials::current()) => Ok(()),
             Need::Root | Need::Repairer => store.require_root().await,
             Need::CurrentRoot => {
-                // One that lags behind may not know yet that there are users.
+                // A lagging member may not know yet that authentication is enabled.
                 if store.auth().is_enabled() || !store.has_heard() || store.known_lag() > 0 {
                     store.linearizable().await?;
                 }
@@ -77,14 +78,14 @@ impl Need {
     }
 }
 
-/// Lets a call begin when its caller may make it.
+/// Runs a call only after its caller is authorized.
 pub(super) fn guarded(store: &Store, need: Need, answer: Answer) -> Answer {
     if need == Need::Nothing {
         return answer;
     }
     let store = store.clone();
     Box::pin(async move {
-        match need.ask(&store).await {
+        match need.check(&store).await {
             Ok(()) => answer.await,
             Err(error) => refuse(error),
         }
@@ -100,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_call_needs_a_root_unless_it_is_known_to_need_less() {
+    fn a_call_requires_root_unless_it_is_listed() {
         for (path, expected) in [
             ("/etcdserverpb.Cluster/MemberAdd", Need::CurrentRoot),
             ("/etcdserverpb.Cluster/MemberRemove", Need::CurrentRoot),

@@ -10,7 +10,7 @@ use tonic::Status;
 
 use super::direct::{PREFIX_BYTES, prefix};
 
-/// A request as far as it has arrived.
+/// The received part of a compressed request.
 pub(super) struct Compressed {
     received: BytesMut,
     bytes_max: usize,
@@ -22,7 +22,7 @@ pub(super) enum Step {
     Receive,
     /// The message is not compressed, or is invalid in a way that the service reports.
     Pass,
-    /// With the declared length.
+    /// The message is complete, and declares this decompressed length.
     Decompress(usize),
 }
 

@@ -1,4 +1,4 @@
-//! `grpc.health.v1.Health`: serving from the moment the listeners open until the server stops.
+//! `grpc.health.v1.Health`: reports SERVING from the moment the listeners open until the server stops.
 
 use std::pin::Pin;
 
@@ -10,14 +10,14 @@ use quorate_api::health::{
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 
-/// Knows the one service `""`, the whole server, as etcd's does.
+/// As in etcd, the only known service is `""`, the whole server.
 #[derive(Clone)]
 pub struct Health {
     stopping: CancellationToken,
 }
 
 impl Health {
-    /// Not serving any more once `stopping` is cancelled.
+    /// Reports NOT_SERVING once `stopping` is cancelled.
     pub fn new(stopping: CancellationToken) -> Health {
         Health { stopping }
     }
@@ -44,7 +44,7 @@ impl health_server::Health for Health {
 
     type WatchStream = Pin<Box<dyn Stream<Item = Result<HealthCheckResponse, Status>> + Send>>;
 
-    /// Sends the status now and when it changes, then ends with the server.
+    /// Sends the current status, and a last one when the server stops.
     async fn watch(&self, request: Request<HealthCheckRequest>) -> Result<Response<Self::WatchStream>, Status> {
         let health = self.clone();
         let service = request.into_inner().service;

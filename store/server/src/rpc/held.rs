@@ -1,4 +1,5 @@
-//! What a call holds in memory, charged to the budget: its request until it has ended, its answer while it is built, encoded and sent.
+//! Charges a call's memory to the budget: the request until the call ends, and the response while it is built, encoded
+//! and sent.
 
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
@@ -11,12 +12,13 @@ use crate::memory::{Account, Budget, Charge, HELD_TIMES, Part, Reservation, Tall
 
 /// The memory of a call apart from its messages: its task, its HTTP/2 stream and its headers.
 const CALL_BYTES: usize = 4 << 10;
-/// Smaller answers are counted when they are encoded, and are built a moment before.
+/// Smaller responses are charged only once they are encoded, which happens right after they are built.
 const BUILT_BYTES_MIN: usize = 64 << 10;
-/// Longer answers are never compressed. That would take 10 ms or more, during which the connection's thread could serve nobody else.
+/// Longer responses are never compressed. That would take 10 ms or more, during which the connection's thread could
+/// serve no other request.
 pub(super) const COMPRESSED_BYTES_MAX: usize = 256 << 10;
 
-/// What the answers of the method with this path count as.
+/// The budget part that this method's responses are charged to.
 pub(crate) fn part_of(path: &str) -> Part {
     match path {
         "/etcdserverpb.Watch/Watch" | "/v3electionpb.Election/Observe" => Part::Watches,
@@ -32,7 +34,7 @@ pub(crate) fn keeps_reservation(path: &str) -> bool {
 /// The charges of one call.
 pub struct Held {
     account: Arc<Account>,
-    /// What its answers count as.
+    /// The budget part of the call's responses.
     part: Part,
     /// `None` for a stream of requests, which are not held.
     received: Option<Arc<Received>>,
@@ -61,14 +63,14 @@ impl Received {
         *self.reservation.lock().unwrap_or_else(PoisonError::into_inner) = reservation;
     }
 
-    /// The beginning of the first request; `None` if nothing has arrived.
+    /// The first bytes of the first request; `None` if nothing has arrived.
     pub fn begin(&self) -> Option<&Begin> {
         self.begin.get()
     }
 }
 
-/// An answer, with the charge of what was read for it. The charge counts until the answer itself is counted. Otherwise many reads that end at
-/// the same time would all be admitted.
+/// A response, with the charge for the data read for it. The charge lasts until the response itself is charged.
+/// Otherwise many reads that finish at the same time would all be admitted.
 pub struct Read<T> {
     pub answer: T,
     charge: Option<Charge>,
@@ -88,13 +90,13 @@ impl<T> Read<T> {
     }
 }
 
-/// The charge of a built answer and of its encoding, until the encoding is handed to the connection. It travels among the answer's
-/// extensions.
+/// The charge for a built response and its encoding, until the encoding is passed to the connection. It is carried in
+/// the response's extensions.
 #[derive(Clone)]
 pub struct Built(Arc<Charge>);
 
 impl Built {
-    /// Counts only the encoding from now on, because the answer itself was dropped.
+    /// Reduces the charge to the encoded size, because the response itself has been dropped.
     pub fn encoded(&self, bytes: usize) {
         self.0.set(bytes);
     }
@@ -120,28 +122,28 @@ impl Held {
         Held { _stream: stream, ..self }
     }
 
-    /// The request has been processed.
+    /// Releases the request's reservation, because the request has been processed.
     pub(super) fn responds(&self) {
         self.received.as_ref().inspect(|received| received.set_reservation(None));
     }
 
-    /// The same for a call of the method with this path.
+    /// Charges the responses to the budget part of the method with this path.
     pub fn of_method(self, path: &str) -> Held {
         Held { part: part_of(path), ..self }
     }
 
-    /// Counts what arrives of the request.
+    /// The handle that charges the request's bytes as they arrive.
     pub fn received(&self) -> Option<Arc<Received>> {
         self.received.clone()
     }
 
-    /// A part of the answer, handed to the connection.
+    /// Charges a chunk of the response that is passed to the connection.
     pub fn sends(&self, bytes: Bytes) -> Sent {
         Sent::charged_to(&self.account, self.part, bytes)
     }
 }
 
-/// Bytes that the connection holds until it has written them, however little its client reads.
+/// Bytes that the connection holds until it has written them, however slowly its client reads.
 pub struct Sent {
     bytes: Bytes,
     _charge: Option<Charge>,
@@ -149,7 +151,7 @@ pub struct Sent {
 }
 
 impl Sent {
-    /// Counted until they are written.
+    /// Charges the bytes until they are written.
     pub fn charged(budget: &Arc<Budget>, bytes: Bytes) -> Sent {
         Sent::charged_to(budget.account(), Part::Answers, bytes)
     }
@@ -185,7 +187,7 @@ impl Buf for Sent {
     }
 }
 
-/// An answer of a size that its request did not say.
+/// Builds and charges a response whose size cannot be predicted from its request.
 pub fn answer<T: Message>(budget: &Arc<Budget>, Read { answer, charge }: Read<T>) -> Response<T> {
     let bytes = answer.encoded_len();
     let mut response = Response::new(answer);

@@ -14,15 +14,16 @@ use super::observe::{Messages, Observation, Requests};
 use crate::memory::Upload;
 use crate::metrics::{Kind, Method};
 
-/// The body of a request; the messages of a stream are counted as they arrive. A connection's fails only because its client ended the call
-/// or the connection, whatever hyper calls it; tonic takes that for the end of the requests.
+/// The body of a request. The messages of a stream are counted as they arrive. A connection's body fails only if the
+/// client cancels the call or disconnects, so every hyper error becomes Cancelled, which tonic treats as the end of the
+/// requests.
 pub struct Inbound {
     body: Requests,
     counting: Option<Arc<Method>>,
     messages: Messages,
     upload: Upload,
     keeps_reservation: bool,
-    /// Of a call with one request, which is held until the call has ended.
+    /// The charge of a single request, which is held until the call ends.
     received: Option<Arc<Received>>,
     is_compressed: bool,
     /// The compressed request of a unary call, until it is passed on.
@@ -45,13 +46,13 @@ impl Inbound {
         }
     }
 
-    /// Notes that the messages are compressed with gzip, and may have this many bytes when they are decompressed.
+    /// Marks the messages as gzip-compressed, with this limit on their decompressed size.
     pub fn compressed(self, unpacked_bytes_max: usize) -> Inbound {
         let gzip = self.received.as_ref().map(|_| Box::new(Compressed::new(unpacked_bytes_max)));
         Inbound { gzip, ..self.encoded() }
     }
 
-    /// Notes that the messages have an encoding, which the service handles or rejects.
+    /// Marks the messages as encoded; the service handles or rejects the encoding.
     pub(super) fn encoded(self) -> Inbound {
         Inbound { is_compressed: true, ..self }
     }

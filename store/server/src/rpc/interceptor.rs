@@ -1,4 +1,5 @@
-//! What a call's metadata and this member's state forbid before any service is asked: etcd's interceptors.
+//! The equivalent of etcd's interceptors: rejects a call, based on its metadata and this member's state, before it
+//! reaches a service.
 
 use http::request::Parts;
 use quorate_api::Error;
@@ -17,7 +18,7 @@ const LEARNER_SERVES: [&str; 5] = [
     "/quorate.v1.Backup/ReadChanges",
 ];
 
-/// Services whose answers are made of the data.
+/// Services whose responses contain stored data.
 const SERVES_DATA: [&str; 5] =
     ["/etcdserverpb.KV/", "/etcdserverpb.Watch/", "/etcdserverpb.Lease/", "/v3lockpb.Lock/", "/v3electionpb.Election/"];
 
@@ -48,12 +49,13 @@ pub fn gate(store: Store) -> Gate {
     })
 }
 
-/// A member whose data were found to differ, or to be damaged, serves none of them; its state can be asked for, and it can be rebuilt.
+/// Whether a method serves stored data. A member with divergent or corrupt data rejects these, but can still report its
+/// state and be rebuilt.
 fn serves_data(path: &str) -> bool {
     SERVES_DATA.iter().any(|service| path.starts_with(service))
 }
 
-/// `count` is told the version of a client that may ask this member, wherever etcd counts it.
+/// Calls `count` with the client's API version, in the same cases in which etcd counts the request.
 fn admit(call: &Parts, named: Named, status: &Status, count: impl FnOnce(Option<&str>)) -> Result<(), Error> {
     if status.is_learner && !LEARNER_SERVES.contains(&call.uri.path()) {
         return Err(Error::NotSupportedForLearner);
@@ -66,7 +68,8 @@ fn admit(call: &Parts, named: Named, status: &Status, count: impl FnOnce(Option<
         return Err(Error::NoLeader);
     }
     if status.is_left_behind() && (needs_leader || call.uri.path() == WATCH) {
-        // The others have a leader. After "no leader" clients in Go would end their watches instead of asking those.
+        // The other members have a leader. After "no leader", Go clients would end their watches instead of failing
+        // over.
         return Err(Error::NoConnection);
     }
     Ok(())
@@ -102,7 +105,7 @@ mod tests {
         }
     }
 
-    /// Of a member whose disk is full, while the others go on.
+    /// The status of a member whose disk is full, while the other members continue.
     fn left_behind() -> Status {
         let full = DiskFull {
             reason: "no space".to_owned(),
@@ -122,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn calls_are_admitted_and_refused_as_by_etcds_interceptors() {
+    fn calls_are_admitted_and_rejected_as_by_the_etcd_interceptors() {
         const PUT: &str = "/etcdserverpb.KV/Put";
         for (path, name, value, status, expected) in [
             (PUT, "hasleader", &b"true"[..], status(1, false), Ok(())),

@@ -1,4 +1,4 @@
-//! KV: Range, Put, DeleteRange, Txn and Compact.
+//! The KV service: Range, Put, DeleteRange, Txn and Compact.
 
 use std::ops::RangeInclusive;
 use std::pin::Pin;
@@ -22,7 +22,6 @@ use crate::memory::{Charge, Share};
 use crate::metrics::Metrics;
 use crate::store::{Permit, ReadView, Store};
 
-/// The service.
 pub struct Kv {
     store: Store,
     metrics: Arc<Metrics>,
@@ -34,13 +33,13 @@ impl Kv {
         Kv { store, metrics, read_pool: ReadPool::new() }
     }
 
-    /// Fills what core leaves open of a header: who answers.
+    /// Completes a header from the core crate with the identity of this member.
     fn complete(&self, header: &mut Option<pb::ResponseHeader>) {
         let revision = header.as_ref().map_or(0, |header| header.revision);
         *header = Some(self.store.header(revision));
     }
 
-    /// Reads one range by `read`.
+    /// Validates and times a range request, and executes it with `read`.
     async fn read_range<T: Send + 'static>(
         &self,
         request: pb::RangeRequest,
@@ -59,19 +58,19 @@ impl Kv {
         read: impl Fn(&ReadView, &pb::RangeRequest) -> Result<T, mvcc::Error> + Send + 'static,
     ) -> Result<Read<T>, Error> {
         let permit = self.permit_range(&request).await?;
-        let began = Instant::now();
+        let started = Instant::now();
         let found = if request.range_end.is_empty() {
             self.read_key(&request, read).await
         } else {
             let read = move |view: &ReadView| read(view, &request);
             self.read_pool.answer(&self.store, Store::served_view, read).await
         };
-        self.metrics.server.ranged(began, found.is_ok());
+        self.metrics.server.ranged(started, found.is_ok());
         permit.confirm(&self.store)?;
         found
     }
 
-    /// Completes when the range may be read, and everything is here that the answer has to contain.
+    /// Completes when the read is authorized and this member has applied everything that the response must reflect.
     async fn permit_range(&self, request: &pb::RangeRequest) -> Result<Permit, Error> {
         if !request.serializable {
             if self.store.is_learner() {
@@ -90,9 +89,9 @@ impl Kv {
 
     async fn read_point(&self, request: &pb::RangeRequest) -> Result<Read<mvcc::List>, Error> {
         let permit = self.permit_range(request).await?;
-        let began = Instant::now();
+        let started = Instant::now();
         let found = self.find_point(request).await;
-        self.metrics.server.ranged(began, found.is_ok());
+        self.metrics.server.ranged(started, found.is_ok());
         permit.confirm(&self.store)?;
         found
     }
@@ -125,7 +124,7 @@ impl Kv {
         Box::pin(self.read_pool.answer(&self.store, Store::served_view, move |view| read(view, &request))).await
     }
 
-    /// A transaction that only reads skips the log.
+    /// A read-only transaction bypasses the Raft log.
     async fn read_txn(&self, request: pb::TxnRequest) -> Result<Read<pb::TxnResponse>, Error> {
         let timed = self.metrics.server.request("ReadonlyTxn");
         let answer = self.read_only_txn(request).await;
@@ -151,7 +150,8 @@ impl Kv {
         let (budget, mut keys, mut room, mut _unmeasured) = (self.store.budget(), 0_usize, None, None);
         apply::each_returned_key(&request, &mut |_| keys += 1);
         if apply::reads_ranges(&request) {
-            let (measured, charge) = Box::pin(self.store.while_applying(self.with_room(request))).await??;
+            let (measured, charge) =
+                Box::pin(self.store.while_applying(self.reserve_response_memory(request))).await??;
             (request, room) = (measured, Some(charge));
         } else if keys > 0 {
             _unmeasured = budget.skip_measuring(keys.saturating_mul(self.store.limits().request_bytes_max));
@@ -164,8 +164,9 @@ impl Kv {
         Ok((self.store.propose(request).await?, room.map(Charge::kept)))
     }
 
-    /// Keeps room for what a write is going to read for its answer; refused where it does not fit, as it cannot be later.
-    async fn with_room(&self, request: Command) -> Result<(Command, Charge), Error> {
+    /// Reserves memory for what a write will read for its response. If that does not fit, the write is rejected now,
+    /// because it cannot be rejected later.
+    async fn reserve_response_memory(&self, request: Command) -> Result<(Command, Charge), Error> {
         self.store.authorize(&request).await?;
         let request = Arc::new(request);
         let asked = Arc::clone(&request);
@@ -183,7 +184,7 @@ impl Kv {
                 self.complete(&mut response.header);
                 Ok(Read::new(response, charge))
             }
-            other => unreachable!("a transaction is answered with {other:?}"),
+            other => unreachable!("unexpected response to a transaction: {other:?}"),
         }
     }
 
@@ -224,7 +225,7 @@ impl Kv {
         Ok(range_stream::stream(self.store.clone(), self.read_pool.clone(), request))
     }
 
-    /// Answers a request that [`mvcc::is_point`], except for the header.
+    /// Responds to a request that [`mvcc::is_point`], except for the header.
     pub async fn answer_point(&self, request: &pb::RangeRequest) -> Result<Read<mvcc::List>, Status> {
         validate::range(request)?;
         let timed = self.metrics.server.request("Range");
@@ -240,7 +241,7 @@ impl Kv {
                 self.complete(&mut response.header);
                 Ok(Read::new(response, charge))
             }
-            other => unreachable!("a put is answered with {other:?}"),
+            other => unreachable!("unexpected response to a put: {other:?}"),
         }
     }
 
@@ -254,7 +255,7 @@ impl Kv {
                 self.complete(&mut response.header);
                 Ok(Read::new(response, charge))
             }
-            other => unreachable!("a delete is answered with {other:?}"),
+            other => unreachable!("unexpected response to a delete: {other:?}"),
         }
     }
 
@@ -307,13 +308,13 @@ impl kv_server::Kv for Kv {
         match self.store.propose(Command::Compact(request)).await? {
             apply::Response::Compact(mut response) => {
                 if physical {
-                    // As long as the client waits: one that goes away, or whose deadline passes, ends this call.
+                    // This has no separate timeout: the call ends when the client disconnects or its deadline passes.
                     self.store.swept(revision).await?;
                 }
                 self.complete(&mut response.header);
                 Ok(Response::new(response))
             }
-            other => unreachable!("a compaction is answered with {other:?}"),
+            other => unreachable!("unexpected response to a compaction: {other:?}"),
         }
     }
 }

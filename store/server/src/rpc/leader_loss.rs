@@ -1,5 +1,6 @@
-//! Ends the streams of clients: those that want a leader (the metadata `hasleader`) when this member has followed none for a while, watches also when
-//! it is left behind by the others, and all when it is fenced or its data are corrupt.
+//! Decides when client streams must end. Streams that require a leader (the `hasleader` metadata) end when this member
+//! has followed none for a while. Watches also end when the member is left behind by the others. All streams end when
+//! it is fenced or its data is corrupt.
 
 use quorate_api::Error;
 use tonic::Status;
@@ -7,11 +8,13 @@ use tonic::metadata::MetadataMap;
 
 use crate::store::{FENCED, Standing, Store};
 
-/// Election timeouts in a row after which a stream ends whose member has no leader, as in etcd, or does not follow it.
+/// A stream ends after this many consecutive election timeouts in which its member has no leader, as in etcd, or does
+/// not follow it.
 const TIMEOUTS_MAX: u32 = 3;
 
-/// Completes when the stream of a request with this metadata must end. One that `watches` also ends on a member that is left behind: it would be
-/// silent until the disk of that one has room, and others have the events.
+/// Completes when the stream of a request with this metadata must end. If `watches` is set, it also ends on a member
+/// that is left behind: the stream would stay silent until that member has free disk space, while other members have
+/// the events.
 pub(super) fn lost(
     store: Store,
     metadata: &MetadataMap,
@@ -19,7 +22,7 @@ pub(super) fn lost(
 ) -> impl Future<Output = Status> + Send + 'static {
     let needs_leader = metadata.get("hasleader").is_some_and(|value| value == "true");
     let is_lost = move |now: &Standing| needs_leader && !now.follows() || watches && now.left_behind;
-    // Every stream has one of these, so it waits for one change at a time, whatever the reason.
+    // Every stream has one of these futures, so it waits on a single state change for all reasons.
     async move {
         loop {
             store.until_standing(|now| ends_all(now) || is_lost(now)).await;
@@ -29,7 +32,8 @@ pub(super) fn lost(
                 now if !is_lost(&now) => {}
                 _ => tokio::select! {
                     () = tokio::time::sleep(store.election_timeout() * TIMEOUTS_MAX) => {
-                        // After "no leader" clients in Go end their watches, and after the other they go on at another member.
+                        // After NoLeader, Go clients end their watches; after NoConnection, they resume on another
+                        // member.
                         let has_leader = store.standing().leader != 0;
                         return if has_leader { Error::NoConnection } else { Error::NoLeader }.into();
                     }
@@ -40,8 +44,8 @@ pub(super) fn lost(
     }
 }
 
-/// Ends or refuses a stream of a member that serves no data. Clients in Go go on at another member after this code, while they would give up their
-/// watches for good after that of the error.
+/// The error that ends or rejects a stream on a member that serves no data. After Unavailable, Go clients resume on
+/// another member; after the error's usual code, they would cancel their watches permanently.
 pub(super) fn corrupt_here() -> Status {
     Status::unavailable(Error::Corrupt.message())
 }

@@ -1,4 +1,5 @@
-//! The Lease service: grants and revocations are replicated, keep-alives and times come from the leader's memory.
+//! The Lease service. Grants and revocations are replicated; keep-alives and remaining TTLs are served from the
+//! leader's memory.
 
 use futures::{StreamExt, TryStreamExt};
 use quorate_api::Error;
@@ -16,7 +17,6 @@ use crate::access::Credentials;
 use crate::lessor::TimeToLive;
 use crate::store::{ReadView, Store};
 
-/// See the module.
 #[derive(Clone)]
 pub struct Lease {
     store: Store,
@@ -31,48 +31,48 @@ impl Lease {
     /// Returns these leases, or an error if the caller may not read one of the keys that are attached to them.
     async fn permitted(&self, leases: Vec<i64>) -> Result<Vec<i64>, Error> {
         let Some((auth, caller)) = self.store.limited_reader().await? else { return Ok(leases) };
-        let judge = move |view: &ReadView| {
-            let mut judged = Ok(());
+        let check = move |view: &ReadView| {
+            let mut outcome = Ok(());
             for lease in &leases {
                 each_attached(view, *lease, &[], |key| {
-                    judged = auth.permit_read(&caller, key, &[]);
-                    Ok(judged.is_ok())
+                    outcome = auth.permit_read(&caller, key, &[]);
+                    Ok(outcome.is_ok())
                 })?;
-                if judged.is_err() {
+                if outcome.is_err() {
                     break;
                 }
             }
-            Ok(judged.map(|()| leases.clone()))
+            Ok(outcome.map(|()| leases.clone()))
         };
-        self.read_pool.walk(&self.store, Store::served_view, judge).await?
+        self.read_pool.walk(&self.store, Store::served_view, check).await?
     }
 }
 
-/// A revision that an answer was applied at, in a header of this member.
+/// This member's response header, with the revision at which the command was applied.
 fn header(store: &Store, applied: Option<pb::ResponseHeader>) -> Option<pb::ResponseHeader> {
     Some(store.header(applied.map_or(0, |header| header.revision)))
 }
 
-/// Grants a lease; without an id it gets one.
+/// Grants a lease. An ID of 0 is replaced with a random one.
 ///
 /// # Errors
-/// As any proposal, or the id is taken.
+/// The errors of any proposal, or the ID is in use.
 pub(super) async fn grant(store: &Store, request: pb::LeaseGrantRequest) -> Result<pb::LeaseGrantResponse, Error> {
     let pb::LeaseGrantRequest { ttl, id } = request;
     let minimum_s = store.lessor().minimum_ttl_s();
-    // One that is too large is refused where it is applied, behind what an alarm refuses.
+    // A TTL that is too large is rejected at apply time, so that errors caused by alarms take precedence.
     let ttl = effective_ttl_s(ttl, minimum_s).unwrap_or(ttl);
     let id = if id == 0 { rand::random_range(1..=i64::MAX) } else { id };
     match store.propose(Command::LeaseGrant(pb::LeaseGrantRequest { ttl, id })).await? {
         quorate_core::apply::Response::LeaseGrant(granted) => {
             Ok(pb::LeaseGrantResponse { header: header(store, granted.header), ..granted })
         }
-        other => unreachable!("a grant is answered with {other:?}"),
+        other => unreachable!("unexpected response to a lease grant: {other:?}"),
     }
 }
 
 fn unexpected(response: &quorate_core::apply::Response) -> Status {
-    Status::internal(format!("a lease command was answered with {response:?}: please report this"))
+    Status::internal(format!("unexpected response to a lease command: {response:?}; please report this as a bug"))
 }
 
 #[tonic::async_trait]
@@ -110,7 +110,8 @@ impl pb::lease_server::Lease for Lease {
             async move {
                 tokio::select! {
                     status = lost => status,
-                    // Clients in Go go on elsewhere after this; "no leader" would end the keep-alives of those that require one.
+                    // Go clients fail over after this error; "no leader" would end the keep-alives of clients that
+                    // require a leader.
                     () = lessor.stopped() => Error::Stopped.into(),
                 }
             }

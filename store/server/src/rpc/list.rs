@@ -20,17 +20,17 @@ use super::held::Read;
 use super::list_tail::Tail;
 use crate::memory::Charge;
 
-/// Shorter answers are joined, because a frame of HTTP/2 for each piece would cost more. This includes all reads that are too small to have
-/// a charge, so that the connection counts them as a whole.
+/// Shorter responses are joined, because one HTTP/2 frame per piece would cost more. This includes all reads that are
+/// too small to have a charge, so that the connection counts them as a whole.
 const JOINED_BYTES_MAX: usize = 80 << 10;
 
 /// The response with a list as a RangeResponse.
 ///
 /// # Errors
-/// It is longer than a message of gRPC can be.
+/// The list exceeds the maximum size of a gRPC message.
 pub(super) fn respond(header: ResponseHeader, list: Read<(List, Option<Tail>)>) -> Result<Response<Body>, Status> {
     let ((List { kvs, more, count, revision: _ }, tail), charge) = list.into_parts();
-    // A message may be written in parts, one after the other.
+    // Protobuf allows a message to be encoded as a concatenation of parts.
     let head = RangeResponse { header: Some(header), ..Default::default() };
     let end = RangeResponse { more, count, ..Default::default() };
     let bytes = head.encoded_len() + kvs.iter().map(Bytes::len).sum::<usize>() + end.encoded_len();
@@ -56,7 +56,7 @@ struct Pieces {
     pieces: vec::IntoIter<Bytes>,
     /// Bytes in `pieces`.
     left: usize,
-    /// The charge of what was read, if it was much.
+    /// The charge for the data read, if the read was large.
     charge: Option<Charge>,
     /// The keys that precede the last of `pieces`.
     tail: Option<Tail>,
@@ -69,7 +69,7 @@ impl HttpBody for Pieces {
 
     fn poll_frame(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         let this = self.get_mut();
-        // The connection counts a piece as soon as it has it, so there is no moment in which nobody does.
+        // The connection charges a piece as soon as it receives it, so the piece is never uncharged.
         if let Some(charge) = &this.charge {
             charge.set(this.left);
         }
@@ -111,7 +111,7 @@ mod tests {
         vec![KeyValue { key: "k".into(), value: vec![7; value_bytes].into(), ..Default::default() }; count]
     }
 
-    /// As `quorate_core::mvcc::list` has it, with so many keys in a piece.
+    /// A list as `quorate_core::mvcc::list` returns it, with `keys` keys per piece.
     fn read(kvs: &[KeyValue], keys: usize, charge: Option<Charge>) -> Read<(List, Option<Tail>)> {
         let piece = |kvs: &[KeyValue]| RangeResponse { kvs: kvs.to_vec(), ..Default::default() }.encode_to_vec().into();
         let list = List { kvs: kvs.chunks(keys).map(piece).collect(), more: true, count: 9_000, revision: 5 };
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_list_is_the_message_that_it_would_be_if_it_were_encoded() {
+    async fn a_list_is_sent_as_the_same_bytes_as_an_encoded_response() {
         let header = ResponseHeader { cluster_id: 1, member_id: 2, revision: 5, raft_term: 3 };
         for kvs in [kvs(0, 0), kvs(3, 10), kvs(100, 1_000)] {
             let response = respond(header, read(&kvs, 7, None)).unwrap();
@@ -132,14 +132,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_not_sent_yet_is_counted() {
+    async fn unsent_pieces_stay_charged() {
         let budget = Budget::new(64 << 20);
         let charged = || budget.charged(Part::Answers);
         let room = Room::new(&budget);
         assert!(room.admits(1 << 20));
         let response = respond(ResponseHeader::default(), read(&kvs(10, 100_000), 1, room.into_charge())).unwrap();
         let mut body = response.into_body();
-        assert_eq!(charged(), 2 << 20, "nobody has asked for it");
+        assert_eq!(charged(), 2 << 20, "the body has not been polled yet");
         let (mut pieces, mut before) = (0, usize::MAX);
         while let Some(frame) = body.frame().await {
             assert!(charged() < before);

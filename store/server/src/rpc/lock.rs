@@ -1,4 +1,4 @@
-//! The Lock service, as etcd's: a lock is held by the oldest key under its name, for as long as that key lives.
+//! etcd's Lock service. The oldest key under a lock's name holds the lock for as long as that key exists.
 
 use bytes::Bytes;
 use quorate_api::Error;
@@ -10,7 +10,6 @@ use tonic::{Request, Response, Status};
 
 use super::queues::{Queues, told};
 
-/// The service.
 pub struct Lock {
     queues: Queues,
 }
@@ -28,7 +27,7 @@ impl Lock {
             apply::Response::DeleteRange(deleted) => {
                 Ok(Some(store.header(deleted.header.map_or(0, |header| header.revision))))
             }
-            other => unreachable!("a delete is answered with {other:?}"),
+            other => unreachable!("unexpected response to a delete: {other:?}"),
         }
     }
 }
@@ -38,19 +37,19 @@ impl lock_server::Lock for Lock {
     async fn lock(&self, request: Request<lock::LockRequest>) -> Result<Response<lock::LockResponse>, Status> {
         let lock::LockRequest { name, lease } = request.into_inner();
         let lease = self.queues.session(lease).await.map_err(told)?;
-        let mut place = self.queues.enter(&name, lease, None).await.map_err(told)?;
-        if self.queues.turn(&name, &mut place).await? {
-            // The lease may have ended meanwhile, and somebody else may hold the lock.
-            match self.queues.confirm(&place).await.map_err(told)? {
-                Some(header) => place.header = Some(header),
+        let mut entry = self.queues.enter(&name, lease, None).await.map_err(told)?;
+        if self.queues.turn(&name, &mut entry).await? {
+            // The lease may have expired during the wait, and another client may hold the lock.
+            match self.queues.confirm(&entry).await.map_err(told)? {
+                Some(header) => entry.header = Some(header),
                 None => {
-                    place.keep();
+                    entry.keep();
                     return Err(Error::SessionExpired.into());
                 }
             }
         }
-        let header = place.header;
-        Ok(Response::new(lock::LockResponse { header, key: place.keep() }))
+        let header = entry.header;
+        Ok(Response::new(lock::LockResponse { header, key: entry.keep() }))
     }
 
     async fn unlock(&self, request: Request<lock::UnlockRequest>) -> Result<Response<lock::UnlockResponse>, Status> {

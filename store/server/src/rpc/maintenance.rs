@@ -1,4 +1,4 @@
-//! Maintenance: status, alarms, defragmentation, hashes, leadership.
+//! The Maintenance service: status, alarms, defragmentation, hashes, snapshots, leadership transfer and downgrades.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -18,7 +18,6 @@ use crate::metrics::Metrics;
 use crate::store::{ReadView, Store};
 use crate::version;
 
-/// The service.
 pub struct Maintenance {
     store: Store,
     metrics: Arc<Metrics>,
@@ -32,7 +31,7 @@ impl Maintenance {
     }
 }
 
-/// What is wrong with this member, as etcd writes it.
+/// This member's current errors, in etcd's format.
 fn errors(status: &crate::store::Status) -> Vec<String> {
     let mut errors = Vec::new();
     if status.leader == 0 {
@@ -40,7 +39,7 @@ fn errors(status: &crate::store::Status) -> Vec<String> {
     }
     errors.extend(status.alarms.iter().map(|alarm| {
         let kind = AlarmType::try_from(alarm.alarm).map_or("UNKNOWN", |kind| kind.as_str_name());
-        // As Go prints a message: what is 0 is left out.
+        // As in Go's text format for a message, zero fields are omitted.
         if alarm.member_id == 0 {
             format!("alarm:{kind}")
         } else {
@@ -73,7 +72,7 @@ impl maintenance_server::Maintenance for Maintenance {
                 response.header = Some(self.store.header(revision));
                 Ok(Response::new(response))
             }
-            other => unreachable!("an alarm is answered with {other:?}"),
+            other => unreachable!("unexpected response to an alarm request: {other:?}"),
         }
     }
 
@@ -127,12 +126,13 @@ impl maintenance_server::Maintenance for Maintenance {
     type SnapshotStream = Pin<Box<dyn Stream<Item = Result<pb::SnapshotResponse, Status>> + Send>>;
 
     async fn snapshot(&self, _: Request<pb::SnapshotRequest>) -> Result<Response<Self::SnapshotStream>, Status> {
-        // A backup that is made each night would stay the same without anybody noticing. Without a leader it may be the best that is left.
+        // A member that is left behind must fail, or a nightly backup would silently stop changing. Without a leader,
+        // its data may be the best copy left.
         let status = self.store.status();
         // A full disk may hold back entries before the member counts as left behind.
         let may_lag = status.disk_full.as_ref().is_some_and(|full| full.sends_away);
         if status.leader != 0 && (status.is_left_behind() || (may_lag && self.store.linearizable().await.is_err())) {
-            // After Unavailable `etcdctl snapshot save` would ask again for ever.
+            // After Unavailable, `etcdctl snapshot save` would retry indefinitely.
             return Err(Status::failed_precondition(super::elsewhere::BEHIND));
         }
         Ok(Response::new(Box::pin(self.snapshots.send(&self.store)?)))

@@ -1,9 +1,9 @@
-//! Which of the metadata that this server looks at a call has. Most calls have few metadata, so one pass over their names takes less time
-//! than a look-up of each name.
+//! Detects which of the metadata keys that this server uses are present on a call. Most calls have little metadata, so
+//! one pass over the names is faster than a lookup per name.
 
 use http::HeaderMap;
 
-/// Whether a call has metadata of these names.
+/// Which metadata keys a call has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Named {
     /// `grpc-encoding`
@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn metadata_are_found_however_their_names_are_written() {
+    fn metadata_keys_are_found_case_insensitively() {
         let with = |name: &str| {
             let name = HeaderName::from_bytes(name.as_bytes()).unwrap();
             let other = (http::header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));

@@ -1,4 +1,5 @@
-//! Counts and times a call from its start to its last trailer, and gives two of tonic's answers etcd's words.
+//! Counts and times a call from its start to its trailers, and rewrites tonic's errors for oversized messages to match
+//! etcd's.
 
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -18,17 +19,17 @@ use super::held::{Built, Held, Received, Sent};
 use crate::metrics::{Kind, Method};
 use crate::traces::Span;
 
-/// A call that is counted; one that is dropped before it ended counts as canceled.
+/// The metrics of one call. A call that is dropped before it ends counts as canceled.
 pub struct Observation {
     pub(super) method: Arc<Method>,
     at: Instant,
     warning: Duration,
-    /// Of a call that is traced, until it has ended.
+    /// The span of a traced call, until the call ends.
     span: Option<Span>,
     /// The client's address and its request, for the log.
     remote: Option<Arc<str>>,
     received: Option<Arc<Received>>,
-    /// Of a stream.
+    /// Counts the messages sent on a stream.
     sent: Messages,
     ended: bool,
 }
@@ -49,7 +50,7 @@ impl Observation {
         }
     }
 
-    /// Adds the client's address and its request, which are logged if the call takes long.
+    /// Adds the client's address and its request, which are logged if the call is slow.
     pub fn of(mut self, remote: Option<Arc<str>>, held: Option<&Held>) -> Observation {
         self.remote = remote;
         self.received = held.and_then(Held::received);
@@ -87,7 +88,7 @@ impl Drop for Observation {
     }
 }
 
-/// A call on its way to its answer.
+/// The future of a call's response.
 pub struct Call {
     state: State,
     observation: Option<Observation>,
@@ -95,15 +96,15 @@ pub struct Call {
     deadline: Option<Deadline>,
 }
 
-/// The time limit of a stream. A call with one answer has already ended by then (`router`).
+/// The deadline of a stream. Unary calls have theirs enforced in `router`.
 type Deadline = Pin<Box<Sleep>>;
 
 enum State {
     Accepted(BoxFuture<'static, Result<Response<tonic::body::Body>, Infallible>>),
     Refused {
-        /// `None` once it was given out.
+        /// `None` after the response has been returned.
         response: Option<Response<tonic::body::Body>>,
-        /// What the client may still be sending; `None` if nothing is waited for.
+        /// The request body that the client may still be sending; `None` if the response does not wait for it.
         unread: Option<Box<Requests>>,
     },
 }
@@ -117,21 +118,21 @@ impl Call {
         Call { state: State::Accepted(answer), observation, held, deadline: None }
     }
 
-    /// Ends a stream when the time limit of its client has passed.
-    pub fn within(mut self, patience: Option<Duration>) -> Call {
+    /// Ends a stream when its client's timeout has passed.
+    pub fn within(mut self, timeout: Option<Duration>) -> Call {
         let streams = self.observation.as_ref().is_some_and(|observation| observation.method.kind() != Kind::Unary);
-        self.deadline = patience.filter(|_| streams).map(|patience| Box::pin(tokio::time::sleep(patience)));
+        self.deadline = timeout.filter(|_| streams).map(|timeout| Box::pin(tokio::time::sleep(timeout)));
         self
     }
 
-    /// A call that is answered with an error without reaching its service.
+    /// A call that fails without reaching its service.
     pub fn refused(observation: Option<Observation>, status: &Status) -> Call {
         let state = State::Refused { response: Some(status.clone().into_http()), unread: None };
         Call { state, observation, held: None, deadline: None }
     }
 
-    /// Answers a refused call when its request has ended, as any other one. Otherwise the stream would be reset while the client sends,
-    /// and some clients would report that instead of the error.
+    /// Delays the response to a rejected call until its request has ended, as for any other call. Otherwise the stream
+    /// would be reset while the client is sending, and some clients would report the reset instead of the error.
     pub fn after(mut self, requests: Requests) -> Call {
         if let State::Refused { unread, .. } = &mut self.state {
             *unread = Some(Box::new(requests));
@@ -154,12 +155,12 @@ impl Future for Call {
                 if let Some(requests) = unread {
                     ready!(requests.poll_end(cx));
                 }
-                response.take().expect("a future is not polled after it was ready")
+                response.take().expect("a future is not polled after completion")
             }
         };
         let mut observation = this.observation.take();
         if let Some(code) = code(response.headers()) {
-            let code = say_as_etcd(code, response.headers_mut());
+            let code = rewrite_size_error(code, response.headers_mut());
             if let Some(observation) = &mut observation {
                 observation.end(code);
             }
@@ -175,8 +176,8 @@ fn code(headers: &HeaderMap) -> Option<i32> {
     headers.get(Status::GRPC_STATUS)?.to_str().ok()?.parse().ok()
 }
 
-/// A request above the size that is read is refused in the words of Go's gRPC.
-fn say_as_etcd(code: i32, headers: &mut HeaderMap) -> i32 {
+/// Rewrites tonic's error for an oversized request to grpc-go's code and text.
+fn rewrite_size_error(code: i32, headers: &mut HeaderMap) -> i32 {
     const TOO_LARGE: &str = "Error,%20decoded%20message%20length%20too%20large:";
     if code != Code::OutOfRange as i32 {
         return code;
@@ -187,20 +188,20 @@ fn say_as_etcd(code: i32, headers: &mut HeaderMap) -> i32 {
     let mut numbers = rest.split(|c: char| !c.is_ascii_digit()).filter(|number| !number.is_empty());
     let (found, limit) = (numbers.next().unwrap_or("?"), numbers.next().unwrap_or("?"));
     let text = format!("grpc:%20received%20message%20larger%20than%20max%20({found}%20vs.%20{limit})");
-    let text = HeaderValue::try_from(text).expect("digits and plain ASCII are a header");
+    let text = HeaderValue::try_from(text).expect("digits and plain ASCII are a valid header value");
     let code = Code::ResourceExhausted as i32;
     headers.insert(Status::GRPC_MESSAGE, text);
     headers.insert(Status::GRPC_STATUS, code.into());
     code
 }
 
-/// The body of an answer; its trailers end the observation.
+/// The body of a response. Its trailers end the observation.
 pub struct Outbound {
     body: tonic::body::Body,
     observation: Option<Observation>,
     held: Option<Held>,
     deadline: Option<Deadline>,
-    /// The answer before it is encoded, if it is large.
+    /// The charge for a large response, until it is encoded.
     built: Option<Built>,
 }
 
@@ -214,16 +215,16 @@ impl Body for Outbound {
             && deadline.as_mut().poll(cx).is_ready()
         {
             this.deadline = None;
-            // This replaces the body of the service, which ends with this.
+            // Replacing the body drops the service's stream.
             this.body = late();
         }
         let mut frame = ready!(Pin::new(&mut this.body).poll_frame(cx));
-        // A stream has already begun to answer when it receives a request that is too large, so the error is in the trailers.
+        // A stream has already sent its headers when it receives an oversized request, so the error is in the trailers.
         if let Some(Ok(frame)) = &mut frame
             && let Some(trailers) = frame.trailers_mut()
             && let Some(code) = code(trailers)
         {
-            say_as_etcd(code, trailers);
+            rewrite_size_error(code, trailers);
         }
         if let Some(observation) = &mut this.observation {
             match &frame {
@@ -249,7 +250,7 @@ impl Body for Outbound {
         if let Some(Ok(frame)) = &frame
             && frame.is_data()
         {
-            // The answer is encoded, in one piece, and now counted in that form.
+            // The response is now encoded, in one piece, and charged in that form.
             this.built = None;
         }
         Poll::Ready(frame)
@@ -264,22 +265,22 @@ impl Body for Outbound {
     }
 }
 
-/// The end of a stream whose time limit has passed.
+/// The body that ends a stream whose deadline has passed.
 fn late() -> tonic::body::Body {
     let trailers = super::direct::failure(&super::router::late());
     let last: Result<Frame<Bytes>, Status> = Ok(Frame::trailers(trailers));
     tonic::body::Body::new(StreamBody::new(tokio_stream::once(last)))
 }
 
-/// Where the requests of a call come from, framed as gRPC frames them.
+/// The source of a call's request messages, in gRPC framing.
 pub enum Requests {
     Connection(Incoming),
-    /// Made of JSON by the gateway.
+    /// Transcoded from JSON by the gateway.
     Gateway(tonic::body::Body),
 }
 
 impl Requests {
-    /// Drops what comes, until nothing more does.
+    /// Discards frames until the body ends.
     fn poll_end(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         loop {
             let has_more = match self {
@@ -305,12 +306,12 @@ impl From<tonic::body::Body> for Requests {
     }
 }
 
-/// Counts the messages of a byte stream by their prefixes (a flag and four bytes of length), however it is cut.
+/// Counts the messages of a byte stream by their prefixes (a flag and a four-byte length), for any chunking.
 #[derive(Debug, Default)]
 pub(super) struct Messages {
     prefix: [u8; Self::PREFIX],
     prefix_read: usize,
-    /// Of the current message.
+    /// The length of the current message.
     pub length: usize,
     /// Bytes of the current message that are still to come.
     pub rest: usize,
@@ -319,7 +320,7 @@ pub(super) struct Messages {
 impl Messages {
     const PREFIX: usize = 5;
 
-    /// The messages that begin in these bytes.
+    /// Returns the number of message prefixes that these bytes complete.
     pub fn count(&mut self, mut data: &[u8]) -> u64 {
         let mut count = 0;
         while !data.is_empty() {
@@ -349,7 +350,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn messages_are_counted_however_the_stream_is_cut() {
+    fn messages_are_counted_for_any_chunking() {
         let mut stream = Vec::new();
         for length in [0u32, 1, 300, 7, 0] {
             stream.push(0);

@@ -1,11 +1,12 @@
-//! What locks and elections are made of: whoever wants a name puts the key `NAME/LEASE`, and the oldest key under the name has it. The
-//! packages for this in etcd's client libraries put the same keys, so their users and those of the two services stand in one queue.
+//! The wait queues behind locks and elections. A contender puts the key `NAME/LEASE`, and the oldest key under the name
+//! owns the name. The concurrency packages of etcd's client libraries put the same keys, so their users share one queue
+//! with users of the two services.
 //!
-//! Who waits is woken by a watch of the key right before its own, and reads only what this member has applied: keys that are older than
-//! an applied one never come back, whoever leads.
+//! A waiter is woken by a watch on the key directly before its own, and reads only what this member has applied: keys
+//! that are older than an applied key never reappear, regardless of which member leads.
 //!
-//! A call begins as its client, and asks for the permissions that its keys need. From then on it goes on as the same user: it may wait for
-//! longer than their token lives.
+//! A call first checks the client's permissions for its keys. It then continues as the same user, because it may wait
+//! for longer than the token is valid.
 
 use std::collections::VecDeque;
 
@@ -35,38 +36,39 @@ use crate::memory::{Charge, Part};
 use crate::store::{ReadView, Store};
 use crate::watch_hub::Responses;
 
-/// Time to live of a lease that the server grants to who brings none. Nobody renews it.
+/// TTL of the lease that the server grants to a client that provides none. It is never renewed.
 const SESSION_TTL_S: i64 = 60;
-/// What one that waits is charged to the memory budget: its watch, its call and its connection's part.
+/// The memory charged for a waiter: its watch, its call and its part of the connection.
 const WAITING_BYTES: usize = 16 << 10;
-/// How often it is tried to take back the key of a client that gave up; each try takes as long as a request may, so that a new leader
-/// is found meanwhile. A key that stays goes with its lease.
+/// Number of attempts to delete the key of a client that canceled its call. Each attempt may take a full request
+/// timeout, which gives the cluster time to elect a new leader. A key that remains is deleted with its lease.
 const LEAVING_TRIES: usize = 5;
 
-/// See the module.
+/// The queue operations shared by the Lock and Election services.
 #[derive(Clone)]
 pub struct Queues {
     store: Store,
     read_pool: ReadPool,
 }
 
-/// A key that is put, and when it was created.
+/// A contender's key in a queue, with its create revision.
 pub struct Place {
     store: Store,
-    /// Whose it is; empty while there are no users.
+    /// The user who owns the key; empty while authentication is disabled.
     user: String,
     pub key: Bytes,
     pub revision: i64,
-    /// When this call put it, which may be later: the same lease may have had it before.
+    /// The revision at which this call put the key. It is later than `revision` if the same lease already had the key.
     put: i64,
-    /// For the answer.
+    /// The header for the response.
     pub header: Option<pb::ResponseHeader>,
-    /// Whether the key stays when this is dropped. An earlier call may have given the name to its client.
+    /// Whether the key stays when this value is dropped. An earlier call may already have given the name to the same
+    /// client.
     kept: bool,
 }
 
-/// What the services answer with an error of the calls that they are made of. etcd's make them as a client of their own server, and what
-/// such a client gets has lost its code.
+/// Converts the error of an underlying operation to the status that these services return. etcd's services call their
+/// own server as a client, which loses the error's code.
 pub fn told(error: Error) -> Status {
     match error {
         Error::ContextCanceled | Error::ContextDeadlineExceeded => error.into(),
@@ -80,7 +82,7 @@ fn under(name: &[u8]) -> (Bytes, Bytes) {
     ([name, b"/"].concat().into(), [name, b"0"].concat().into())
 }
 
-/// Finds the key that has the name.
+/// A request for the key that owns the name.
 fn oldest_under(name: &[u8]) -> pb::RangeRequest {
     let (key, range_end) = under(name);
     pb::RangeRequest {
@@ -93,12 +95,12 @@ fn oldest_under(name: &[u8]) -> pb::RangeRequest {
     }
 }
 
-/// Holds as long as the key that was created at this revision lives; 0: as long as there is none.
+/// True while the key created at this revision exists; for 0, while the key does not exist.
 fn created_at(key: &Bytes, revision: i64) -> pb::Compare {
     equals(key, CompareTarget::Create, TargetUnion::CreateRevision(revision))
 }
 
-/// Holds until somebody puts or deletes the key after this revision.
+/// True until the key is put or deleted after this revision.
 fn put_at(key: &Bytes, revision: i64) -> pb::Compare {
     equals(key, CompareTarget::Mod, TargetUnion::ModRevision(revision))
 }
@@ -125,7 +127,7 @@ impl Queues {
     /// The lease to put a key with: the given one, or a new one for 0.
     ///
     /// # Errors
-    /// As a grant.
+    /// The errors of a lease grant.
     pub async fn session(&self, lease: i64) -> Result<i64, Error> {
         match lease {
             0 => Ok(lease::grant(&self.store, pb::LeaseGrantRequest { ttl: SESSION_TTL_S, id: 0 }).await?.id),
@@ -133,41 +135,44 @@ impl Queues {
         }
     }
 
-    /// Puts the key of this lease, with the value to proclaim, if there is one. Who has the key already keeps their place in the queue.
+    /// Puts the key of this lease, with the value to proclaim, if any. If the key already exists, it keeps its position
+    /// in the queue.
     ///
-    /// The key gets a new revision also then. An earlier call for the same lease may be about to take it back, because its client gave up
-    /// there and asks again here: it leaves a key that was put after its own.
+    /// The key gets a new mod revision even then. An earlier call for the same lease may be about to delete it, because
+    /// the client canceled that call and is retrying here. That call does not delete a key that was put after its own
+    /// put.
     ///
     /// # Errors
-    /// There is no such lease, not permitted, or as any put.
+    /// The lease does not exist, permission is denied, or the put fails.
     pub async fn enter(&self, name: &[u8], lease: i64, proclaimed: Option<Bytes>) -> Result<Place, Error> {
         let user = self.authorize(name).await?;
-        let entering = take_place(self.store.clone(), user, Bytes::copy_from_slice(name), lease, proclaimed);
-        // This goes on when the client gives up meanwhile. Then nobody takes the place, and its key is deleted as soon as it is there.
+        let entering = enqueue(self.store.clone(), user, Bytes::copy_from_slice(name), lease, proclaimed);
+        // The task continues if the client cancels. Its result is then dropped, which deletes the key as soon as it
+        // exists.
         let entering = tokio::spawn(Credentials::current().scope(entering));
         entering.await.unwrap_or(Err(Error::Stopped))
     }
 
-    /// Asks whether the client may read all keys under a name; returns the user. A place is taken only after that, because it would be waited
-    /// for in vain.
+    /// Checks that the client may read all keys under a name, and returns the user. This precedes entering the queue,
+    /// because waiting needs that permission.
     ///
     /// # Errors
-    /// Not permitted, or a time-out without a quorum.
+    /// Permission is denied, or the check times out without a quorum.
     pub async fn authorize(&self, name: &[u8]) -> Result<String, Error> {
         let (key, range_end) = under(name);
         let check = |auth: &Auth, caller: &Caller| auth.permit_read(caller, &key, &range_end);
         if self.store.permit(check).await.is_err() {
-            // A permission that was just given may not have come here yet.
+            // A permission that was just granted may not be applied here yet.
             self.store.linearizable().await?;
             self.store.permit(check).await.map(drop)?;
         }
         Ok(self.store.caller().await?.user)
     }
 
-    /// Replaces the value of a key that was created at this revision; `None` when it is not there any more.
+    /// Replaces the value of the key that was created at this revision; `None` if that key no longer exists.
     ///
     /// # Errors
-    /// As any transaction.
+    /// The errors of any transaction.
     pub async fn proclaim(
         &self,
         key: &Bytes,
@@ -183,17 +188,17 @@ impl Queues {
     /// Deletes a key if it is the one that was created at this revision.
     ///
     /// # Errors
-    /// As any transaction.
+    /// The errors of any transaction.
     pub async fn leave(&self, key: &Bytes, revision: i64) -> Result<Option<pb::ResponseHeader>, Error> {
         leave(&self.store, None, key, created_at(key, revision)).await
     }
 
-    /// Waits until no key under the name is older than the place, and returns whether there was one. The place itself may be gone by then:
-    /// see `confirm`.
+    /// Waits until no key under the name is older than the entry, and returns whether there was one. The entry itself
+    /// may be deleted by then: see `confirm`.
     ///
     /// # Errors
-    /// This member stops, or serves no data any more, or the user may not read these keys any more.
-    pub async fn turn(&self, name: &[u8], place: &mut Place) -> Result<bool, Status> {
+    /// This member stops or no longer serves data, or the user may no longer read these keys.
+    pub async fn turn(&self, name: &[u8], entry: &mut Place) -> Result<bool, Status> {
         let (key, range_end) = under(name);
         let before = pb::RangeRequest {
             key,
@@ -201,50 +206,51 @@ impl Queues {
             limit: 1,
             sort_target: SortTarget::Create.into(),
             sort_order: SortOrder::Descend.into(),
-            max_create_revision: place.revision - 1,
+            max_create_revision: entry.revision - 1,
             keys_only: true,
             ..Default::default()
         };
         let mut waited = false;
         loop {
-            let (revision, next) = self.applied(&place.user, before.clone()).await.map_err(told)?;
+            let (revision, next) = self.applied(&entry.user, before.clone()).await.map_err(told)?;
             let Some(next) = next else { return Ok(waited) };
             waited = true;
-            place.kept = false;
+            entry.kept = false;
             let deletion = pb::WatchCreateRequest {
                 key: next.key,
                 start_revision: revision + 1,
                 filters: vec![FilterType::Noput.into()],
                 ..Default::default()
             };
-            // Nothing when it was compacted away, or when the permission went: the keys are looked at once more.
-            self.watch(&place.user, deletion, &MetadataMap::new()).next().await?;
+            // This returns no event after a compaction or a revoked permission. The loop then reads the keys again.
+            self.watch(&entry.user, deletion, &MetadataMap::new()).next().await?;
         }
     }
 
-    /// Asks the cluster whether the place is still there; then its header.
+    /// Checks with a linearizable read that the entry still exists, and if so returns a header.
     ///
     /// # Errors
-    /// As any linearizable read.
-    pub async fn confirm(&self, place: &Place) -> Result<Option<pb::ResponseHeader>, Error> {
+    /// The errors of any linearizable read.
+    pub async fn confirm(&self, entry: &Place) -> Result<Option<pb::ResponseHeader>, Error> {
         self.store.linearizable().await?;
-        let request = pb::RangeRequest { key: place.key.clone(), keys_only: true, ..Default::default() };
-        let (revision, found) = self.applied(&place.user, request).await?;
-        let is_there = found.is_some_and(|kv| kv.create_revision == place.revision);
+        let request = pb::RangeRequest { key: entry.key.clone(), keys_only: true, ..Default::default() };
+        let (revision, found) = self.applied(&entry.user, request).await?;
+        let is_there = found.is_some_and(|kv| kv.create_revision == entry.revision);
         Ok(is_there.then(|| self.store.header(revision)))
     }
 
-    /// The oldest key under a name in what this member has applied, and the revision that was read; for a user whom `authorize` has named.
+    /// The oldest key under a name in this member's applied state, and the revision that was read. `user` comes from
+    /// `authorize`.
     ///
     /// # Errors
-    /// As any read.
+    /// The errors of any read.
     pub async fn oldest(&self, user: &str, name: &[u8]) -> Result<(i64, Option<mvccpb::KeyValue>), Error> {
         self.applied(user, oldest_under(name)).await
     }
 
     async fn applied(&self, user: &str, request: pb::RangeRequest) -> Result<(i64, Option<mvccpb::KeyValue>), Error> {
         let check = |auth: &Auth, caller: &Caller| auth.permit_read(caller, &request.key, &request.range_end);
-        // Once more only when users or roles have changed during a read, so that the user may not read these keys any more.
+        // Repeats only if users or roles changed during the read, so that the user may have lost access to these keys.
         loop {
             let permit = self.store.permit_known(user, check)?;
             let request = request.clone();
@@ -259,14 +265,14 @@ impl Queues {
         }
     }
 
-    /// What happens to the keys under a name from a revision on, for a user whom `authorize` has named; `metadata` is that of the call.
+    /// Watches the keys under a name from a revision on. `user` comes from `authorize`, and `metadata` is the call's.
     pub fn watch_all(&self, user: &str, name: &[u8], revision: i64, metadata: &MetadataMap) -> Events {
         let (key, range_end) = under(name);
         let create = pb::WatchCreateRequest { key, range_end, start_revision: revision, ..Default::default() };
         self.watch(user, create, metadata)
     }
 
-    /// As `watch_all`, of one key.
+    /// Like `watch_all`, for one key.
     pub fn watch_one(&self, user: &str, key: Bytes, revision: i64, metadata: &MetadataMap) -> Events {
         self.watch(user, pb::WatchCreateRequest { key, start_revision: revision, ..Default::default() }, metadata)
     }
@@ -283,7 +289,7 @@ impl Queues {
     }
 }
 
-/// Runs a transaction for the client of the call at hand, or for this one.
+/// Runs a transaction as `caller`, or as the client of the current call if that is `None`.
 async fn transact(
     store: &Store,
     caller: Option<Caller>,
@@ -308,12 +314,12 @@ async fn transact(
             answer.header = Some(store.header(revision));
             Ok(answer)
         }
-        other => unreachable!("a transaction is answered with {other:?}"),
+        other => unreachable!("unexpected response to a transaction: {other:?}"),
     }
 }
 
 /// See `Queues::enter`.
-async fn take_place(
+async fn enqueue(
     store: Store,
     user: String,
     name: Bytes,
@@ -339,7 +345,7 @@ async fn take_place(
             _ => {}
         }
     }
-    // What etcd answers to who has the key already is older than what they proclaim.
+    // As in etcd, a client that already had the key gets a header from before its proclamation.
     let header = if before.is_some() { Some(store.header(put - 1)) } else { answer.header };
     let revision = before.map_or(put, |kv| kv.create_revision);
     let kept = oldest.is_some_and(|kv| kv.create_revision == revision);
@@ -357,7 +363,7 @@ async fn leave(
 }
 
 impl Place {
-    /// The key stays: its client is told of it, or it is gone already.
+    /// Returns the key without deleting it: the client will receive it, or it is already deleted.
     pub fn keep(mut self) -> Bytes {
         self.kept = true;
         std::mem::take(&mut self.key)
@@ -365,7 +371,8 @@ impl Place {
 }
 
 impl Drop for Place {
-    /// Nobody will hear that the name is theirs, so the next in the queue must not wait for them; unless the client has asked again since.
+    /// Deletes the key, unless the client has retried since. The client will never learn that it owns the name, so the
+    /// next waiter must not wait for it.
     fn drop(&mut self) {
         if self.kept {
             return;
@@ -376,7 +383,7 @@ impl Drop for Place {
             for _ in 0..LEAVING_TRIES {
                 match leave(&store, Some(store.known(&user)), &key, put_at(&key, put)).await {
                     Ok(_) | Err(Error::Stopped) => return,
-                    Err(error) => tracing::debug!(%error, "a key of a client that gave up is still there"),
+                    Err(error) => tracing::debug!(%error, "cannot delete the key of a canceled lock or campaign call"),
                 }
                 tokio::time::sleep(store.election_timeout()).await;
             }
@@ -384,7 +391,7 @@ impl Drop for Place {
     }
 }
 
-/// Events of a watch, one after the other.
+/// The events of a watch, one at a time.
 pub struct Events {
     messages: Responses,
     waiting: VecDeque<(Option<pb::ResponseHeader>, mvccpb::Event)>,
@@ -392,11 +399,11 @@ pub struct Events {
 }
 
 impl Events {
-    /// The next one, with the header of the message that brought it; `None` when it is compacted or not permitted: look at the keys
-    /// again, which says so.
+    /// Returns the next event, with the header of its message. `None` means that the revision is compacted or
+    /// permission is denied; reading the keys again reveals which.
     ///
     /// # Errors
-    /// The watch is over.
+    /// The watch has ended.
     pub async fn next(&mut self) -> Result<Option<(Option<pb::ResponseHeader>, mvccpb::Event)>, Status> {
         loop {
             if let Some(event) = self.waiting.pop_front() {

@@ -1,7 +1,7 @@
-//! RangeStream: one range in messages of a bounded size, all at one revision.
+//! RangeStream: sends one range in messages of a bounded size, all at one revision.
 //!
-//! Each chunk reads a snapshot of its own at the pinned revision, so that a slow client keeps nothing alive; a compaction that
-//! passes the revision meanwhile ends the stream with Compacted.
+//! Each chunk reads a separate snapshot at the pinned revision, so that a slow client holds no snapshot open. If a
+//! compaction passes that revision during the stream, the stream ends with Compacted.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use futures::Stream;
@@ -18,19 +18,19 @@ use super::read_pool::ReadPool;
 use crate::access::Credentials;
 use crate::store::Store;
 
-/// Keys of the first message, before anything is known of their size; etcd's.
+/// Number of keys in the first message, before their size is known. The same as etcd's.
 const FIRST_KEYS: i64 = 10;
 
-/// A message ends when it holds so many bytes: thousands of large values may follow as many small ones, by which the number of keys was chosen. The
-/// first message has all its keys, however large they are by default.
+/// A message ends at this size: its key count may have been chosen for small values, and thousands of large ones may
+/// follow. With the default limits, the first message always has all its keys.
 const MESSAGE_BYTES_MAX: usize = 16 << 20;
 /// The same as a fraction of a small budget.
 const MESSAGE_PART: usize = 32;
 
-/// Refuses what this call does not do.
+/// Rejects options that RangeStream does not support.
 ///
 /// # Errors
-/// Unimplemented for orders and filters, or the argument errors of Range.
+/// Unimplemented for sort orders and filters, or the argument errors of Range.
 pub fn check(request: &pb::RangeRequest) -> Result<(), Status> {
     validate::range(request)?;
     let ordered = request.sort_order != SortOrder::None as i32;
@@ -46,19 +46,19 @@ pub fn check(request: &pb::RangeRequest) -> Result<(), Status> {
     Ok(())
 }
 
-/// Where a stream stands.
+/// The state of a stream.
 struct Progress {
     store: Store,
     credentials: Credentials,
     read_pool: ReadPool,
-    /// For the rest of the range; its revision is pinned by the first chunk.
+    /// The request for the rest of the range. The first chunk pins its revision.
     request: pb::RangeRequest,
     /// Keys that may still be sent; `None` without a limit.
     left: Option<i64>,
     chunk_keys: i64,
     /// Keys that were sent.
     sent: i64,
-    /// That of the store when the first chunk was read; 0 before.
+    /// The store's revision when the first chunk was read; 0 before.
     revision: i64,
     done: bool,
 }
@@ -70,7 +70,7 @@ pub fn stream(
     request: pb::RangeRequest,
 ) -> impl Stream<Item = Result<Read<pb::RangeStreamResponse>, Status>> {
     let left = Some(request.limit).filter(|limit| *limit > 0);
-    // A negative limit is none, and to etcd one message then.
+    // A negative limit means no limit, and etcd then sends a single message.
     let chunk_keys = if request.limit < 0 { i64::MAX } else { FIRST_KEYS };
     let credentials = Credentials::current();
     let (sent, revision, done) = (0, 0, false);
@@ -88,9 +88,9 @@ impl Progress {
     async fn next(&mut self) -> Result<Read<pb::RangeResponse>, Error> {
         let mut request = self.request.clone();
         request.limit = self.left.map_or(self.chunk_keys, |left| left.min(self.chunk_keys));
-        // Only the last message has the total. When it ends the list, nothing is left to be counted.
+        // Only the last message has the total count. If it reaches the end of the range, no keys remain to be counted.
         let may_leave_keys = self.left.is_some_and(|left| left <= self.chunk_keys);
-        // Each chunk is a read of its own: a permission that is taken ends the stream.
+        // Each chunk is a separate read, so revoking the permission ends the stream.
         let check = |auth: &Auth, caller: &Caller| auth.permit_read(caller, &request.key, &request.range_end);
         let permit = self.store.permit_as(&self.credentials, check).await?;
         let bytes_max = (self.store.budget().bytes_max() / MESSAGE_PART).clamp(1, MESSAGE_BYTES_MAX);
@@ -115,7 +115,7 @@ impl Progress {
             response.header = Some(self.store.header(self.revision));
             response.count += self.sent;
         } else {
-            self.go_on_after(&response.kvs.last().expect("more keys follow those that were read").key);
+            self.resume_after(&response.kvs.last().expect("a chunk with more keys to follow is not empty").key);
             self.sent += sent;
             // Less than before if the message has ended early.
             self.chunk_keys = sent;
@@ -125,7 +125,7 @@ impl Progress {
         Ok(Read::new(response, charge))
     }
 
-    fn go_on_after(&mut self, key: &Bytes) {
+    fn resume_after(&mut self, key: &Bytes) {
         let mut next = BytesMut::with_capacity(key.len() + 1);
         next.put_slice(key);
         next.put_u8(0);

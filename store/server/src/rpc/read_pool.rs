@@ -1,5 +1,5 @@
-//! Runs reads of the database. A single key is read where the call runs; whatever may walk many rows goes to a thread of its own,
-//! so that a long list never holds up other calls.
+//! Runs database reads. A single key is read on the call's thread. A read that may scan many rows runs on a blocking
+//! thread, so that a long list never delays other calls.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,38 +14,40 @@ use crate::count_index;
 use crate::memory::Share;
 use crate::store::{ReadView, Store};
 
-/// Reads that walk at the same time, a core: more would only share the disk and the cache; the others wait in order.
-const WALKS_PER_CORE: usize = 4;
+/// Concurrent scans per core. More would only compete for the disk and the cache, so the others wait in order.
+const SCANS_PER_CORE: usize = 4;
 
 /// How long the first read in the queue waits for memory that other requests hold, and for memory that watchers hold. The second is less than
 /// clients wait by default, so that they receive the reason.
 const MEMORY_TIMEOUT: Duration = Duration::from_secs(60);
 const WATCHERS_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Bounds the reads that walk.
+/// Limits the number of concurrent scans.
 #[derive(Clone)]
 pub struct ReadPool {
     walks: Arc<Semaphore>,
-    /// Held by the one read that is repeated because it found no room. Several would take the room from each other.
+    /// Held by the one read that is being retried for lack of memory. Concurrent retries would take memory from each
+    /// other.
     again: Arc<Mutex<()>>,
 }
 
 impl ReadPool {
     pub fn new() -> ReadPool {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
-        ReadPool { walks: Arc::new(Semaphore::new(cores * WALKS_PER_CORE)), again: Arc::default() }
+        ReadPool { walks: Arc::new(Semaphore::new(cores * SCANS_PER_CORE)), again: Arc::default() }
     }
 
     /// Runs a read that has its snapshot and its memory.
     pub(super) async fn run<T: Send + 'static>(&self, read: impl FnOnce() -> T + Send + 'static) -> Result<T, Error> {
-        let _permit = self.walks.acquire().await.expect("it is never closed");
+        let _permit = self.walks.acquire().await.expect("the semaphore is never closed");
         tokio::task::spawn_blocking(read).await.map_err(|_| Error::Stopped)
     }
 
-    /// Runs a read on a snapshot that is taken when its turn comes. If others hold the memory that it needs, it is repeated for a bounded time.
+    /// Runs a read on a snapshot that is taken when its turn comes. If other requests hold the memory that it needs, it
+    /// is retried for a bounded time.
     ///
     /// # Errors
-    /// The read's, or the database's; too many requests if others still hold that memory at the end.
+    /// The errors of the read or the database; too many requests if the memory is still unavailable at the timeout.
     pub async fn walk<T: Send + 'static>(
         &self,
         store: &Store,
@@ -55,7 +57,8 @@ impl ReadPool {
         self.answer(store, view, read).await.map(|read| read.answer)
     }
 
-    /// Like `walk`, for a result that becomes an answer. It is charged to the memory budget without a gap until the answer is sent.
+    /// Like `walk`, for a result that becomes a response. It stays charged to the memory budget without a gap until the
+    /// response is sent.
     ///
     /// # Errors
     /// As `walk`.
@@ -67,7 +70,7 @@ impl ReadPool {
     ) -> Result<Read<T>, Error> {
         let (mut turn, mut retry) = (None, None);
         loop {
-            let permit = self.walks.clone().acquire_owned().await.expect("it is never closed");
+            let permit = self.walks.clone().acquire_owned().await.expect("the semaphore is never closed");
             if let Some(share) = Share::backlogged().filter(|_| turn.is_none() && retry.is_none()) {
                 drop(permit);
                 Box::pin(share.drained()).await;
@@ -114,12 +117,13 @@ impl ReadPool {
     }
 }
 
-/// The error for an answer that is too large for the memory budget even without others.
+/// The error for a response that is too large even for an otherwise unused memory budget.
 fn too_large(store: &Store) -> Error {
     store.budget().note_rejection(Share::current().as_ref(), "a response exceeds half of --memory-budget-bytes");
     Error::Unmapped(format!(
-        "etcdserver: the answer is larger than this member may hold for its clients now, of the {} MiB that --memory-budget-bytes \
-         gives all of them: ask for less at a time, with a limit or by RangeStream",
+        "etcdserver: the response is too large for this member's memory budget of {} MiB \
+         (--memory-budget-bytes), which all clients share: request fewer keys at a time, with a limit or with \
+         RangeStream",
         store.budget().bytes_max() >> 20
     ))
 }

@@ -1,5 +1,5 @@
-//! Answers the keep-alives of one stream, in order. Those that have arrived are renewed together, in the task that writes the answers, so
-//! that a keep-alive wakes no other task and needs no memory of its own.
+//! Serves the lease keep-alives of one stream, in order. Pending keep-alives are renewed in batches by the task that
+//! writes the responses, so that a keep-alive wakes no other task and needs no allocation.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -16,11 +16,11 @@ use tonic::Status;
 use crate::access::Credentials;
 use crate::store::Store;
 
-/// Keep-alives that are renewed together.
-const TOGETHER_MAX: usize = 256;
-/// Keep-alives that wait at the same time, for example for a confirmation of leadership.
+/// Maximum number of keep-alives in a batch.
+const BATCH_MAX: usize = 256;
+/// Maximum number of keep-alives that wait concurrently, for example for a confirmation of leadership.
 const WAITING_MAX: usize = 1_024;
-/// Keep-alives that were read ahead, 8 bytes each.
+/// Maximum number of keep-alives read ahead, at 8 bytes each.
 const READ_AHEAD_MAX: usize = 65_536;
 
 pub type Answer = Result<pb::LeaseKeepAliveResponse, Status>;
@@ -30,14 +30,15 @@ pub type Requests = BoxStream<'static, Result<i64, Status>>;
 
 /// Renews leases.
 pub trait Renew: Send + Unpin + 'static {
-    /// Renews the first of these leases, up to one that has to wait. Adds their answers, and returns their number.
+    /// Renews these leases in order, stopping before the first that has to wait. Appends their responses, and returns
+    /// their number.
     fn at_once(&self, ids: &[i64], answers: &mut VecDeque<Answer>) -> usize;
 
     /// Renews a lease, however long it has to wait.
     fn later(&self, id: i64) -> BoxFuture<'static, Answer>;
 }
 
-/// The leases of this member's cluster, for a client.
+/// Renews the cluster's leases on behalf of one client.
 pub struct Leases {
     pub store: Store,
     pub credentials: Credentials,
@@ -46,13 +47,13 @@ pub struct Leases {
 impl Renew for Leases {
     fn at_once(&self, ids: &[i64], answers: &mut VecDeque<Answer>) -> usize {
         if self.store.access().has_users() {
-            // Who may renew a lease depends on its keys.
+            // The permission to renew a lease depends on its keys.
             return 0;
         }
         // As in etcd the header is older than the renewal.
         let header = Some(self.store.header(0));
-        let tell = |id, ttl| answers.push_back(Ok(pb::LeaseKeepAliveResponse { header, id, ttl }));
-        self.store.lessor().keep_alive_alone(&self.store, ids, tell)
+        let respond = |id, ttl| answers.push_back(Ok(pb::LeaseKeepAliveResponse { header, id, ttl }));
+        self.store.lessor().keep_alive_alone(&self.store, ids, respond)
     }
 
     fn later(&self, id: i64) -> BoxFuture<'static, Answer> {
@@ -67,20 +68,21 @@ async fn renew(store: Store, credentials: Credentials, id: i64) -> Answer {
     Ok(pb::LeaseKeepAliveResponse { header, id, ttl })
 }
 
-/// See the module. It ends with its first error.
+/// The response stream of LeaseKeepAlive. It ends at its first error.
 pub struct Renewals<R> {
     renew: R,
-    /// `None` after the last one.
+    /// `None` after the last request.
     requests: Option<Requests>,
     is_read_ahead: bool,
-    /// What was read and is not begun. It is empty between two calls, and kept for its memory.
+    /// IDs that were read but whose renewal has not started. Empty between polls, and kept to reuse its allocation.
     read: Vec<i64>,
     answers: VecDeque<Answer>,
     /// Renewals that have to wait. They come after `answers`.
     waiting: FuturesOrdered<BoxFuture<'static, Answer>>,
     /// The error that has ended the requests.
     failed: Option<Status>,
-    /// Tells when the stream must end, and why. In this set, the future is looked at only after it was woken, and not for each batch.
+    /// Completes with the error when the stream must end. In this set, the future is polled only after it is woken, not
+    /// for each batch.
     ended: FuturesUnordered<BoxFuture<'static, Status>>,
     is_over: bool,
 }
@@ -106,7 +108,7 @@ impl<R: Renew> Renewals<R> {
             if let Some(answer) = self.answers.pop_front() {
                 return Poll::Ready(Some(answer));
             }
-            // Before each batch, so that a stream also ends while its client sends more all the time.
+            // Checked before each batch, so that the stream ends even if its client sends continuously.
             if let Poll::Ready(Some(status)) = self.ended.poll_next_unpin(context) {
                 return Poll::Ready(Some(Err(status)));
             }
@@ -130,9 +132,9 @@ impl<R: Renew> Renewals<R> {
         Poll::Pending
     }
 
-    /// Reads what has arrived, as far as there is room. Returns whether the caller has to ask again, because there may be more.
+    /// Reads the available requests, up to the limits. Returns whether more may be available.
     fn read(&mut self, context: &mut Context<'_>) -> bool {
-        let most = TOGETHER_MAX.min(WAITING_MAX.saturating_sub(self.waiting.len()));
+        let most = BATCH_MAX.min(WAITING_MAX.saturating_sub(self.waiting.len()));
         while self.read.len() < most {
             let Some(requests) = &mut self.requests else { return false };
             match requests.poll_next_unpin(context) {
@@ -145,8 +147,8 @@ impl<R: Renew> Renewals<R> {
                 Poll::Pending => return false,
             }
         }
-        // A client renews all its leases in one burst, and may read the answers slowly. HTTP/2 ends a connection on which too many small
-        // frames wait to be read, so from now on they are read without regard to the answers.
+        // A client renews all its leases in one burst, and may read the responses slowly. HTTP/2 closes a connection
+        // with too many small unread frames, so from now on requests are read independently of the responses.
         if !self.is_read_ahead {
             self.is_read_ahead = true;
             self.requests = self.requests.take().map(read_ahead);
@@ -154,7 +156,7 @@ impl<R: Renew> Renewals<R> {
         most > 0
     }
 
-    /// Renews what was read. While others wait, later ones wait behind them.
+    /// Renews the leases that were read. If earlier renewals are waiting, these queue behind them.
     fn begin(&mut self) {
         if self.read.is_empty() {
             return;
@@ -182,7 +184,7 @@ impl<R: Renew> Stream for Renewals<R> {
     }
 }
 
-/// Reads requests by a task of its own, as fast as they come. It ends with the client's side of the stream, or with ours.
+/// Reads requests in a separate task, as fast as they arrive. The task exits when either side of the stream ends.
 fn read_ahead(mut requests: Requests) -> Requests {
     let (sender, receiver) = mpsc::channel(READ_AHEAD_MAX);
     tokio::spawn(async move {
@@ -213,8 +215,8 @@ mod tests {
 
     use super::*;
 
-    /// Nothing here takes long: what is awaited longer will not come.
-    const PATIENCE: Duration = Duration::from_secs(60);
+    /// Nothing here is slow, so a longer wait means a hang.
+    const TIMEOUT: Duration = Duration::from_secs(60);
 
     /// Leases of which some have to wait, as if they were about to expire.
     struct SomeWait {
@@ -253,7 +255,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn answers_keep_their_order_behind_a_lease_that_has_to_wait() {
+    async fn responses_keep_their_order_behind_a_lease_that_has_to_wait() {
         let is_known = Arc::new(Semaphore::new(0));
         let asked: Vec<i64> = (0..3 * i64::try_from(WAITING_MAX).unwrap()).collect();
         let requests = stream::iter(asked.clone()).map(Ok).boxed();
@@ -268,7 +270,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn each_keep_alive_is_answered_once_and_in_order_however_they_come_and_wait() {
+    async fn each_keep_alive_gets_one_response_in_order_for_any_timing() {
         for seed in 0..10 {
             let mut random = ChaCha8Rng::seed_from_u64(seed);
             let is_known = Arc::new(Semaphore::new(0));
@@ -311,19 +313,19 @@ mod tests {
                     take(answer);
                 }
             };
-            tokio::time::timeout(PATIENCE, rest).await.expect("a wake-up was lost");
+            tokio::time::timeout(TIMEOUT, rest).await.expect("a wake-up was lost");
             assert_eq!(answered, asked, "seed {seed}");
         }
     }
 
     #[tokio::test]
-    async fn a_burst_is_read_although_nobody_takes_the_answers() {
+    async fn a_burst_is_read_even_if_the_responses_are_not_consumed() {
         let (sender, is_read) = oneshot::channel();
         let last = async move {
             sender.send(()).unwrap();
             Err(Status::internal("broken"))
         };
-        let burst = i64::try_from(10 * TOGETHER_MAX).unwrap();
+        let burst = i64::try_from(10 * BATCH_MAX).unwrap();
         let requests = stream::iter(0..burst).map(Ok).chain(stream::once(last)).boxed();
         let none_waits = SomeWait { waits: |_| false, is_known: Arc::new(Semaphore::new(0)) };
         let mut renewals = Renewals::new(none_waits, requests, never());
@@ -349,11 +351,11 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_stream_ends_when_it_must_while_more_keep_alives_come_all_the_time() {
+    async fn the_stream_ends_when_it_must_while_keep_alives_arrive_continuously() {
         let endless = stream::iter((0..).map(Ok)).boxed();
         let none_waits = SomeWait { waits: |_| false, is_known: Arc::new(Semaphore::new(0)) };
         let ended = Box::pin(async { Status::unavailable("stopped") });
-        let answers: Vec<Answer> = Renewals::new(none_waits, endless, ended).take(10 * TOGETHER_MAX).collect().await;
+        let answers: Vec<Answer> = Renewals::new(none_waits, endless, ended).take(10 * BATCH_MAX).collect().await;
         assert_eq!(answers.last().unwrap().as_ref().unwrap_err().message(), "stopped");
     }
 }

@@ -1,11 +1,10 @@
-//! Repairs this member: `quorate.v1.Recovery`.
+//! The `quorate.v1.Recovery` service, which rebuilds this member's data from another member.
 
 use quorate_api::admin::{RebuildRequest, RebuildResponse, recovery_server};
 use tonic::{Request, Response, Status};
 
 use crate::store::Store;
 
-/// The service.
 pub struct Repair {
     store: Store,
 }
@@ -23,11 +22,12 @@ impl recovery_server::Recovery for Repair {
         let membership = self.store.membership();
         let is_voter = membership.get(this).is_some_and(|member| !member.learner);
         if is_voter && membership.voters() == 1 {
-            let text = "this member is the only voter, nobody has another copy: restore it from a backup";
+            let text =
+                "cannot rebuild: this member is the only voter, so no other copy exists; restore it from a backup";
             return Err(Status::failed_precondition(text));
         }
         if membership.voter_ids().filter(|id| *id != this).all(|id| self.store.is_corrupt(id)) {
-            let text = "the data of every other voter are known to be wrong too (alarm CORRUPT): restore a backup";
+            let text = "cannot rebuild: every other voter is also corrupt (alarm CORRUPT); restore a backup";
             return Err(Status::failed_precondition(text));
         }
         let rebuilt = self.store.rebuild().await?;

@@ -1,4 +1,4 @@
-//! Finds the service of a call by its path. Nothing lies between the connection and the service but a lookup and the counters.
+//! Routes a gRPC call to its service by path, after the admission checks, and counts it.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -24,9 +24,10 @@ use crate::metrics::{Kind, Metrics};
 use crate::store::{Store, within};
 use crate::traces::Tracer;
 
-/// Small, and refusing them would make an overload worse: leases would expire, and the member would be taken for dead. Clients in Go give up
-/// their watches for good when they cannot open the stream for them, or log in before that, and many do so at once after a member's restart.
-/// Status, alarms and membership are what an administrator needs in an overload. These are prefixes of paths.
+/// Path prefixes of the calls that the memory budget never rejects. They are small, and rejecting them would make an
+/// overload worse: leases would expire, and the member would be considered dead. Go clients cancel their watches
+/// permanently if they cannot open the watch stream, or log in before that, and many do so concurrently after a member
+/// restarts. An administrator needs status, alarms and membership during an overload.
 const ALWAYS_ADMITTED: [&str; 7] = [
     "/etcdserverpb.Maintenance/Status",
     "/etcdserverpb.Maintenance/Alarm",
@@ -36,8 +37,8 @@ const ALWAYS_ADMITTED: [&str; 7] = [
     AUTHENTICATE,
     "/grpc.health.v1.Health/",
 ];
-/// What the names of services begin with that etcd does not have.
-const OURS: &str = "quorate.";
+/// The name prefix of the services that only Quorate has.
+const QUORATE_PREFIX: &str = "quorate.";
 
 /// The call that exchanges a password for a token. Its service logs wrong passwords with the client's address.
 const AUTHENTICATE: &str = "/etcdserverpb.Auth/Authenticate";
@@ -54,23 +55,23 @@ pub struct Router {
     /// By the name in the path; a handful, so a scan is the fastest lookup.
     services: Vec<(&'static str, Box<dyn Rpc>)>,
     gate: Gate,
-    /// What calls may hold in memory; `None`: they are few and small.
+    /// The memory budget of calls; `None` if they are few and small.
     budget: Option<Arc<Budget>>,
-    /// Knows the users; `None`: they are not asked for.
+    /// The store that authorizes callers; `None` disables authorization.
     users: Option<Store>,
     metrics: Arc<Metrics>,
-    /// A unary call that takes longer is logged; zero: none is.
+    /// A unary call that takes longer is logged. Zero disables this.
     warning_unary: Duration,
     /// `None`: no call is traced.
     tracer: Option<Tracer>,
 }
 
-/// A service of tonic's, called without a clone of ours around it.
+/// A tonic service that can be called through a shared reference.
 trait Rpc: Send + Sync {
     fn call(&self, request: Request<Inbound>) -> Answer;
 }
 
-/// What a service answers with.
+/// The future of a service's response.
 pub(super) type Answer = BoxFuture<'static, Result<Response<Body>, Infallible>>;
 
 impl<S> Rpc for S
@@ -79,7 +80,7 @@ where
     S: Clone + Send + Sync,
 {
     fn call(&self, request: Request<Inbound>) -> Answer {
-        // A clone counts references; services of tonic are always ready.
+        // Cloning only increments reference counts, and tonic services are always ready.
         tower_service::Service::call(&mut self.clone(), request)
     }
 }
@@ -99,13 +100,13 @@ impl Router {
         self.budget.as_ref()
     }
 
-    /// Calls are for the users of this store, while it has any.
+    /// Authorizes calls against the users of this store, while authentication is enabled.
     pub fn guarded_by(mut self, store: Store) -> Router {
         self.users = Some(store);
         self
     }
 
-    /// Has spans made of calls.
+    /// Creates trace spans for calls.
     pub fn traced_by(self, tracer: Option<Tracer>) -> Router {
         Router { tracer, ..self }
     }
@@ -129,16 +130,17 @@ impl Router {
     pub fn call_from(&self, remote: Option<Arc<str>>, request: Request<impl Into<Requests>>) -> Call {
         let (mut parts, body) = request.into_parts();
         let body: Requests = body.into();
-        // The gateway has asked the budget before it read the request.
+        // The gateway checked the budget before it read the request.
         let is_admitted = matches!(body, Requests::Gateway(_));
         let named = Named::of(&parts.headers);
         let is_compressed = named.encoding && is_compressed(&parts.headers);
         if named.accepted_encodings && !is_compressed {
-            // As in etcd, a client that does not compress its requests gets no compressed answers, whatever it accepts.
+            // As in etcd, a client that does not compress its requests gets no compressed responses, whatever it
+            // accepts.
             parts.headers.remove("grpc-accept-encoding");
         }
         let path = parts.uri.path();
-        // In the words of Go's gRPC.
+        // These errors use grpc-go's texts.
         let unknown = |what: String| Call::refused(None, &Status::unimplemented(what));
         let Some((name, method)) = path.strip_prefix('/').and_then(|path| path.rsplit_once('/')) else {
             return unknown(format!("malformed method name: {path:?}"));
@@ -147,7 +149,7 @@ impl Router {
             return unknown(format!("unknown service {name}"));
         };
         let counters = self.metrics.grpc.method(path);
-        if counters.is_none() && !name.starts_with(OURS) {
+        if counters.is_none() && !name.starts_with(QUORATE_PREFIX) {
             return unknown(format!("unknown method {method} for service {name}"));
         }
         let span = self.tracer.as_ref().and_then(|tracer| tracer.span(path, &parts.headers));
@@ -187,7 +189,7 @@ impl Router {
                 None => inbound.encoded(),
             };
         }
-        let patience = if named.timeout { patience(&parts.headers) } else { None };
+        let timeout = if named.timeout { patience(&parts.headers) } else { None };
         // The name in a client's certificate is among the extensions.
         let may_have_credentials = named.credentials || !parts.extensions.is_empty();
         let credentials = if may_have_credentials { Credentials::of_call(&parts) } else { None };
@@ -200,11 +202,11 @@ impl Router {
         if let Some(credentials) = credentials {
             answer = Box::pin(credentials.scope(answer));
         }
-        let answer: Answer = match patience {
-            Some(patience) => Box::pin(in_time(patience, answer)),
+        let answer: Answer = match timeout {
+            Some(timeout) => Box::pin(with_timeout(timeout, answer)),
             None => answer,
         };
-        Call::accepted(answer, observation, held).within(patience)
+        Call::accepted(answer, observation, held).within(timeout)
     }
 }
 
@@ -216,17 +218,18 @@ fn is_compressed(headers: &HeaderMap) -> bool {
     headers.get("grpc-encoding").is_some_and(|encoding| encoding != "identity")
 }
 
-/// Ends a call with its client's patience. A client that goes away earlier resets the call, which drops it too.
-async fn in_time(patience: Duration, answer: Answer) -> Result<Response<Body>, Infallible> {
-    within(patience, answer).await.unwrap_or_else(|| Ok(late().into_http()))
+/// Fails a call when its client's timeout passes. A client that leaves earlier resets the stream, which also drops the
+/// call.
+async fn with_timeout(timeout: Duration, answer: Answer) -> Result<Response<Body>, Infallible> {
+    within(timeout, answer).await.unwrap_or_else(|| Ok(late().into_http()))
 }
 
-/// The error for a client whose time limit has passed, with Go's text.
+/// The error for a call whose deadline has passed, with Go's text.
 pub(super) fn late() -> Status {
     Status::deadline_exceeded("context deadline exceeded")
 }
 
-/// How long the client of a call waits, as gRPC writes it: up to eight digits and a unit. `None` when it does not say, or not so.
+/// Parses the client's `grpc-timeout`: up to eight digits and a unit. `None` if it is missing or malformed.
 pub fn patience(headers: &HeaderMap) -> Option<Duration> {
     const DIGITS_MAX: usize = 8;
     let text = headers.get("grpc-timeout")?.to_str().ok()?;
@@ -259,7 +262,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_request_has_ended_before_it_is_refused() {
+    async fn a_rejection_waits_for_the_end_of_the_request() {
         let health = HealthServer::new(Health::new(CancellationToken::new()));
         let refuses: Gate = Box::new(|_, _| Err(Status::unavailable("closed")));
         let router = Router::new(Arc::new(Metrics::new(false)), refuses, Duration::ZERO).with(health);
@@ -274,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clients_patience_is_read_as_grpc_writes_it() {
+    fn grpc_timeout_is_parsed_in_the_grpc_format() {
         for (text, expected) in [
             ("2H", Some(Duration::from_secs(7_200))),
             ("3M", Some(Duration::from_secs(180))),
@@ -297,9 +300,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_call_ends_with_its_clients_patience() {
+    async fn a_call_ends_at_its_clients_timeout() {
         let never: Answer = Box::pin(std::future::pending());
-        let answer = in_time(Duration::from_millis(1), never).await.unwrap();
+        let answer = with_timeout(Duration::from_millis(1), never).await.unwrap();
         assert_eq!(answer.headers()["grpc-status"], "4");
     }
 }

@@ -1,5 +1,5 @@
-//! The Watch service. Its answers are encoded by hand, because an event's bytes are made once and shared by all the streams
-//! that it goes to (`answers`); tonic decodes its requests.
+//! The Watch service. Responses are encoded by hand, because an event is encoded once and shared by all the streams
+//! that receive it (`answers`). tonic decodes the requests.
 
 mod answers;
 
@@ -29,20 +29,19 @@ use crate::access::Credentials;
 use crate::store::{ReadView, Store};
 use crate::watch_hub::{Responses, Source};
 
-/// A stream keeps a buffer for requests as long as it lives. It grows with them.
+/// Initial size of the request buffer that a stream keeps for its lifetime. It grows as needed.
 const BUFFER_BYTES: usize = 64;
 const ENCODING: &str = "grpc-encoding";
 
 type StdError = Box<dyn std::error::Error + Send + Sync>;
 
-/// See the module.
 #[derive(Clone)]
 pub struct Watch {
     store: Store,
 }
 
 impl Watch {
-    /// Takes requests as large as the limits say when a stream begins.
+    /// Each stream uses the request size limit that is in effect when it starts.
     pub fn new(store: Store) -> Watch {
         Watch { store }
     }
@@ -95,12 +94,12 @@ where
 
     fn call(&mut self, request: http::Request<B>) -> Self::Future {
         let watch = self.clone();
-        // Not before it is polled: only then the credentials of the call are at hand.
+        // Deferred until the first poll, because only then are the call's credentials in scope.
         Box::pin(async move { Ok(watch.answer(request).unwrap_or_else(|status| status.into_http())) })
     }
 }
 
-/// How the requests of a call are compressed. The error has the words of Go's gRPC.
+/// The compression of a call's requests. The error has grpc-go's text.
 fn encoding(headers: &HeaderMap) -> Result<Option<CompressionEncoding>, Status> {
     match headers.get(ENCODING) {
         Some(name) if name == "gzip" => Ok(Some(GZIP)),
@@ -131,15 +130,15 @@ impl Decoder for RequestDecoder {
     }
 }
 
-/// The store as the client of one stream may see it.
+/// The store, restricted to the permissions of one stream's client.
 #[derive(Clone)]
 pub(super) struct Client {
     store: Store,
-    who: Who,
+    principal: Principal,
 }
 
 #[derive(Clone)]
-enum Who {
+enum Principal {
     /// Identified when a watch is created.
     Bearer(Credentials),
     /// A user who was identified before.
@@ -147,14 +146,14 @@ enum Who {
 }
 
 impl Client {
-    /// Who makes the call at hand.
+    /// The client of the current call.
     pub fn of_call(store: Store) -> Client {
-        Client { store, who: Who::Bearer(Credentials::current()) }
+        Client { store, principal: Principal::Bearer(Credentials::current()) }
     }
 
-    /// As `Store::known`.
+    /// An already identified user, as in `Store::known`.
     pub fn known(store: Store, user: &str) -> Client {
-        Client { store, who: Who::User(user.to_owned()) }
+        Client { store, principal: Principal::User(user.to_owned()) }
     }
 }
 
@@ -172,7 +171,7 @@ impl Source for Client {
     }
 
     fn header(&self, revision: i64) -> ResponseHeader {
-        // A watch shows revision 0 where etcd does, which elsewhere stands for the current one.
+        // A watch reports revision 0 where etcd does; elsewhere, 0 means the current revision.
         ResponseHeader { revision, ..self.store.header(revision) }
     }
 
@@ -181,9 +180,9 @@ impl Source for Client {
     }
 
     async fn authorize(&self, key: &[u8], range_end: &[u8]) -> Result<Option<String>, Error> {
-        let (caller, auth) = match &self.who {
-            Who::Bearer(credentials) => (self.store.identify(credentials).await?, self.store.auth()),
-            Who::User(user) => {
+        let (caller, auth) = match &self.principal {
+            Principal::Bearer(credentials) => (self.store.identify(credentials).await?, self.store.auth()),
+            Principal::User(user) => {
                 let auth = self.store.auth();
                 (Store::known_to(&auth, user), auth)
             }

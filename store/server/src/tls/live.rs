@@ -1,4 +1,4 @@
-//! The material in use, replaced when its files change.
+//! The TLS certificates, keys and CAs in use, reloaded when their files change.
 
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -15,10 +15,10 @@ use super::Error;
 use super::material::{Material, Stamps};
 use crate::config::tls::Files;
 
-/// Files are looked at no more often than this: a handshake costs milliseconds, six stats nothing beside it, but a storm of
-/// connections should not become a storm of stats.
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
-/// Files that cannot be used are tried again at each look, and the same error is logged this often.
+/// Minimum interval between checks of the files. Six stat calls are negligible next to a handshake of milliseconds, but
+/// a storm of connections should not cause a storm of stat calls.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Unusable files are retried at each check, and the same error is logged at this interval.
 const LOG_EVERY: Duration = Duration::from_secs(600);
 
 pub struct Live {
@@ -26,33 +26,33 @@ pub struct Live {
     provider: Arc<CryptoProvider>,
     material: ArcSwap<Material>,
     /// Held while files are read, so that they are read once.
-    seen: Mutex<Seen>,
+    last_check: Mutex<LastCheck>,
 }
 
-struct Seen {
+struct LastCheck {
     at: Instant,
     stamps: Stamps,
     failing: Failing,
 }
 
-impl Seen {
-    fn new(stamps: Stamps) -> Seen {
-        Seen { at: Instant::now(), stamps, failing: Failing::default() }
+impl LastCheck {
+    fn new(stamps: Stamps) -> LastCheck {
+        LastCheck { at: Instant::now(), stamps, failing: Failing::default() }
     }
 }
 
-/// The error of files that cannot be used that was logged last, and when.
+/// The last logged error about unusable files, and when it was logged.
 #[derive(Default)]
 struct Failing(Option<(String, Instant)>);
 
 impl Failing {
-    /// Whether to log the error, which is then noted as logged.
-    fn is_news(&mut self, error: String, now: Instant) -> bool {
-        let is_news = self.0.as_ref().is_none_or(|(logged, at)| *logged != error || now - *at >= LOG_EVERY);
-        if is_news {
+    /// Whether to log the error. If so, it counts as logged.
+    fn should_log(&mut self, error: String, now: Instant) -> bool {
+        let should_log = self.0.as_ref().is_none_or(|(logged, at)| *logged != error || now - *at >= LOG_EVERY);
+        if should_log {
             self.0 = Some((error, now));
         }
-        is_news
+        should_log
     }
 }
 
@@ -60,32 +60,32 @@ impl Live {
     pub fn load(files: Files, provider: Arc<CryptoProvider>) -> Result<Live, Error> {
         let stamps = Stamps::of(&files);
         let material = ArcSwap::from_pointee(Material::load(&files, &provider)?);
-        let seen = Mutex::new(Seen::new(stamps));
-        Ok(Live { files, provider, material, seen })
+        let last_check = Mutex::new(LastCheck::new(stamps));
+        Ok(Live { files, provider, material, last_check })
     }
 
     pub fn files(&self) -> &Files {
         &self.files
     }
 
-    /// The material as it is.
+    /// The current material, without checking the files.
     pub fn current(&self) -> Arc<Material> {
         self.material.load_full()
     }
 
-    /// The material for a handshake, read again when files changed. Files that cannot be used leave the old material: a rotation
-    /// is often seen half done.
+    /// The material for a handshake, reloaded if the files have changed. If they are unusable, the old material stays:
+    /// a rotation is often observed half done.
     pub fn fresh(&self) -> Arc<Material> {
-        if let Ok(mut seen) = self.seen.try_lock()
-            && seen.at.elapsed() >= LOOK_INTERVAL
+        if let Ok(mut last_check) = self.last_check.try_lock()
+            && last_check.at.elapsed() >= CHECK_INTERVAL
         {
             let now = Instant::now();
-            seen.at = now;
+            last_check.at = now;
             let stamps = Stamps::of(&self.files);
-            if stamps != seen.stamps {
+            if stamps != last_check.stamps {
                 match self.replace() {
-                    Ok(()) => *seen = Seen::new(stamps),
-                    Err(error) if seen.failing.is_news(error.to_string(), now) => {
+                    Ok(()) => *last_check = LastCheck::new(stamps),
+                    Err(error) if last_check.failing.should_log(error.to_string(), now) => {
                         tracing::warn!(%error, "changed TLS files cannot be used; keeping the old ones");
                     }
                     Err(_) => {}
@@ -96,10 +96,10 @@ impl Live {
     }
 
     pub fn reload(&self) -> Result<(), Error> {
-        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last_check = self.last_check.lock().unwrap_or_else(PoisonError::into_inner);
         let stamps = Stamps::of(&self.files);
         self.replace()?;
-        *seen = Seen::new(stamps);
+        *last_check = LastCheck::new(stamps);
         Ok(())
     }
 
@@ -165,9 +165,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_that_stay_unusable_are_logged_once_and_then_now_and_then() {
+    fn a_persistent_error_is_logged_once_per_interval() {
         let (mut failing, start) = (Failing::default(), Instant::now());
-        let mut logs = |error: &str, seconds| failing.is_news(error.to_owned(), start + Duration::from_secs(seconds));
+        let mut logs =
+            |error: &str, seconds| failing.should_log(error.to_owned(), start + Duration::from_secs(seconds));
         assert!(logs("the key is of another certificate", 0));
         assert!((1..600).all(|second| !logs("the key is of another certificate", second)));
         assert!(logs("the key is of another certificate", 600));

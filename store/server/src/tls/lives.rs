@@ -7,7 +7,7 @@ use x509_parser::parse_x509_certificate;
 
 use super::Plane;
 
-/// Shows for each plane the certificate that expires first, including those between it and its CA.
+/// Exports, for each plane, the validity of the certificate that expires first, including intermediate CAs.
 pub struct Lives {
     planes: Vec<(&'static str, Plane)>,
     not_before: IntGaugeVec,
@@ -18,7 +18,7 @@ impl Lives {
     /// `planes` contains each plane with its name.
     pub fn new(planes: Vec<(&'static str, Plane)>) -> Lives {
         let gauges = |name, help| {
-            IntGaugeVec::new(Opts::new(name, help), &["plane"]).expect("the names are well-formed and written once")
+            IntGaugeVec::new(Opts::new(name, help), &["plane"]).expect("the metric names are valid and unique")
         };
         Lives {
             planes,
@@ -35,16 +35,17 @@ impl Lives {
 }
 
 /// The validity of a plane's certificate.
-fn life(plane: &Plane) -> Option<(i64, i64)> {
-    // Files are checked for changes as before a handshake, so that new ones are noticed even if nobody connects.
+fn earliest_validity(plane: &Plane) -> Option<(i64, i64)> {
+    // Check the files for changes as before a handshake, so that new certificates are noticed even if no client
+    // connects.
     let material = plane.live.fresh();
     let chains = material.server.cert.iter().chain(&material.client.cert);
-    let lives = chains.filter_map(|certificate| {
+    let validities = chains.filter_map(|certificate| {
         let (_, certificate) = parse_x509_certificate(certificate).ok()?;
         let validity = certificate.validity();
         Some((validity.not_before.timestamp(), validity.not_after.timestamp()))
     });
-    lives.min_by_key(|(_, end)| *end)
+    validities.min_by_key(|(_, end)| *end)
 }
 
 impl Collector for Lives {
@@ -54,7 +55,7 @@ impl Collector for Lives {
 
     fn collect(&self) -> Vec<MetricFamily> {
         for (name, plane) in &self.planes {
-            if let Some((start, end)) = life(plane) {
+            if let Some((start, end)) = earliest_validity(plane) {
                 self.not_before.with_label_values(&[name]).set(start);
                 self.not_after.with_label_values(&[name]).set(end);
             }

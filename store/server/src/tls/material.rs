@@ -1,4 +1,4 @@
-//! Certificates, keys, CAs and revocation lists as read from their files, all of one moment.
+//! Loads the certificates, keys, CAs and revocation lists of a plane from their files, as one set.
 
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
@@ -17,7 +17,7 @@ use super::Error;
 use super::revoked::Revoked;
 use crate::config::tls::{Files, Pair};
 
-/// What handshakes use.
+/// The certificates, keys and verifiers that handshakes use.
 pub struct Material {
     pub server: Arc<CertifiedKey>,
     pub client: Arc<CertifiedKey>,
@@ -30,7 +30,7 @@ pub struct Material {
 pub struct Verifiers {
     pub of_clients: Arc<dyn ClientCertVerifier>,
     pub of_servers: Arc<dyn ServerCertVerifier>,
-    /// They do not look at it.
+    /// Checked separately: the two verifiers do not consult it.
     pub revoked: Revoked,
     trusted: Vec<CertificateDer<'static>>,
 }
@@ -52,7 +52,7 @@ impl Material {
         Ok(Material { server, client, verifiers, ca_sha256 })
     }
 
-    /// The same with the current revocation list; `None` if there is no usable one.
+    /// A copy with the revocation list reloaded; `None` if there is no usable list.
     pub fn with_current_revocations(&self, files: &Files) -> Option<Material> {
         let Verifiers { of_clients, of_servers, trusted, revoked: _ } = self.verifiers.as_ref()?;
         let revoked = Revoked::load(files.revoked.as_ref()?, trusted).ok()?;
@@ -71,7 +71,7 @@ pub(super) fn read(what: &'static str, path: &Path) -> Result<Vec<u8>, Error> {
     std::fs::read(path).map_err(|source| Error::Read { what, path: path.to_owned(), source })
 }
 
-/// The certificate with those that lead to its CA, and its key.
+/// Reads a certificate with its intermediate CAs, and its key.
 fn read_pair(pair: &Pair) -> Result<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>), Error> {
     let what = "certificate";
     let chain = certificates(what, &pair.certificate, &read(what, &pair.certificate)?)?;
@@ -114,17 +114,18 @@ pub(super) fn certificates(
     }
 }
 
-/// A key that everybody may read is no secret; Kubernetes mounts Secrets readable by a group, so only others count.
+/// Warns about a key that all users can access. Group access is allowed, because Kubernetes mounts Secrets
+/// group-readable.
 fn warn_of_open_key(path: &Path) {
     if let Ok(metadata) = std::fs::metadata(path)
         && metadata.permissions().mode() & 0o007 != 0
     {
         let mode = format!("{:o}", metadata.permissions().mode() & 0o777);
-        tracing::warn!(path = %path.display(), mode, "private key is open to all users of this machine; chmod it to 0600");
+        tracing::warn!(path = %path.display(), mode, "private key is accessible to all users of this machine; chmod it to 0600");
     }
 }
 
-/// The CAs of a file. Among `many`, as a system has them, one that cannot be used is passed over.
+/// The CAs of a file. If `many` is set, as for a system bundle, unusable CAs are skipped.
 pub(super) fn roots(path: &Path, trusted: &[CertificateDer<'static>], many: bool) -> Result<Roots, Error> {
     let mut roots = Roots::default();
     for certificate in trusted {
@@ -141,7 +142,7 @@ fn verifiers(files: &Files, path: &Path, bytes: &[u8], provider: &Arc<CryptoProv
     let trusted = certificates("CA", path, bytes)?;
     let many = files.machines_ca.is_some();
     if let Some(reason) = trusted.iter().filter(|_| !many).find_map(|certificate| ShortKey::of(certificate)) {
-        tracing::warn!(path = %path.display(), %reason, "a CA vouches for nobody");
+        tracing::warn!(path = %path.display(), %reason, "a CA's key is too short, so the certificates that it issued are rejected");
     }
     let roots = roots(path, &trusted, many)?;
     let of_clients = AsGo::of_clients(roots.clone(), provider.clone());
@@ -157,7 +158,8 @@ fn verifiers(files: &Files, path: &Path, bytes: &[u8], provider: &Arc<CryptoProv
     })
 }
 
-/// What tells whether a file changed: times alone do not, a Secret's files are replaced through a symbolic link.
+/// File metadata for detecting changes. Timestamps alone are not enough, because a Secret's files are replaced through
+/// a symbolic link.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Stamps(Vec<Option<Stamp>>);
 

@@ -1,4 +1,4 @@
-//! TLS towards servers that are no members: the cluster where members find each other.
+//! TLS for connections to servers that are not members, such as the discovery cluster.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -11,7 +11,8 @@ use super::Error;
 use super::material::{certificates, load_pair, read, roots};
 use crate::config::tls::Pair;
 
-/// How a client of gRPC talks to a server that a CA of `ca` vouches for, or to any that has a certificate.
+/// The configuration of a gRPC client that verifies servers against `ca`, or accepts any certificate if `any_server` is
+/// set.
 ///
 /// # Errors
 /// The first file that cannot be used.

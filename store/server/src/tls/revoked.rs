@@ -1,8 +1,9 @@
-//! Lists of revoked certificates. As in etcd the number of a certificate decides, and those between a client's certificate and its CA are looked up,
-//! too: one that was revoked vouches for nobody. Who may write the file is trusted, so signature and dates of a list do not matter.
+//! Certificate revocation lists (CRLs). As in etcd, certificates are matched by serial number. Intermediate CAs are
+//! checked too, so a certificate issued by a revoked one is rejected. The file is trusted, so a list's signature and
+//! dates are ignored.
 //!
-//! Other than in etcd, a list counts only for the certificates of its issuer. Names are compared part by part, because programs may write them in
-//! another order, or as another type of string, than they stand in the CA's certificate.
+//! Unlike in etcd, a list applies only to the certificates of its issuer. Names are compared attribute by attribute,
+//! because tools may write them in a different order or string type than the CA's certificate has.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::iter;
@@ -19,10 +20,10 @@ use super::material::read;
 
 const WHAT: &str = "revocation list";
 
-/// The id and the text of each part of a name.
+/// The OID and value of each attribute of a name.
 type Name = BTreeSet<(String, Vec<u8>)>;
 
-/// The numbers of certificates, by their issuer.
+/// The revoked serial numbers, by issuer.
 #[derive(Debug, Default)]
 pub struct Revoked(BTreeMap<Name, BTreeSet<Vec<u8>>>);
 
@@ -30,7 +31,7 @@ fn parts(name: &X509Name<'_>) -> Name {
     name.iter_attributes().map(|part| (part.attr_type().to_id_string(), part.as_slice().to_vec())).collect()
 }
 
-/// The lists in a file, in PEM or one in DER.
+/// The lists in a file: any number in PEM, or one in DER.
 fn lists(path: &Path) -> Result<Vec<CertificateRevocationListDer<'static>>, Error> {
     const PEM: &[u8] = b"-----BEGIN";
     let bytes = read(WHAT, path)?;
@@ -46,10 +47,10 @@ fn lists(path: &Path) -> Result<Vec<CertificateRevocationListDer<'static>>, Erro
 }
 
 impl Revoked {
-    /// Reads a file that stands beside these CAs.
+    /// Reads a CRL file, and warns about lists whose issuer is not among the trusted CAs.
     ///
     /// # Errors
-    /// The file cannot be read, or holds something else.
+    /// The file cannot be read, or is not a CRL.
     pub fn load(path: &Path, trusted: &[CertificateDer<'_>]) -> Result<Revoked, Error> {
         let subject = |ca: &CertificateDer<'_>| Some(parts(parse_x509_certificate(ca).ok()?.1.subject()));
         let trusted: Vec<Name> = trusted.iter().filter_map(subject).collect();
@@ -59,11 +60,12 @@ impl Revoked {
                 .map_err(|error| Error::Revoked { path: path.to_owned(), reason: error.to_string() })?;
             let issuer = parts(list.issuer());
             if !trusted.contains(&issuer) {
-                // It may be that of a CA between, or a mistake that nobody would notice.
+                // The issuer may be an intermediate CA, or this is a mistake that would otherwise go unnoticed.
                 tracing::warn!(
                     path = %path.display(),
                     issuer = %list.issuer(),
-                    "a revocation list is not of a trusted CA: it counts only for certificates of its issuer"
+                    "a revocation list was not issued by a trusted CA: it applies only to certificates from its \
+                     issuer"
                 );
             }
             let numbers = list.iter_revoked_certificates().map(|one| one.serial().to_bytes_be());
@@ -72,7 +74,7 @@ impl Revoked {
         Ok(revoked)
     }
 
-    /// Looks up what the other side has shown: its certificate, and those between that and a CA.
+    /// Checks the certificate that the other side presented, and its intermediate CAs.
     ///
     /// # Errors
     /// One of them is revoked.

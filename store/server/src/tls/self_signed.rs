@@ -1,5 +1,6 @@
-//! The pair of `--auto-tls` and `--peer-auto-tls`: made where it is missing, and used as long as it is there. As etcd's it is never
-//! replaced by itself, so that clients which trust it go on working. After somebody deletes it the next start makes another one.
+//! The self-signed certificate and key of `--auto-tls` and `--peer-auto-tls`, generated if they are missing. As in
+//! etcd, they are never replaced automatically, so that clients that trust the certificate keep working. If they are
+//! deleted, the next startup generates new ones.
 
 use std::fs::DirBuilder;
 use std::os::unix::fs::DirBuilderExt;
@@ -14,10 +15,10 @@ use crate::directory;
 
 const YEAR: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
-/// Makes the pair of a plane that asks for one, unless certificate and key are there.
+/// Generates the certificate and key of a plane that uses auto TLS, unless both exist.
 ///
 /// # Errors
-/// Names that no certificate can hold, or a disk that does not take the files.
+/// A host name is not valid in a certificate, or the files cannot be written.
 pub fn ensure(files: &Files) -> Result<(), Error> {
     let Some(wanted) = &files.self_signed else { return Ok(()) };
     let Pair { certificate, key } = &files.server;
@@ -29,12 +30,12 @@ pub fn ensure(files: &Files) -> Result<(), Error> {
         certificate = %certificate.display(), hosts = wanted.hosts.join(","), years = wanted.validity_years,
         "automatically generate certificates"
     );
-    // The certificate last: one without its key would look like a pair that lost it.
+    // Write the certificate last: without its key, it would look like a pair whose key was lost.
     write(key, &key_text)?;
     write(certificate, &made)
 }
 
-/// Certificate and key, PEM.
+/// Generates a certificate and its key, in PEM format.
 fn make(wanted: &SelfSigned) -> Result<(String, String), rcgen::Error> {
     let mut params = CertificateParams::new(wanted.hosts.clone())?;
     let now = SystemTime::now();
@@ -43,16 +44,17 @@ fn make(wanted: &SelfSigned) -> Result<(String, String), rcgen::Error> {
     params.distinguished_name.push(DnType::OrganizationName, "quorate");
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature, KeyUsagePurpose::KeyEncipherment];
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
-    // Not a CA, other than etcd's: clients that were given it as their CA take it all the same, and some take no CA for a server.
+    // Unlike etcd's, the certificate is not a CA: clients that are given it as their CA accept it anyway, and some
+    // clients reject a CA as a server certificate.
     let key = KeyPair::generate()?;
     Ok((params.self_signed(&key)?.pem(), key.serialize_pem()))
 }
 
 fn write(path: &Path, text: &str) -> Result<(), Error> {
-    let (Some(folder), Some(name)) = (path.parent(), path.file_name().and_then(|name| name.to_str())) else {
-        unreachable!("the paths are made of the data directory and names of ours");
+    let (Some(dir), Some(name)) = (path.parent(), path.file_name().and_then(|name| name.to_str())) else {
+        unreachable!("the path is the data directory joined with fixed names");
     };
-    let made = DirBuilder::new().recursive(true).mode(0o700).create(folder);
-    made.map_err(|source| Error::SelfSignedFolder { path: folder.to_owned(), source })?;
-    Ok(directory::replace(folder, name, text.as_bytes())?)
+    let made = DirBuilder::new().recursive(true).mode(0o700).create(dir);
+    made.map_err(|source| Error::SelfSignedFolder { path: dir.to_owned(), source })?;
+    Ok(directory::replace(dir, name, text.as_bytes())?)
 }

@@ -1,4 +1,4 @@
-//! Real handshakes in memory with certificates made here.
+//! Tests with real in-memory handshakes and generated certificates.
 
 use super::*;
 
@@ -27,25 +27,25 @@ fn ca(name: &str) -> Ca {
 }
 
 /// Writes certificate and key for `localhost` with this common name.
-fn leaf(folder: &Path, file: &str, common_name: &str, ca: &Ca) -> Pair {
-    changed_leaf(folder, file, ca, &|params| params.distinguished_name.push(DnType::CommonName, common_name))
+fn leaf(dir: &Path, file: &str, common_name: &str, ca: &Ca) -> Pair {
+    changed_leaf(dir, file, ca, &|params| params.distinguished_name.push(DnType::CommonName, common_name))
 }
 
 /// Like `leaf`, with changed parameters.
-fn changed_leaf(folder: &Path, file: &str, ca: &Ca, change: &dyn Fn(&mut CertificateParams)) -> Pair {
+fn changed_leaf(dir: &Path, file: &str, ca: &Ca, change: &dyn Fn(&mut CertificateParams)) -> Pair {
     let key = KeyPair::generate().unwrap();
     let mut params = CertificateParams::new(vec!["localhost".to_owned()]).unwrap();
     change(&mut params);
-    let pair = Pair { certificate: folder.join(format!("{file}.crt")), key: folder.join(format!("{file}.key")) };
+    let pair = Pair { certificate: dir.join(format!("{file}.crt")), key: dir.join(format!("{file}.key")) };
     std::fs::write(&pair.certificate, params.signed_by(&key, ca).unwrap().pem()).unwrap();
     std::fs::write(&pair.key, key.serialize_pem()).unwrap();
     pair
 }
 
-fn files(folder: &Path, name: &str, common_name: &str, signer: &Ca, trusted: Option<&Ca>) -> Files {
-    let server = leaf(folder, name, common_name, signer);
+fn files(dir: &Path, name: &str, common_name: &str, signer: &Ca, trusted: Option<&Ca>) -> Files {
+    let server = leaf(dir, name, common_name, signer);
     let trusted_ca = trusted.map(|ca| {
-        let path = folder.join(format!("{name}-ca.crt"));
+        let path = dir.join(format!("{name}-ca.crt"));
         std::fs::write(&path, ca.pem()).unwrap();
         path
     });
@@ -62,7 +62,7 @@ fn files(folder: &Path, name: &str, common_name: &str, signer: &Ca, trusted: Opt
     }
 }
 
-/// The certificate that the client was shown and the suite, or why one of the two sides refused.
+/// The certificate that the server presented and the cipher suite, or the error of either side.
 async fn handshake(server: &Plane, client: &Plane) -> Result<(Vec<u8>, String), String> {
     use tokio::io::AsyncReadExt;
     let (a, b) = tokio::io::duplex(1 << 16);
@@ -73,7 +73,7 @@ async fn handshake(server: &Plane, client: &Plane) -> Result<(Vec<u8>, String), 
     };
     let connect = async {
         let mut stream = TlsConnector::from(client.client.clone()).connect(name, b).await?;
-        // With TLS 1.3 a client learns only here that its certificate was refused.
+        // With TLS 1.3, a client learns only here that its certificate was rejected.
         stream.read_u8().await?;
         let (_, session) = stream.get_ref();
         let suite = format!("{:?}", session.negotiated_cipher_suite().map(|suite| suite.suite()));
@@ -87,16 +87,16 @@ async fn handshake(server: &Plane, client: &Plane) -> Result<(Vec<u8>, String), 
 }
 
 #[test]
-fn of_the_certificates_of_a_plane_the_first_to_end_is_told() {
-    let folder = tempfile::tempdir().unwrap();
+fn the_earliest_expiring_certificate_of_a_plane_is_exported() {
+    let dir = tempfile::tempdir().unwrap();
     let ca = ca("ours");
     let key = KeyPair::generate().unwrap();
     let mut params = CertificateParams::new(vec!["localhost".to_owned()]).unwrap();
     (params.not_before, params.not_after) = (date_time_ymd(2026, 1, 1), date_time_ymd(2027, 1, 1));
-    let client = Pair { certificate: folder.path().join("client.crt"), key: folder.path().join("client.key") };
+    let client = Pair { certificate: dir.path().join("client.crt"), key: dir.path().join("client.key") };
     std::fs::write(&client.certificate, params.signed_by(&key, &ca).unwrap().pem()).unwrap();
     std::fs::write(&client.key, key.serialize_pem()).unwrap();
-    let files = Files { client, ..files(folder.path(), "server", "s", &ca, None) };
+    let files = Files { client, ..files(dir.path(), "server", "s", &ca, None) };
     let lives = Lives::new(vec![("peer", Plane::load(&files, &[]).unwrap())]);
     let values: Vec<f64> =
         lives.collect().iter().map(|family| family.get_metric()[0].get_gauge().get_value()).collect();
@@ -105,10 +105,10 @@ fn of_the_certificates_of_a_plane_the_first_to_end_is_told() {
 
 #[tokio::test]
 async fn both_sides_must_present_a_certificate_of_the_ca() {
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let (ours, theirs) = (ca("ours"), ca("theirs"));
     let load = |name: &str, signer: &Ca, trusted: &Ca| {
-        Plane::load(&files(folder.path(), name, name, signer, Some(trusted)), &["h2"]).unwrap()
+        Plane::load(&files(dir.path(), name, name, signer, Some(trusted)), &["h2"]).unwrap()
     };
     let a = load("a", &ours, &ours);
     let b = load("b", &ours, &ours);
@@ -122,20 +122,20 @@ async fn both_sides_must_present_a_certificate_of_the_ca() {
     assert_eq!(a.ca_sha256().len(), 64);
 }
 
-/// A certificate for `localhost` that is its own CA, as `openssl req -x509` makes it, and the pair of files with it.
-fn own_ca(folder: &Path, serial: u64) -> (Ca, Pair) {
+/// A certificate for `localhost` that is its own CA, as `openssl req -x509` generates, and its files.
+fn own_ca(dir: &Path, serial: u64) -> (Ca, Pair) {
     let mut params = CertificateParams::new(vec!["localhost".to_owned()]).unwrap();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     params.serial_number = Some(SerialNumber::from(serial));
     let ca = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();
-    let pair = Pair { certificate: folder.join("own.crt"), key: folder.join("own.key") };
+    let pair = Pair { certificate: dir.join("own.crt"), key: dir.join("own.key") };
     std::fs::write(&pair.certificate, ca.pem()).unwrap();
     std::fs::write(&pair.key, ca.key().serialize_pem()).unwrap();
     (ca, pair)
 }
 
-/// Writes a list of this CA with one number on it.
-fn revocation(folder: &Path, ca: &Ca, serial: u64) -> PathBuf {
+/// Writes a CRL from this CA that revokes one serial number.
+fn revocation(dir: &Path, ca: &Ca, serial: u64) -> PathBuf {
     let (this_update, next_update) = (date_time_ymd(2026, 1, 1), date_time_ymd(2096, 1, 1));
     let revoked = RevokedCertParams {
         serial_number: SerialNumber::from(serial),
@@ -151,62 +151,62 @@ fn revocation(folder: &Path, ca: &Ca, serial: u64) -> PathBuf {
         revoked_certs: vec![revoked],
         key_identifier_method: KeyIdMethod::Sha256,
     };
-    let path = folder.join("revoked.crl");
+    let path = dir.join("revoked.crl");
     std::fs::write(&path, list.signed_by(ca).unwrap().pem().unwrap()).unwrap();
     path
 }
 
-/// Whether two sides that show this pair, and trust this CA, take each other.
-async fn take_each_other(folder: &Path, pair: &Pair, trusted_ca: &Path, revoked: PathBuf) -> bool {
+/// Whether two sides that present this pair, and trust this CA, accept each other.
+async fn accept_each_other(dir: &Path, pair: &Pair, trusted_ca: &Path, revoked: PathBuf) -> bool {
     let files = Files {
         server: pair.clone(),
         client: pair.clone(),
         trusted_ca: Some(trusted_ca.to_owned()),
         revoked: Some(revoked),
-        ..files(folder, "other", "other", &ca("other"), None)
+        ..files(dir, "other", "other", &ca("other"), None)
     };
     let plane = Plane::load(&files, &["h2"]).unwrap();
     handshake(&plane, &plane).await.is_ok()
 }
 
 #[tokio::test]
-async fn a_certificate_that_is_its_own_ca_is_refused_when_it_is_revoked() {
-    let folder = tempfile::tempdir().unwrap();
-    let folder = folder.path();
-    let (ca, own) = own_ca(folder, 7);
-    for (serial, is_taken) in [(8, true), (7, false)] {
-        let revoked = revocation(folder, &ca, serial);
-        let is_found = take_each_other(folder, &own, &own.certificate, revoked).await;
-        assert_eq!(is_found, is_taken, "number {serial} is revoked");
+async fn a_certificate_that_is_its_own_ca_is_rejected_when_revoked() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let (ca, own) = own_ca(dir, 7);
+    for (serial, is_accepted) in [(8, true), (7, false)] {
+        let revoked = revocation(dir, &ca, serial);
+        let is_found = accept_each_other(dir, &own, &own.certificate, revoked).await;
+        assert_eq!(is_found, is_accepted, "number {serial} is revoked");
     }
 }
 
 #[tokio::test]
-async fn a_revoked_certificate_between_a_client_and_its_ca_vouches_for_nobody() {
-    let folder = tempfile::tempdir().unwrap();
-    let folder = folder.path();
+async fn a_certificate_from_a_revoked_intermediate_ca_is_rejected() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
     let ours = ca("ours");
-    let trusted = folder.join("ours.crt");
+    let trusted = dir.join("ours.crt");
     std::fs::write(&trusted, ours.pem()).unwrap();
     let mut params = CertificateParams::default();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     params.serial_number = Some(SerialNumber::from(7));
     params.distinguished_name.push(DnType::CommonName, "between");
     let between = CertifiedIssuer::signed_by(params, KeyPair::generate().unwrap(), &ours).unwrap();
-    let pair = leaf(folder, "leaf", "a", &between);
+    let pair = leaf(dir, "leaf", "a", &between);
     let chain = std::fs::read_to_string(&pair.certificate).unwrap() + &between.pem();
     std::fs::write(&pair.certificate, chain).unwrap();
-    for (issuer, serial, is_taken) in [(&ours, 8, true), (&between, 7, true), (&ours, 7, false)] {
-        let revoked = revocation(folder, issuer, serial);
-        assert_eq!(take_each_other(folder, &pair, &trusted, revoked).await, is_taken, "number {serial} is revoked");
+    for (issuer, serial, is_accepted) in [(&ours, 8, true), (&between, 7, true), (&ours, 7, false)] {
+        let revoked = revocation(dir, issuer, serial);
+        assert_eq!(accept_each_other(dir, &pair, &trusted, revoked).await, is_accepted, "number {serial} is revoked");
     }
 }
 
-/// Go's programs write the parts of a name in an order of their own, and as another type of string than OpenSSL.
+/// Go writes the attributes of a name in its own order, and with a different string type than OpenSSL.
 #[tokio::test]
-async fn a_list_is_that_of_its_ca_however_it_writes_the_name() {
-    let folder = tempfile::tempdir().unwrap();
-    let folder = folder.path();
+async fn a_crl_matches_its_ca_regardless_of_name_encoding() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
     let named = |parts: [(DnType, DnValue); 2]| {
         let mut params = CertificateParams::default();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -218,36 +218,36 @@ async fn a_list_is_that_of_its_ca_however_it_writes_the_name() {
     let ours = named([(DnType::OrganizationName, "us".into()), (DnType::CommonName, "ours".into())]);
     let same = named([(DnType::CommonName, printable("ours")), (DnType::OrganizationName, printable("us"))]);
     let other = named([(DnType::CommonName, printable("other")), (DnType::OrganizationName, printable("us"))]);
-    let trusted = folder.join("ours.crt");
+    let trusted = dir.join("ours.crt");
     std::fs::write(&trusted, ours.pem()).unwrap();
-    let pair = changed_leaf(folder, "leaf", &ours, &|params| params.serial_number = Some(SerialNumber::from(7)));
-    for (issuer, is_taken) in [(&other, true), (&same, false)] {
-        let revoked = revocation(folder, issuer, 7);
-        assert_eq!(take_each_other(folder, &pair, &trusted, revoked).await, is_taken);
+    let pair = changed_leaf(dir, "leaf", &ours, &|params| params.serial_number = Some(SerialNumber::from(7)));
+    for (issuer, is_accepted) in [(&other, true), (&same, false)] {
+        let revoked = revocation(dir, issuer, 7);
+        assert_eq!(accept_each_other(dir, &pair, &trusted, revoked).await, is_accepted);
     }
 }
 
 #[tokio::test]
-async fn a_certificate_that_is_the_ca_itself_is_taken_where_it_is_trusted() {
-    let folder = tempfile::tempdir().unwrap();
-    let (_, own) = own_ca(folder.path(), 1);
+async fn a_certificate_that_is_the_ca_itself_is_accepted_where_it_is_trusted() {
+    let dir = tempfile::tempdir().unwrap();
+    let (_, own) = own_ca(dir.path(), 1);
     let ours = ca("ours");
-    let strict = files(folder.path(), "other", "other", &ours, Some(&ours));
+    let strict = files(dir.path(), "other", "other", &ours, Some(&ours));
     let trusting = Files { trusted_ca: Some(own.certificate.clone()), ..strict.clone() };
     let shown = Files { server: own.clone(), client: own, ..trusting };
     let plane = Plane::load(&shown, &["h2"]).unwrap();
     handshake(&plane, &plane).await.unwrap();
-    // A stranger's is refused, whichever side shows it.
+    // An untrusted one is rejected, whichever side presents it.
     let strict = Plane::load(&strict, &["h2"]).unwrap();
     assert!(handshake(&strict, &plane).await.is_err());
     assert!(handshake(&plane, &strict).await.is_err());
 }
 
-/// What `openssl req -x509 -CA` makes, "any usage", and critical policies.
+/// Covers the output of `openssl req -x509 -CA`, "any usage", and critical policies.
 #[tokio::test]
-async fn certificates_that_gos_programs_take_are_taken_and_all_else_of_them_is_checked() {
-    let folder = tempfile::tempdir().unwrap();
-    let folder = folder.path();
+async fn certificates_that_go_accepts_are_accepted_and_otherwise_fully_checked() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
     let (ours, theirs) = (ca("ours"), ca("theirs"));
     // anyPolicy, in DER.
     let any_policy = vec![0x30, 8, 0x30, 6, 6, 4, 0x55, 0x1d, 32, 0];
@@ -259,16 +259,16 @@ async fn certificates_that_gos_programs_take_are_taken_and_all_else_of_them_is_c
     let odd: [(&str, Change); 3] = [("authority", &authority), ("any-usage", &any_usage), ("policies", &with_policies)];
     let plane = |pair: &Pair, trusted: &Ca, version: Version| {
         let protocol = Protocol { min: version, max: version, cipher_suites: Vec::new() };
-        let files = files(folder, "other", "other", &ours, Some(trusted));
+        let files = files(dir, "other", "other", &ours, Some(trusted));
         Plane::load(&Files { server: pair.clone(), client: pair.clone(), protocol, ..files }, &["h2"]).unwrap()
     };
     for (name, change) in odd {
-        let pair = changed_leaf(folder, name, &ours, change);
+        let pair = changed_leaf(dir, name, &ours, change);
         for version in [Version::Tls12, Version::Tls13] {
             let plane = plane(&pair, &ours, version);
             handshake(&plane, &plane).await.unwrap_or_else(|error| panic!("{name}, {version:?}: {error}"));
         }
-        let strict = plane(&leaf(folder, "their-own", "a", &theirs), &theirs, Version::Tls13);
+        let strict = plane(&leaf(dir, "their-own", "a", &theirs), &theirs, Version::Tls13);
         let shown = plane(&pair, &theirs, Version::Tls13);
         for refused in [handshake(&strict, &shown).await, handshake(&shown, &strict).await] {
             assert!(refused.is_err(), "{name} of another CA");
@@ -279,7 +279,7 @@ async fn certificates_that_gos_programs_take_are_taken_and_all_else_of_them_is_c
             ("for another usage", &|params| params.extended_key_usages = vec![ExtendedKeyUsagePurpose::CodeSigning]),
         ];
         for (fault, spoil) in wrong {
-            let pair = changed_leaf(folder, "wrong", &ours, &|params| {
+            let pair = changed_leaf(dir, "wrong", &ours, &|params| {
                 change(params);
                 spoil(params);
             });
@@ -289,14 +289,14 @@ async fn certificates_that_gos_programs_take_are_taken_and_all_else_of_them_is_c
     }
 }
 
-/// As `openssl x509 -req` makes them without extensions, up to OpenSSL 3.3.
+/// `openssl x509 -req` generates these when no extensions are given, up to OpenSSL 3.3.
 #[tokio::test]
-async fn a_client_may_show_a_certificate_of_version_1() {
+async fn a_client_may_present_a_version_1_certificate() {
     let old = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/x509v1"));
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let ours = ca("ours");
     let pair = Pair { certificate: old.join("old.crt"), key: old.join("old.key") };
-    let server = files(folder.path(), "server", "s", &ours, Some(&ours));
+    let server = files(dir.path(), "server", "s", &ours, Some(&ours));
     let client = Files { client: pair.clone(), ..server.clone() };
     let client = Plane::load(&client, &["h2"]).unwrap();
     let trusting = Files { trusted_ca: Some(old.join("ca.crt")), ..server.clone() };
@@ -309,75 +309,75 @@ async fn a_client_may_show_a_certificate_of_version_1() {
 }
 
 #[test]
-fn a_certificate_whose_rsa_key_is_short_is_refused_with_the_way_to_a_better_one() {
-    let folder = tempfile::tempdir().unwrap();
-    openssl(folder.path(), "req -x509 -newkey rsa:1024 -nodes -subj /CN=a -keyout a.key -out a.crt");
-    let pair = Pair { certificate: folder.path().join("a.crt"), key: folder.path().join("a.key") };
-    let files = files(folder.path(), "other", "other", &ca("other"), None);
+fn a_short_rsa_key_is_rejected_with_a_remedy() {
+    let dir = tempfile::tempdir().unwrap();
+    openssl(dir.path(), "req -x509 -newkey rsa:1024 -nodes -subj /CN=a -keyout a.key -out a.crt");
+    let pair = Pair { certificate: dir.path().join("a.crt"), key: dir.path().join("a.key") };
+    let files = files(dir.path(), "other", "other", &ca("other"), None);
     let error = Plane::load(&Files { server: pair, ..files }, &[]).err().unwrap().to_string();
     assert!(error.contains("a.crt") && error.contains("1024 bits") && error.contains("rsa:2048"), "{error}");
 }
 
-fn openssl(folder: &Path, arguments: &str) {
-    let done = std::process::Command::new("openssl").args(arguments.split(' ')).current_dir(folder).output();
+fn openssl(dir: &Path, arguments: &str) {
+    let done = std::process::Command::new("openssl").args(arguments.split(' ')).current_dir(dir).output();
     let done = done.expect("openssl comes with ca-certificates");
     assert!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr));
 }
 
 /// A pair whose key is on the curve P-521, signed by a CA with such a key, as OpenSSL makes them.
-fn on_p521(folder: &Path) -> Files {
-    let openssl = |arguments: &str| openssl(folder, arguments);
+fn on_p521(dir: &Path) -> Files {
+    let openssl = |arguments: &str| openssl(dir, arguments);
     let new_key = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-521 -nodes";
     openssl(&format!("{new_key} -sha256 -subj /CN=ca -keyout ca.key -out ca.crt"));
     let names = "-addext subjectAltName=DNS:localhost -addext basicConstraints=critical,CA:false";
     openssl(&format!("{new_key} -sha512 -subj /CN=a -CA ca.crt -CAkey ca.key {names} -keyout a.key -out a.crt"));
     openssl("ec -in a.key -out a-sec1.key");
-    let pair = |key: &str| Pair { certificate: folder.join("a.crt"), key: folder.join(key) };
+    let pair = |key: &str| Pair { certificate: dir.join("a.crt"), key: dir.join(key) };
     Files {
         server: pair("a.key"),
         client: pair("a-sec1.key"),
-        trusted_ca: Some(folder.join("ca.crt")),
-        ..files(folder, "other", "other", &ca("other"), None)
+        trusted_ca: Some(dir.join("ca.crt")),
+        ..files(dir, "other", "other", &ca("other"), None)
     }
 }
 
 #[tokio::test]
-async fn keys_on_the_curve_p521_are_taken() {
-    let folder = tempfile::tempdir().unwrap();
-    let files = on_p521(folder.path());
+async fn p521_keys_are_accepted() {
+    let dir = tempfile::tempdir().unwrap();
+    let files = on_p521(dir.path());
     for version in [Version::Tls12, Version::Tls13] {
         let protocol = Protocol { min: version, max: version, cipher_suites: Vec::new() };
         let plane = Plane::load(&Files { protocol, ..files.clone() }, &["h2"]).unwrap();
         handshake(&plane, &plane).await.unwrap();
     }
-    // The certificate of one key with another.
-    let wrong = Pair { key: folder.path().join("ca.key"), ..files.server.clone() };
+    // A certificate with a different key.
+    let wrong = Pair { key: dir.path().join("ca.key"), ..files.server.clone() };
     let error = Plane::load(&Files { server: wrong, ..files }, &[]).err().unwrap();
     assert!(matches!(error, Error::Pair { .. }), "{error}");
 }
 
 #[tokio::test]
-async fn without_a_ca_any_client_is_let_in() {
-    let folder = tempfile::tempdir().unwrap();
+async fn without_a_ca_any_client_is_accepted() {
+    let dir = tempfile::tempdir().unwrap();
     let (ours, theirs) = (ca("ours"), ca("theirs"));
-    let server = Plane::load(&files(folder.path(), "server", "s", &ours, None), &["h2"]).unwrap();
-    let client = Plane::load(&files(folder.path(), "client", "c", &theirs, Some(&ours)), &["h2"]).unwrap();
+    let server = Plane::load(&files(dir.path(), "server", "s", &ours, None), &["h2"]).unwrap();
+    let client = Plane::load(&files(dir.path(), "client", "c", &theirs, Some(&ours)), &["h2"]).unwrap();
     assert!(handshake(&server, &client).await.is_ok());
     assert_eq!(server.ca_sha256(), "");
 }
 
 #[tokio::test]
-async fn only_allowed_names_are_let_in() {
-    let folder = tempfile::tempdir().unwrap();
+async fn only_allowed_names_are_accepted() {
+    let dir = tempfile::tempdir().unwrap();
     let ours = ca("ours");
-    let client = Plane::load(&files(folder.path(), "client", "alice", &ours, Some(&ours)), &[]).unwrap();
+    let client = Plane::load(&files(dir.path(), "client", "alice", &ours, Some(&ours)), &[]).unwrap();
     for (common_names, hostnames, admitted) in [
         (&["alice", "bob"][..], &[][..], true),
         (&["bob"], &[], false),
         (&[], &["localhost"], true),
         (&[], &["example.com", "127.0.0.1"], false),
     ] {
-        let mut files = files(folder.path(), "server", "alice", &ours, Some(&ours));
+        let mut files = files(dir.path(), "server", "alice", &ours, Some(&ours));
         files.allowed_common_names = common_names.iter().map(|name| (*name).to_owned()).collect();
         files.allowed_hostnames = hostnames.iter().map(|name| (*name).to_owned()).collect();
         let server = Plane::load(&files, &[]).unwrap();
@@ -386,10 +386,10 @@ async fn only_allowed_names_are_let_in() {
 }
 
 #[tokio::test]
-async fn versions_and_cipher_suites_are_those_asked_for() {
-    let folder = tempfile::tempdir().unwrap();
+async fn the_configured_versions_and_cipher_suites_are_used() {
+    let dir = tempfile::tempdir().unwrap();
     let ours = ca("ours");
-    let mut files = files(folder.path(), "a", "a", &ours, Some(&ours));
+    let mut files = files(dir.path(), "a", "a", &ours, Some(&ours));
     files.protocol.max = Version::Tls12;
     for suite in CIPHER_SUITES.into_iter().filter(|suite| suite.0.contains("ECDSA")) {
         files.protocol.cipher_suites = vec![suite];
@@ -401,32 +401,32 @@ async fn versions_and_cipher_suites_are_those_asked_for() {
 
 #[tokio::test]
 async fn reloaded_files_are_used_by_the_next_connection_and_bad_ones_are_not() {
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let ours = ca("ours");
-    let client = Plane::load(&files(folder.path(), "client", "c", &ours, Some(&ours)), &[]).unwrap();
-    let first = files(folder.path(), "server", "s", &ours, Some(&ours));
+    let client = Plane::load(&files(dir.path(), "client", "c", &ours, Some(&ours)), &[]).unwrap();
+    let first = files(dir.path(), "server", "s", &ours, Some(&ours));
     let server = Plane::load(&first, &[]).unwrap();
     let (before, _) = handshake(&server, &client).await.unwrap();
-    leaf(folder.path(), "server", "s", &ours);
+    leaf(dir.path(), "server", "s", &ours);
     server.reload().unwrap();
     let (after, _) = handshake(&server, &client).await.unwrap();
     assert_ne!(before, after);
 
-    let other = leaf(folder.path(), "other", "s", &ours);
+    let other = leaf(dir.path(), "other", "s", &ours);
     std::fs::copy(&other.key, &first.server.key).unwrap();
     let error = server.reload().unwrap_err().to_string();
-    assert!(error.contains("do not belong together") && error.contains("server.key"), "{error}");
+    assert!(error.contains("do not match") && error.contains("server.key"), "{error}");
     assert_eq!(handshake(&server, &client).await.unwrap().0, after);
 }
 
 #[test]
 fn unusable_files_are_named_with_a_remedy() {
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let ours = ca("ours");
-    let good = files(folder.path(), "a", "a", &ours, Some(&ours));
-    let text = folder.path().join("text");
+    let good = files(dir.path(), "a", "a", &ours, Some(&ours));
+    let text = dir.path().join("text");
     std::fs::write(&text, "hello").unwrap();
-    let absent = folder.path().join("absent");
+    let absent = dir.path().join("absent");
     for (change, expected) in [
         (
             Files { server: Pair { certificate: absent.clone(), ..good.server.clone() }, ..good.clone() },
@@ -434,10 +434,10 @@ fn unusable_files_are_named_with_a_remedy() {
         ),
         (
             Files { server: Pair { certificate: text.clone(), ..good.server.clone() }, ..good.clone() },
-            "holds no certificate",
+            "contains no certificate",
         ),
         (Files { server: Pair { key: text.clone(), ..good.server.clone() }, ..good.clone() }, "is not PEM"),
-        (Files { trusted_ca: Some(text.clone()), ..good.clone() }, "holds no CA"),
+        (Files { trusted_ca: Some(text.clone()), ..good.clone() }, "contains no CA"),
         (Files { trusted_ca: Some(absent.clone()), ..good.clone() }, "cannot read CA"),
         (Files { revoked: Some(absent), ..good.clone() }, "cannot read revocation list"),
         (Files { revoked: Some(text), ..good.clone() }, "text cannot be used"),

@@ -1,4 +1,4 @@
-//! Verifies the other side with the CA in use, and the names that a plane asks for.
+//! Verifies the other side's certificate against the current CA, the revocation list and the plane's allowed names.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -13,11 +13,11 @@ use super::material::Verifiers;
 use super::server_name;
 use crate::config::tls::Files;
 
-/// Lets in only clients with a certificate of the CA.
+/// Accepts only clients with a certificate from the CA.
 #[derive(Debug)]
 pub struct ClientVerifier(Arc<Live>);
 
-/// Talks only to servers with a certificate of the CA for the name that was dialed.
+/// Accepts only servers with a certificate from the CA for the name that was dialed.
 #[derive(Debug)]
 pub struct ServerVerifier(Arc<Live>);
 
@@ -33,16 +33,16 @@ impl ServerVerifier {
     }
 }
 
-/// Without a CA nobody can be verified, so nobody is.
+/// Without a CA, every verification fails.
 fn no_ca() -> Error {
-    Error::General("no CA to verify the other side with".to_owned())
+    Error::General("no CA is configured to verify the remote certificate".to_owned())
 }
 
 fn with<T>(live: &Live, check: impl FnOnce(&Verifiers) -> Result<T, Error>) -> Result<T, Error> {
     live.fresh().verifiers.as_ref().ok_or_else(no_ca).and_then(check)
 }
 
-/// Whether the certificate carries one of the names that the plane asks for.
+/// Checks that the certificate has one of the allowed names, if any are configured.
 fn check_names(files: &Files, certificate: &CertificateDer<'_>) -> Result<(), Error> {
     if files.allowed_common_names.is_empty() && files.allowed_hostnames.is_empty() {
         return Ok(());
@@ -53,7 +53,7 @@ fn check_names(files: &Files, certificate: &CertificateDer<'_>) -> Result<(), Er
         return Ok(());
     }
     if crate::logging::allows_client("", &common_name) {
-        tracing::warn!(common_name, "refused a certificate that carries none of the allowed names");
+        tracing::warn!(common_name, "rejected a certificate that has none of the allowed names");
     }
     Err(CertificateError::ApplicationVerificationFailure.into())
 }
@@ -86,7 +86,8 @@ macro_rules! signatures {
 }
 
 impl ClientCertVerifier for ClientVerifier {
-    /// Names no CA, since the list could not follow the file; clients then send what they have.
+    /// Sends no CA hints, because the list could not track reloads of the file. Clients then send the certificate that
+    /// they have.
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         &[]
     }

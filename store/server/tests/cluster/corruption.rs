@@ -28,7 +28,7 @@ const LOOK_AGAIN: Duration = Duration::from_millis(50);
 /// etcd's text while nobody may write, or knows whose data are right.
 const CORRUPT: &str = "etcdserver: corrupt cluster";
 /// What a member says whose own data are wrong. After this, and not after etcd's text, clients in Go read from another member.
-const WRONG: &str = "etcdserver: this member's data are wrong, so it serves none of them; use another endpoint";
+const WRONG: &str = "etcdserver: this member's data is corrupt and is not served; use another endpoint";
 
 /// Three members that run with this flag.
 fn three(folder: &Path, flag: &str) -> Vec<Member> {
@@ -250,7 +250,7 @@ fn read_all_and_put() -> pb::TxnRequest {
 /// Waits until a member has met damage while it applied something.
 async fn until_halted(member: &Member) {
     let deadline = Instant::now() + PATIENCE;
-    while !member.log().contains("nothing more is applied before this member is rebuilt") {
+    while !member.log().contains("no further entries are applied until this member is rebuilt") {
         assert!(Instant::now() < deadline, "{}", member.log());
         tokio::time::sleep(LOOK_AGAIN).await;
     }

@@ -156,7 +156,7 @@ async fn an_answer_that_does_not_fit_is_refused_before_anything_is_changed_and_t
         let status = refused.unwrap_err();
         let text = status.message();
         assert!(
-            text.contains("of the 16 MiB that --memory-budget-bytes gives") && text.contains("a limit"),
+            text.contains("memory budget of 16 MiB (--memory-budget-bytes)") && text.contains("a limit"),
             "{status}"
         );
     }

@@ -124,7 +124,7 @@ async fn a_new_leaf_is_shown_from_the_next_handshake_on_and_a_broken_one_changes
 
     let (third, third_key) = leaf(&issuer);
     for (certificate, key, at_fault, text) in [
-        (third.as_str(), second_key.as_str(), &files.certificate, "do not belong together"),
+        (third.as_str(), second_key.as_str(), &files.certificate, "do not match"),
         (third.as_str(), "no key", &files.key, "private key"),
         ("no certificate", third_key.as_str(), &files.certificate, "certificate"),
     ] {

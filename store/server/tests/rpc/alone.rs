@@ -1,4 +1,5 @@
-//! What is asked of Quorate alone: its pages, its metadata rules, and what must never reach the log.
+//! Tests that have no etcd counterpart: Quorate's HTTP endpoints, metadata rules, resource limits, and what must never
+//! be logged.
 
 use std::os::unix::net::UnixDatagram;
 use std::time::Duration;
@@ -30,25 +31,25 @@ async fn page(address: &str, path: &str) -> String {
 }
 
 #[tokio::test]
-async fn a_service_manager_hears_when_the_member_serves_and_when_it_stops() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("notify");
+async fn the_service_manager_is_notified_of_readiness_and_shutdown() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("notify");
     let socket = UnixDatagram::bind(&path).unwrap();
     socket.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
-    let hear = || {
+    let receive = || {
         let mut heard = [0; 64];
         let length = socket.recv(&mut heard).unwrap();
         String::from_utf8_lossy(&heard[..length]).into_owned()
     };
     let server = Server::quorate_for_manager(&path);
-    assert_eq!(hear(), "READY=1\n");
+    assert_eq!(receive(), "READY=1\n");
     Client::connect(&server.address()).await.put("k", "v").await;
     assert_eq!(server.stop().0, Some(0));
-    assert_eq!(hear(), "STOPPING=1\n");
+    assert_eq!(receive(), "STOPPING=1\n");
 }
 
 #[tokio::test]
-async fn status_tells_who_and_where_the_member_is() {
+async fn status_reports_the_identity_and_state_of_the_member() {
     let server = Server::quorate(&["--quota-backend-bytes=100000000"]);
     let mut client = Client::connect(&server.address()).await;
     client.put("k", "v").await;
@@ -77,25 +78,25 @@ async fn the_only_member_lists_itself() {
 }
 
 #[tokio::test]
-async fn no_thread_waits_for_the_kernel_to_zero_a_huge_page() {
+async fn transparent_huge_pages_are_disabled() {
     let server = Server::quorate(&[]);
     let status = std::fs::read_to_string(format!("/proc/{}/status", server.pid())).unwrap();
     assert!(status.lines().any(|line| line == "THP_enabled:\t0"), "{status}");
 }
 
 #[tokio::test]
-async fn threads_take_turns_sooner_than_the_kernel_has_them() {
+async fn threads_use_a_shorter_scheduler_slice_than_the_default() {
     let server = Server::quorate(&[]);
-    // Before Linux 6.12 there is no such thing.
+    // Kernels before Linux 6.12 do not support custom slices.
     let usual = quorate::slices::of(std::process::id()).unwrap();
     let expected = if usual.is_zero() { usual } else { quorate::slices::SLICE };
     assert_eq!(quorate::slices::of(server.pid()).unwrap(), expected);
 }
 
 #[tokio::test]
-async fn no_number_of_clients_takes_the_files_that_the_member_needs() {
+async fn clients_cannot_exhaust_the_file_descriptors_that_the_member_needs() {
     const HARD: usize = 400;
-    // Several segments of the log and tables of the database, one file after the other.
+    // Enough to create several WAL segments and database tables in sequence.
     const MEBIBYTES: usize = 40;
     quorate::descriptors::raise().unwrap();
     let server = Server::quorate_with_files(200, HARD as u64);
@@ -119,8 +120,8 @@ async fn no_number_of_clients_takes_the_files_that_the_member_needs() {
 }
 
 #[tokio::test]
-async fn a_member_stays_in_memory_if_asked_for() {
-    // Others may lock too little memory for it.
+async fn memory_is_locked_if_configured() {
+    // The memory lock limit of other users may be too low.
     if !nix::unistd::geteuid().is_root() {
         return;
     }
@@ -132,7 +133,7 @@ async fn a_member_stays_in_memory_if_asked_for() {
 }
 
 #[tokio::test]
-async fn a_token_may_be_as_long_as_etcd_takes_it() {
+async fn a_token_may_be_as_long_as_etcd_accepts() {
     let server = Server::quorate(&[]);
     let mut client = Client::connect(&server.address()).await;
     let mut request = Request::new(pb::RangeRequest { key: bytes("k"), ..Default::default() });
@@ -141,7 +142,7 @@ async fn a_token_may_be_as_long_as_etcd_takes_it() {
 }
 
 #[tokio::test]
-async fn pages_show_a_healthy_member_and_what_it_did() {
+async fn http_endpoints_report_a_healthy_member_and_its_activity() {
     let server = Server::quorate(&["--metrics=extensive"]);
     let mut client = Client::connect(&server.address()).await;
     client.put("k", "v").await;
@@ -197,7 +198,7 @@ async fn metadata_is_checked_before_the_call() {
 }
 
 #[tokio::test]
-async fn the_hash_of_all_rows_changes_with_them_alone() {
+async fn the_hash_of_all_rows_changes_only_when_they_do() {
     let server = Server::quorate(&[]);
     let mut client = Client::connect(&server.address()).await;
     let mut hash = async || client.maintenance.hash(pb::HashRequest {}).await.unwrap().into_inner().hash;
@@ -207,15 +208,15 @@ async fn the_hash_of_all_rows_changes_with_them_alone() {
     assert_ne!(hash().await, empty);
 }
 
-/// Neither a key's value, nor a password, nor a token of a user or the operator, nor what a client sends in requests that fail may stand in the
-/// log, at its most talkative.
+/// Even at debug level, the log must not contain values, passwords, user or admin tokens, or the content of failed
+/// requests.
 #[tokio::test]
 async fn no_value_reaches_the_log() {
     const SECRET: &str = "hunter2-hunter2";
     const TOKEN: &str = "admin-token-0d4c9e";
     const WRONG_TOKEN: &str = "wrong-token-7b1f20";
-    let (folder, admin_port) = (tempfile::tempdir().unwrap(), ports::free_port());
-    let token_file = folder.path().join("token");
+    let (dir, admin_port) = (tempfile::tempdir().unwrap(), ports::free_port());
+    let token_file = dir.path().join("token");
     std::fs::write(&token_file, format!("{TOKEN}\n")).unwrap();
     let admin_url = format!("http://127.0.0.1:{admin_port}");
     let server = Server::quorate(&[
@@ -227,7 +228,7 @@ async fn no_value_reaches_the_log() {
         "--admin-token-file",
         token_file.to_str().unwrap(),
     ]);
-    // The operator's token, the right one and another, in calls that succeed, that fail, and that are not known.
+    // Send the valid admin token and an invalid one, in calls that succeed and calls that fail.
     let channel = Endpoint::from_shared(admin_url).unwrap().connect().await.unwrap();
     for (token, is_right) in [(TOKEN, true), (WRONG_TOKEN, false)] {
         let mut operator = AdminClient::with_interceptor(channel.clone(), move |mut request: tonic::Request<()>| {
@@ -265,15 +266,15 @@ async fn no_value_reaches_the_log() {
     assert!(log.contains("request took too long"), "slow requests are logged\n{log}");
     let has = |parts: &[&str]| log.lines().any(|line| parts.iter().all(|part| line.contains(part)));
     assert!(has(&["KV/Put", r#"key:\"k\" size:"#, r#""remote":"127.0.0.1:"#]), "with their key and client\n{log}");
-    assert!(log.contains("users and roles were changed"), "and who may call\n{log}");
+    assert!(log.contains("users or roles changed"), "auth changes are logged\n{log}");
     for secret in [SECRET, TOKEN, WRONG_TOKEN, &user_token] {
         assert!(!log.contains(secret), "{secret}\n{log}");
     }
 }
 
-/// A long list does not hold up single reads on the same connection.
+/// A long list does not delay single reads on the same connection.
 #[tokio::test]
-async fn many_calls_run_at_once_on_one_connection() {
+async fn many_calls_run_concurrently_on_one_connection() {
     let server = Server::quorate(&[]);
     let client = Client::connect(&server.address()).await;
     let calls = (0..500).map(|number| {
@@ -296,7 +297,7 @@ pub async fn metric(server: &Server, name: &str) -> i64 {
 }
 
 #[tokio::test]
-async fn a_physical_compaction_answers_when_its_rows_are_gone() {
+async fn a_physical_compaction_responds_after_its_rows_are_deleted() {
     const SWEPT: &str = "quorate_mvcc_swept_revision";
     let server = Server::quorate(&[]);
     let mut client = Client::connect(&server.address()).await;
@@ -304,7 +305,8 @@ async fn a_physical_compaction_answers_when_its_rows_are_gone() {
         request: Some(Op::RequestPut(pb::PutRequest { key: bytes(&i.to_string()), ..Default::default() })),
     };
     let txn = pb::TxnRequest { success: (0..128).map(put).collect(), ..Default::default() };
-    // 204 800 rows: the paced sweep of half of them takes some seconds, the other half is swept while its caller waits.
+    // 204 800 rows: the throttled sweep of the first half takes several seconds; the second half is swept while its
+    // caller waits.
     let mut last = 0;
     for _ in 0..50 {
         let together = (0..32).map(|_| {
@@ -350,7 +352,7 @@ async fn with_a_full_memory_budget_only_the_connection_that_holds_it_is_rejected
     assert_eq!((refused.code(), refused.message()), (Code::Unknown, "etcdserver: too many requests"));
     let refused = client.kv.put(pb::PutRequest { key: bytes("k"), ..Default::default() }).await.unwrap_err();
     assert_eq!(refused.message(), "etcdserver: too many requests");
-    // A client in Go that is refused these closes the channels of its watches.
+    // A Go client closes its watch channels if these calls are rejected.
     let create = pb::WatchCreateRequest { key: bytes("k"), ..Default::default() };
     let create = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
     let mut watch = client.watch.watch(futures::stream::iter([create])).await.unwrap().into_inner();
@@ -379,12 +381,12 @@ async fn a_list_gets_the_memory_that_a_stalled_client_holds() {
     for i in 0..7 {
         client.put(&format!("k{i}"), &value).await;
     }
-    // A list in this order is held as a whole.
+    // A list in this order is held in memory completely.
     let sort_order = pb::range_request::SortOrder::Descend.into();
     let all = pb::RangeRequest { key: bytes("k"), range_end: bytes("l"), sort_order, ..Default::default() };
     let request = all.clone();
     let held = tokio::spawn(async move { Client::over(slow).kv.range(request).await });
-    // While the answer is read it counts twice, which is an even number of MiB.
+    // While the response is being read it is charged twice, which is an even number of MiB.
     while !(7 * MIB..8 * MIB).contains(&metric(&server, ANSWERS).await) {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
@@ -392,10 +394,10 @@ async fn a_list_gets_the_memory_that_a_stalled_client_holds() {
     assert!(held.await.unwrap().is_err(), "its connection is closed");
 }
 
-/// As an API server of Kubernetes lists its secrets: those of Helm's releases are a thousand times as large as others.
+/// Models a Kubernetes API server that lists Secrets: those of Helm releases are a thousand times larger than others.
 #[tokio::test]
-async fn a_stream_brings_any_number_of_large_values_that_follow_small_ones() {
-    /// Those of messages with 10, 20, 40 … 320 keys. The next one could have 640.
+async fn a_range_stream_delivers_any_number_of_large_values_after_small_ones() {
+    /// The keys in messages of 10, 20, 40 … 320 keys. The next message could have 640.
     const SMALL: usize = 630;
     const LARGE: usize = 24;
     const MIB: usize = 1 << 20;
@@ -447,7 +449,7 @@ async fn clients_may_compress_what_they_send() {
 }
 
 #[tokio::test]
-async fn who_compresses_its_requests_gets_answers_so_as_from_etcd() {
+async fn a_client_that_compresses_requests_gets_compressed_responses_as_from_etcd() {
     for server in [Server::quorate(&[]), Server::etcd(&[])] {
         let channel = Endpoint::try_from(format!("http://{}", server.address())).unwrap().connect().await.unwrap();
         let taking = KvClient::new(channel).accept_compressed(CompressionEncoding::Gzip);
@@ -464,14 +466,14 @@ async fn who_compresses_its_requests_gets_answers_so_as_from_etcd() {
 }
 
 #[tokio::test]
-async fn leases_that_expire_while_an_alarm_stops_all_writes_wait_for_its_end_without_filling_the_log() {
+async fn leases_that_expire_during_an_alarm_wait_for_the_disarm_without_flooding_the_log() {
     let server = Server::quorate(&[]);
     let mut client = Client::connect(&server.address()).await;
     // Both live until the alarm is raised.
     for (id, ttl) in [(1, 10), (2, 12)] {
         client.lease.lease_grant(pb::LeaseGrantRequest { ttl, id }).await.unwrap();
     }
-    // Of another member, so that this one serves.
+    // The alarm names another member, so that this one keeps serving.
     let alarm = |action: pb::alarm_request::AlarmAction| pb::AlarmRequest {
         action: action.into(),
         member_id: 77,
@@ -483,7 +485,7 @@ async fn leases_that_expire_while_an_alarm_stops_all_writes_wait_for_its_end_wit
         tokio::time::sleep(Duration::from_millis(5)).await;
         lease.lease_time_to_live(pb::LeaseTimeToLiveRequest { id, keys: false }).await.unwrap().into_inner().ttl
     };
-    // Whole seconds: by then the first one has been over for one.
+    // TTLs are whole seconds: by then, the first lease has been expired for a second.
     while seconds_left(2).await > 0 {}
     assert_eq!(seconds_left(1).await, 0, "it cannot be revoked");
     client.maintenance.alarm(alarm(pb::alarm_request::AlarmAction::Deactivate)).await.unwrap();
@@ -493,7 +495,7 @@ async fn leases_that_expire_while_an_alarm_stops_all_writes_wait_for_its_end_wit
 }
 
 #[tokio::test]
-async fn a_defragmentation_goes_on_when_its_client_has_given_up() {
+async fn a_defragmentation_continues_after_its_client_times_out() {
     let server = Server::quorate(&[]);
     let mut client = Client::connect(&server.address()).await;
     let value = "v".repeat(1_000_000);
@@ -505,7 +507,7 @@ async fn a_defragmentation_goes_on_when_its_client_has_given_up() {
     let before = client.maintenance.status(pb::StatusRequest {}).await.unwrap().into_inner().db_size;
     let shrinks = async {
         while client.maintenance.status(pb::StatusRequest {}).await.unwrap().into_inner().db_size >= before {
-            // On a busy machine a call may end before it has begun anything.
+            // On a busy machine, a call may time out before it starts the defragmentation.
             let mut request = Request::new(pb::DefragmentRequest {});
             request.set_timeout(Duration::from_millis(1));
             let _ = client.maintenance.defragment(request).await;

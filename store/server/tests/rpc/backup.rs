@@ -1,5 +1,5 @@
-//! Backups in etcd's format, taken by etcd's own tools and given back: after each way from one server to the other both hold the same keys,
-//! leases and hash.
+//! Snapshots in etcd's format, restored with etcd's tools and with Quorate's. After a transfer in either direction,
+//! both servers hold the same keys, leases and hash.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -18,14 +18,14 @@ use crate::users::Side;
 
 const PEER: &str = "http://127.0.0.1:1";
 
-/// What clients see of a server.
+/// The client-visible state of a server.
 #[derive(Debug, PartialEq)]
-struct Seen {
+struct Observed {
     hash: u32,
     revision: i64,
     compacted: i64,
     kvs: Vec<quorate_api::mvccpb::KeyValue>,
-    /// Id, time granted, keys.
+    /// ID, granted TTL and attached keys.
     leases: Vec<(i64, i64, Vec<bytes::Bytes>)>,
 }
 
@@ -34,7 +34,7 @@ async fn leases(server: &Server) -> LeaseClient<tonic::transport::Channel> {
     LeaseClient::new(endpoint.connect().await.unwrap())
 }
 
-async fn seen(server: &Server) -> Seen {
+async fn observe(server: &Server) -> Observed {
     let mut client = Client::connect(&server.address()).await;
     let hash = client.maintenance.hash_kv(pb::HashKvRequest { revision: 0 }).await.unwrap().into_inner();
     let everything = pb::RangeRequest { key: bytes("\0"), range_end: bytes("\0"), ..Default::default() };
@@ -48,22 +48,22 @@ async fn seen(server: &Server) -> Seen {
         found.push((lease.id, lease.granted_ttl, lease.keys));
     }
     found.sort();
-    Seen { hash: hash.hash, revision: hash.hash_revision, compacted: hash.compact_revision, kvs, leases: found }
+    Observed { hash: hash.hash, revision: hash.hash_revision, compacted: hash.compact_revision, kvs, leases: found }
 }
 
-/// Saves what a server without users sends as its snapshot.
+/// Saves the snapshot of a server without authentication.
 async fn save(server: &Server, file: &Path) {
     save_for(&mut Side::new(Client::connect(&server.address()).await), "", file).await;
 }
 
-/// Saves the snapshot that somebody is sent, and checks the messages on the way.
+/// Saves a snapshot as user `who`, and checks each message.
 async fn save_for(side: &mut Side, who: &str, file: &Path) {
-    let asked = side.ask(who, pb::SnapshotRequest {});
-    let mut pieces = side.client.maintenance.snapshot(asked).await.unwrap().into_inner();
+    let authed = side.ask(who, pb::SnapshotRequest {});
+    let mut pieces = side.client.maintenance.snapshot(authed).await.unwrap().into_inner();
     let (mut saved, mut remaining) = (Vec::new(), None);
     while let Some(piece) = pieces.message().await.unwrap() {
         assert_eq!((piece.version.as_str(), piece.header.is_none()), ("3.7.0", true));
-        // The last piece is the hash, which nobody announces.
+        // The last piece is the hash, which `remaining_bytes` does not include.
         let is_hash = remaining == Some(0);
         let expected = remaining.map(|left: u64| left.saturating_sub(piece.blob.len() as u64));
         assert!(expected.is_none_or(|expected| piece.remaining_bytes == expected), "{remaining:?}");
@@ -76,7 +76,7 @@ async fn save_for(side: &mut Side, who: &str, file: &Path) {
     fs::write(file, saved).unwrap();
 }
 
-/// Runs a tool that must end well, and gives back what it printed.
+/// Runs a tool that must succeed, and returns its standard output.
 fn run(program: PathBuf, arguments: &[&str]) -> String {
     let output = Command::new(&program).args(arguments).output().unwrap();
     let said = String::from_utf8_lossy(&output.stderr);
@@ -84,29 +84,29 @@ fn run(program: PathBuf, arguments: &[&str]) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
-/// Makes a data directory of a file, for the members that [`Server`] starts.
+/// Restores a snapshot file to a data directory, for the members that [`Server`] starts.
 fn restore(program: PathBuf, file: &Path, more: &[&str]) -> tempfile::TempDir {
-    let folder = tempfile::tempdir().unwrap();
-    let (file, data) = (file.to_str().unwrap(), folder.path().join("data"));
+    let dir = tempfile::tempdir().unwrap();
+    let (file, data) = (file.to_str().unwrap(), dir.path().join("data"));
     let (cluster, data) = (format!("a={PEER}"), format!("--data-dir={}", data.display()));
     let whose = ["--name=a", "--initial-cluster", &cluster, "--initial-advertise-peer-urls", PEER, &data];
     run(program, &[&["snapshot", "restore", file][..], &whose, more].concat());
-    folder
+    dir
 }
 
-/// From Quorate to etcd and back, by files.
-async fn go_round(ours: &Server) -> Server {
-    let before = seen(ours).await;
+/// Transfers the data from Quorate to etcd and back through snapshot files.
+async fn round_trip(ours: &Server) -> Server {
+    let before = observe(ours).await;
     let files = tempfile::tempdir().unwrap();
     let (first, second) = (files.path().join("first"), files.path().join("second"));
     save(ours, &first).await;
     let status = run(tool_path("etcdutl"), &["snapshot", "status", first.to_str().unwrap()]);
     assert!(status.contains(&format!(", {}, ", before.kvs.len())) && status.ends_with(", 3.7.0\n"), "{status}");
     let etcd = Server::etcd_on(restore(tool_path("etcdutl"), &first, &[]));
-    assert_eq!(seen(&etcd).await, before, "etcd holds what Quorate held");
+    assert_eq!(observe(&etcd).await, before, "etcd holds what Quorate held");
     save(&etcd, &second).await;
     let again = Server::quorate_on(restore(quorate_path(), &second, &[]));
-    assert_eq!(seen(&again).await, before, "Quorate holds what etcd held");
+    assert_eq!(observe(&again).await, before, "Quorate holds what etcd held");
     again
 }
 
@@ -129,16 +129,16 @@ async fn a_history_that_was_never_compacted_goes_to_etcd_and_back() {
     delete(&mut client, "k3").await;
     client.put("k3", "again").await;
     delete(&mut client, "k4").await;
-    go_round(&server).await;
+    round_trip(&server).await;
 }
 
 #[tokio::test]
 async fn an_empty_server_goes_to_etcd_and_back() {
-    go_round(&Server::quorate(&[])).await;
+    round_trip(&Server::quorate(&[])).await;
 }
 
 #[tokio::test]
-async fn leases_and_keys_that_change_twice_in_a_transaction_go_along() {
+async fn leases_and_keys_that_change_twice_in_a_transaction_are_preserved() {
     let server = Server::quorate(&[]);
     let mut client = Client::connect(&server.address()).await;
     let mut lessor = leases(&server).await;
@@ -149,20 +149,21 @@ async fn leases_and_keys_that_change_twice_in_a_transaction_go_along() {
             client.kv.put(request).await.unwrap();
         }
     }
-    // The end of a delete is taken literally, so that one from a key on and a put of such a key go together.
+    // The duplicate-key check takes the range end literally, so an open-ended delete may be combined with a put of a
+    // key in its range.
     let delete = pb::DeleteRangeRequest { key: bytes("b"), range_end: bytes("\0"), ..Default::default() };
     let put = pb::PutRequest { key: bytes("b7"), value: bytes("new"), lease: 7, ..Default::default() };
     let success = [Op::RequestDeleteRange(delete), Op::RequestPut(put)];
     let success = success.map(|request| pb::RequestOp { request: Some(request) }).into();
     client.kv.txn(pb::TxnRequest { success, ..Default::default() }).await.unwrap();
-    let restored = go_round(&server).await;
+    let restored = round_trip(&server).await;
     // The lease still holds its keys.
     leases(&restored).await.lease_revoke(pb::LeaseRevokeRequest { id: 7 }).await.unwrap();
-    assert_eq!(seen(&restored).await.kvs.len(), 1);
+    assert_eq!(observe(&restored).await.kvs.len(), 1);
 }
 
 #[tokio::test]
-async fn what_a_compaction_gave_up_is_left_out_before_and_after_it_is_swept() {
+async fn compacted_versions_are_omitted_before_and_after_the_sweep() {
     let server = Server::quorate(&[]);
     let mut client = Client::connect(&server.address()).await;
     for number in 0..2_000 {
@@ -171,29 +172,30 @@ async fn what_a_compaction_gave_up_is_left_out_before_and_after_it_is_swept() {
     delete(&mut client, "k7").await;
     let tombstone = client.get("k7").await.header.unwrap().revision;
     client.put("last", "one").await;
-    // In the middle of the sweep, most likely: a file is made of the view that it began with.
+    // This most likely runs in the middle of the sweep: a snapshot reflects the view at its start.
     compact(&mut client, tombstone - 900).await;
-    go_round(&server).await;
+    round_trip(&server).await;
     compact(&mut client, tombstone).await;
-    go_round(&server).await;
+    round_trip(&server).await;
     client.kv.compact(pb::CompactionRequest { revision: tombstone + 1, physical: true }).await.unwrap();
-    let restored = go_round(&server).await;
+    let restored = round_trip(&server).await;
     let mut client = Client::connect(&restored.address()).await;
     let past = pb::RangeRequest { key: bytes("k1"), revision: tombstone, ..Default::default() };
     assert_eq!(client.kv.range(past).await.unwrap_err().code(), Code::OutOfRange);
     assert_eq!(client.put("k1", "goes on").await.header.unwrap().revision, tombstone + 2);
 }
 
-/// What a root is told: the switch, the revision, all users, the roles of `u`, and what `some` permits.
+/// What root sees: whether authentication is enabled, the auth revision, all users, the roles of `u`, and the
+/// permissions of `some`.
 async fn users(side: &mut Side) -> (bool, u64, Vec<String>, Vec<String>, Vec<Permission>) {
-    let asked = side.ask("root", pb::AuthStatusRequest {});
-    let status = side.client.auth.auth_status(asked).await.unwrap().into_inner();
-    let asked = side.ask("root", pb::AuthUserListRequest {});
-    let users = side.client.auth.user_list(asked).await.unwrap().into_inner().users;
-    let asked = side.ask("root", pb::AuthUserGetRequest { name: "u".to_owned() });
-    let roles = side.client.auth.user_get(asked).await.unwrap().into_inner().roles;
-    let asked = side.ask("root", pb::AuthRoleGetRequest { role: "some".to_owned() });
-    let permissions = side.client.auth.role_get(asked).await.unwrap().into_inner().perm;
+    let authed = side.ask("root", pb::AuthStatusRequest {});
+    let status = side.client.auth.auth_status(authed).await.unwrap().into_inner();
+    let authed = side.ask("root", pb::AuthUserListRequest {});
+    let users = side.client.auth.user_list(authed).await.unwrap().into_inner().users;
+    let authed = side.ask("root", pb::AuthUserGetRequest { name: "u".to_owned() });
+    let roles = side.client.auth.user_get(authed).await.unwrap().into_inner().roles;
+    let authed = side.ask("root", pb::AuthRoleGetRequest { role: "some".to_owned() });
+    let permissions = side.client.auth.role_get(authed).await.unwrap().into_inner().perm;
     (status.enabled, status.auth_revision, users, roles, permissions)
 }
 
@@ -205,9 +207,9 @@ async fn users_and_roles_go_to_etcd_and_back() {
     side.make_users().await;
     let before = users(&mut side).await;
     assert_eq!((before.0, before.4.len()), (true, 3));
-    let asked = side.ask("u", pb::SnapshotRequest {});
-    let refused = side.client.maintenance.snapshot(asked).await.unwrap_err();
-    assert_eq!(refused.message(), "etcdserver: permission denied", "it holds the keys of everybody");
+    let authed = side.ask("u", pb::SnapshotRequest {});
+    let refused = side.client.maintenance.snapshot(authed).await.unwrap_err();
+    assert_eq!(refused.message(), "etcdserver: permission denied", "a snapshot contains the keys of all users");
     for is_etcd in [true, false] {
         let file = files.path().join("file");
         save_for(&mut side, "root", &file).await;
@@ -220,14 +222,14 @@ async fn users_and_roles_go_to_etcd_and_back() {
         side.log_in("u").await;
         assert_eq!(users(&mut side).await, before, "in etcd: {is_etcd}");
         for (key, is_permitted) in [("a", true), ("z", false)] {
-            let asked = side.ask("u", pb::PutRequest { key: bytes(key), ..Default::default() });
-            assert_eq!(side.client.kv.put(asked).await.is_ok(), is_permitted, "{key} in etcd: {is_etcd}");
+            let authed = side.ask("u", pb::PutRequest { key: bytes(key), ..Default::default() });
+            assert_eq!(side.client.kv.put(authed).await.is_ok(), is_permitted, "{key} in etcd: {is_etcd}");
         }
     }
 }
 
 #[tokio::test]
-async fn a_restore_that_skips_revisions_tells_watchers_so() {
+async fn a_restore_that_bumps_the_revision_marks_older_ones_compacted() {
     let server = Server::quorate(&[]);
     let mut client = Client::connect(&server.address()).await;
     for value in ["1", "2", "3"] {
@@ -239,7 +241,7 @@ async fn a_restore_that_skips_revisions_tells_watchers_so() {
     let bump = ["--bump-revision=1000", "--mark-compacted"];
     let etcd = Server::etcd_on(restore(tool_path("etcdutl"), &file, &bump));
     let ours = Server::quorate_on(restore(quorate_path(), &file, &bump));
-    // etcd's own data, as they stand in its directory, give the same.
+    // Restoring the database file from etcd's data directory gives the same result.
     let stopped = etcd.stop_and_keep();
     let database = stopped.path().join("data/member/snap/db");
     let moved = Server::quorate_on(restore(quorate_path(), &database, &["--skip-hash-check"]));
@@ -254,16 +256,16 @@ async fn a_restore_that_skips_revisions_tells_watchers_so() {
     }
 }
 
-/// The cluster that a member is of which is restored from this file.
+/// The cluster ID of a member that is restored from this file.
 fn restored_cluster(file: &Path) -> String {
-    let folder = tempfile::tempdir().unwrap();
-    let data = format!("--data-dir={}", folder.path().join("data").display());
+    let dir = tempfile::tempdir().unwrap();
+    let data = format!("--data-dir={}", dir.path().join("data").display());
     let said = run(quorate_path(), &["snapshot", "restore", file.to_str().unwrap(), &data]);
     said.trim_end().rsplit_once(" of cluster ").unwrap().1.to_owned()
 }
 
 #[tokio::test]
-async fn members_restored_from_before_and_after_a_lease_or_a_compaction_do_not_come_together() {
+async fn restores_from_before_and_after_a_lease_or_a_compaction_get_different_cluster_ids() {
     let server = Server::quorate(&[]);
     let mut client = Client::connect(&server.address()).await;
     client.put("a", "1").await;
@@ -275,19 +277,19 @@ async fn members_restored_from_before_and_after_a_lease_or_a_compaction_do_not_c
     save(&server, &file).await;
     assert_eq!(restored_cluster(&file), first, "nothing has changed");
     // Neither raises the revision or changes the hash of the keys.
-    let hash = seen(&server).await.hash;
+    let hash = observe(&server).await.hash;
     client.lease.lease_grant(pb::LeaseGrantRequest { ttl: 1_000, id: 7 }).await.unwrap();
     save(&server, &file).await;
     let second = restored_cluster(&file);
     compact(&mut client, 2).await;
     save(&server, &file).await;
     let third = restored_cluster(&file);
-    assert_eq!(seen(&server).await.hash, hash);
+    assert_eq!(observe(&server).await.hash, hash);
     assert!(first != second && second != third && first != third, "{first}, {second}, {third}");
 }
 
 #[tokio::test]
-async fn a_snapshot_names_no_version_of_the_cluster_that_an_older_etcd_would_refuse() {
+async fn a_snapshot_has_no_cluster_version_that_an_older_etcd_would_reject() {
     let server = Server::quorate(&[]);
     let files = tempfile::tempdir().unwrap();
     let file = files.path().join("file");
@@ -298,7 +300,7 @@ async fn a_snapshot_names_no_version_of_the_cluster_that_an_older_etcd_would_ref
 }
 
 #[tokio::test]
-async fn a_snapshot_shows_one_revision_while_writes_go_on() {
+async fn a_snapshot_reflects_one_revision_during_concurrent_writes() {
     let server = Server::quorate(&[]);
     let mut client = Client::connect(&server.address()).await;
     for number in 0..500 {
@@ -315,29 +317,29 @@ async fn a_snapshot_shows_one_revision_while_writes_go_on() {
     let file = files.path().join("file");
     save(&server, &file).await;
     writes.abort();
-    let restored = seen(&Server::quorate_on(restore(quorate_path(), &file, &[]))).await;
+    let restored = observe(&Server::quorate_on(restore(quorate_path(), &file, &[]))).await;
     let then = pb::HashKvRequest { revision: restored.revision };
     let hash = client.maintenance.hash_kv(then).await.unwrap().into_inner();
     assert_eq!((hash.hash, hash.hash_revision), (restored.hash, restored.revision));
 }
 
 #[test]
-fn an_etcd_that_is_started_on_quorates_directory_ends_instead_of_serving_an_empty_database() {
-    let folder = Server::quorate(&[]).stop_and_keep();
-    let data = format!("--data-dir={}", folder.path().join("data").display());
+fn etcd_exits_on_a_quorate_data_directory_instead_of_serving_an_empty_database() {
+    let dir = Server::quorate(&[]).stop_and_keep();
+    let data = format!("--data-dir={}", dir.path().join("data").display());
     let urls = [
         "--listen-client-urls=http://127.0.0.1:0",
         "--advertise-client-urls=http://127.0.0.1:1",
         "--listen-peer-urls=http://127.0.0.1:0",
     ];
-    // If it starts nevertheless, it ends by itself.
+    // If etcd starts anyway, `timeout` stops it.
     let etcd = Command::new("timeout").arg("30").arg(tool_path("etcd")).arg(data).args(urls).output().unwrap();
     let said = String::from_utf8_lossy(&etcd.stderr);
     assert!(etcd.status.code() == Some(2) && said.contains("member/snap/db: is a directory"), "{said}");
-    drop(Server::quorate_on(folder));
+    drop(Server::quorate_on(dir));
 }
 
-/// Runs a restore that must fail, and gives back what it said.
+/// Runs a restore that must fail, and returns its standard error.
 fn refused(file: &Path, data: &Path, more: &[&str]) -> String {
     let data = format!("--data-dir={}", data.display());
     let output = Command::new(quorate_path())
@@ -350,7 +352,7 @@ fn refused(file: &Path, data: &Path, more: &[&str]) -> String {
 }
 
 #[tokio::test]
-async fn what_cannot_be_restored_is_refused_and_leaves_nothing() {
+async fn an_invalid_restore_fails_and_leaves_no_files() {
     let server = Server::quorate(&[]);
     Client::connect(&server.address()).await.put("k", "v").await;
     let files = tempfile::tempdir().unwrap();

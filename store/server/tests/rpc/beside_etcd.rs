@@ -1,4 +1,5 @@
-//! The same calls to Quorate and to etcd, one after the other; every answer and every error must be the same.
+//! Differential tests: sends the same calls to Quorate and to etcd, one at a time, and requires identical responses and
+//! errors.
 
 use futures::StreamExt;
 use quorate_api::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
@@ -16,7 +17,7 @@ use tower::ServiceExt;
 use crate::client::{Blank, Client, Op, bytes, show, show_error};
 use crate::process::Server;
 
-/// One call; requests are plain messages, so a failing one prints itself.
+/// One call. Requests are plain messages, so that a failing one can be printed.
 #[derive(Debug, Clone)]
 enum Call {
     Range(pb::RangeRequest),
@@ -53,7 +54,7 @@ async fn answer(client: &mut Client, call: Call) -> String {
         Call::Defragment => show(client.maintenance.defragment(pb::DefragmentRequest {}).await),
         Call::AuthStatus => show(client.auth.auth_status(pb::AuthStatusRequest {}).await),
         Call::Authenticate => show(client.auth.authenticate(pb::AuthenticateRequest::default()).await),
-        // Those below are meant to fail: members differ between the servers.
+        // The following calls must fail, because successful responses would list different members on each server.
         Call::MemberAdd(peers) => {
             let request = pb::MemberAddRequest { peer_ur_ls: urls(peers), is_learner: false };
             show_error(&client.cluster.member_add(request).await.unwrap_err())
@@ -94,7 +95,7 @@ async fn stream(client: &mut Client, request: pb::RangeRequest) -> String {
     texts.join("\n")
 }
 
-/// Makes all calls on fresh servers of both kinds and compares each answer.
+/// Makes all calls on a fresh server of each kind, and compares each response.
 async fn check(flags: &[&str], calls: Vec<Call>) {
     let (quorate, etcd) = (Server::quorate(flags), Server::etcd(flags));
     let mut ours = Client::connect(&quorate.address()).await;
@@ -102,7 +103,7 @@ async fn check(flags: &[&str], calls: Vec<Call>) {
     for (number, call) in calls.into_iter().enumerate() {
         let expected = answer(&mut theirs, call.clone()).await;
         let found = answer(&mut ours, call.clone()).await;
-        assert_eq!(found, expected, "call {number}, {call:?}: ours is left, etcd's right");
+        assert_eq!(found, expected, "call {number}, {call:?}: left is Quorate, right is etcd");
     }
 }
 
@@ -327,10 +328,10 @@ async fn compactions_and_hashes_answer_as_etcd() {
 }
 
 #[tokio::test]
-async fn a_compaction_leaves_the_hash_of_its_revision_for_as_long_as_etcds() {
+async fn the_hash_of_a_compacted_revision_is_kept_as_long_as_in_etcd() {
     let compact = |revision| Call::Compact(pb::CompactionRequest { revision, physical: true });
     let mut calls = load();
-    // Of twelve compactions the last ten are remembered, one of them at a time at which no key lives.
+    // The last ten of twelve compactions are remembered, one of them at a revision without live keys.
     for revision in [3, 4, 6, 9, 11] {
         calls.extend([Call::HashKv(revision), compact(revision), Call::HashKv(revision)]);
     }
@@ -343,7 +344,7 @@ async fn a_compaction_leaves_the_hash_of_its_revision_for_as_long_as_etcds() {
 }
 
 #[tokio::test]
-async fn after_a_restart_the_hash_of_a_compacted_revision_is_made_anew_as_by_etcd() {
+async fn after_a_restart_the_hash_of_a_compacted_revision_is_recomputed_as_in_etcd() {
     let servers = [Server::quorate(&[]), Server::etcd(&[])];
     let mut answers = Vec::new();
     for server in servers {
@@ -354,24 +355,27 @@ async fn after_a_restart_the_hash_of_a_compacted_revision_is_made_anew_as_by_etc
         }
         let kept = answer(&mut client, Call::HashKv(9)).await;
         let is_quorate = answers.is_empty();
-        let folder = server.stop_and_keep();
-        let server = if is_quorate { Server::quorate_on(folder) } else { Server::etcd_on(folder) };
+        let dir = server.stop_and_keep();
+        let server = if is_quorate { Server::quorate_on(dir) } else { Server::etcd_on(dir) };
         let mut client = Client::connect(&server.address()).await;
-        let anew = answer(&mut client, Call::HashKv(9)).await;
-        assert!(kept.contains("compact_revision: -1") && anew.contains("compact_revision: 9"), "{kept}\n{anew}");
-        answers.push((kept, anew.replace("raft_term: 3", "raft_term: 2")));
+        let recomputed = answer(&mut client, Call::HashKv(9)).await;
+        assert!(
+            kept.contains("compact_revision: -1") && recomputed.contains("compact_revision: 9"),
+            "{kept}\n{recomputed}"
+        );
+        answers.push((kept, recomputed.replace("raft_term: 3", "raft_term: 2")));
     }
     assert_eq!(answers[0], answers[1]);
 }
 
 #[tokio::test]
-async fn a_compaction_at_zero_is_taken_once_as_by_etcd() {
+async fn a_compaction_at_zero_is_accepted_once_as_in_etcd() {
     let compact = || Call::Compact(pb::CompactionRequest { revision: 0, physical: false });
     check(&[], vec![compact(), compact(), Call::Range(range("a", "")), Call::Put(put("a", "1")), compact()]).await;
 }
 
 #[tokio::test]
-async fn alarms_answer_as_etcd_and_refuse_what_etcd_refuses() {
+async fn alarms_respond_and_reject_requests_as_in_etcd() {
     use pb::alarm_request::AlarmAction::{Activate, Deactivate, Get};
     let alarm = |action: pb::alarm_request::AlarmAction, alarm: pb::AlarmType, member_id| {
         Call::Alarm(pb::AlarmRequest { action: action.into(), member_id, alarm: alarm.into() })
@@ -444,7 +448,7 @@ async fn limits_are_etcds() {
     .await;
 }
 
-/// The answer to a client that creates a watcher of a key of this length.
+/// The response to creating a watcher on a key of this length.
 async fn watch(server: &Server, key_bytes: usize) -> String {
     let mut client = Client::connect(&server.address()).await;
     let create = pb::WatchCreateRequest { key: vec![b'k'; key_bytes].into(), ..Default::default() };
@@ -461,17 +465,17 @@ async fn watch(server: &Server, key_bytes: usize) -> String {
 }
 
 #[tokio::test]
-async fn requests_of_a_stream_may_be_as_large_as_to_etcd() {
+async fn stream_requests_have_the_same_size_limit_as_in_etcd() {
     let flags = ["--max-request-bytes=1000"];
     let (quorate, etcd) = (Server::quorate(&flags), Server::etcd(&flags));
     for (key_bytes, expected) in [(500_000, "created: true"), (600_000, "ResourceExhausted: grpc: received message")] {
         let (found, theirs) = (watch(&quorate, key_bytes).await, watch(&etcd, key_bytes).await);
-        assert_eq!(found, theirs, "{key_bytes} bytes: ours is left, etcd's right");
+        assert_eq!(found, theirs, "{key_bytes} bytes: left is Quorate, right is etcd");
         assert!(found.starts_with(expected), "{found}");
     }
 }
 
-/// Asks for another method than a client has.
+/// Calls an arbitrary method path, which the generated client cannot do itself.
 async fn call(address: &str, path: &'static str) -> String {
     let channel = Endpoint::try_from(format!("http://{address}")).unwrap().connect().await.unwrap();
     let elsewhere = channel.map_request(move |mut request: http::Request<Body>| {
@@ -482,7 +486,7 @@ async fn call(address: &str, path: &'static str) -> String {
 }
 
 #[tokio::test]
-async fn calls_that_nobody_serves_are_refused_in_the_words_of_etcd() {
+async fn unknown_methods_are_rejected_with_the_errors_of_etcd() {
     let (quorate, etcd) = (Server::quorate(&[]), Server::etcd(&[]));
     for path in [
         "/etcdserverpb.KV/Absent",
@@ -495,11 +499,12 @@ async fn calls_that_nobody_serves_are_refused_in_the_words_of_etcd() {
         "/",
     ] {
         let (found, expected) = (call(&quorate.address(), path).await, call(&etcd.address(), path).await);
-        assert_eq!(found, expected, "{path}: ours is left, etcd's right");
+        assert_eq!(found, expected, "{path}: left is Quorate, right is etcd");
     }
 }
 
-/// Status, headers that matter and body of a page; the order of checks is unspecified in etcd.
+/// The status, relevant headers and body of an endpoint. Lines are sorted, because etcd does not specify the order of
+/// checks.
 async fn page(address: &str, method: &str, path: &str) -> (String, Vec<String>, Vec<String>) {
     let mut stream = TcpStream::connect(address).await.unwrap();
     let request = format!("{method} {path} HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n");
@@ -518,16 +523,16 @@ async fn page(address: &str, method: &str, path: &str) -> (String, Vec<String>, 
 }
 
 #[tokio::test]
-async fn pages_are_etcds_to_the_header() {
+async fn http_endpoints_match_etcd_including_headers() {
     let (quorate, etcd) = (Server::quorate(&[]), Server::etcd(&[]));
     let mut clients = [Client::connect(&quorate.address()).await, Client::connect(&etcd.address()).await];
-    // etcd raises the version of its storage a moment after it serves.
+    // etcd raises its storage version shortly after it starts serving.
     let deadline = std::time::Instant::now() + std::time::Duration::from_secs(120);
     while !format!("{:?}", page(&etcd.address(), "GET", "/version").await).contains("3.7.0\\\"}") {
         assert!(std::time::Instant::now() < deadline, "etcd's storage is not at 3.7.0");
         tokio::task::yield_now().await;
     }
-    // One alarm at a time: which of several /health names is unspecified in etcd.
+    // One alarm at a time: with several, etcd does not specify which one /health reports.
     for alarm in [pb::AlarmType::None, pb::AlarmType::Nospace, pb::AlarmType::Corrupt] {
         set_alarm(&mut clients, pb::alarm_request::AlarmAction::Activate, alarm).await;
         for path in [
@@ -551,7 +556,7 @@ async fn pages_are_etcds_to_the_header() {
             for method in ["GET", "POST", "OPTIONS"] {
                 let found = page(&quorate.address(), method, path).await;
                 let expected = page(&etcd.address(), method, path).await;
-                assert_eq!(found, expected, "{method} {path} with alarm {alarm:?}: ours is left, etcd's right");
+                assert_eq!(found, expected, "{method} {path} with alarm {alarm:?}: left is Quorate, right is etcd");
             }
         }
         set_alarm(&mut clients, pb::alarm_request::AlarmAction::Deactivate, alarm).await;

@@ -1,4 +1,4 @@
-//! A client of all services, and answers as texts that can be compared between servers.
+//! A client for all services, and text renderings of responses that can be compared between servers.
 
 use std::fmt::Debug;
 use std::time::Duration;
@@ -63,7 +63,7 @@ pub fn bytes(text: &str) -> bytes::Bytes {
     bytes::Bytes::copy_from_slice(text.as_bytes())
 }
 
-/// Who answered, blanked so that two servers can be compared; revisions and terms stay.
+/// Clears the cluster and member IDs, so that two servers can be compared. Revisions and terms stay.
 pub trait Blank {
     fn blank(&mut self);
 }
@@ -73,7 +73,7 @@ macro_rules! blank {
         $(impl Blank for pb::$type {
             fn blank(&mut self) {
                 if let Some(header) = &mut self.header {
-                    assert_ne!((header.cluster_id, header.member_id), (0, 0), "who answers is told");
+                    assert_ne!((header.cluster_id, header.member_id), (0, 0), "the header identifies the responding member");
                     header.cluster_id = 0;
                     header.member_id = 0;
                 }
@@ -133,7 +133,7 @@ impl Blank for pb::AlarmResponse {
     }
 }
 
-/// An answer, or the code and text of an error.
+/// Renders a response, or the code and text of an error.
 pub fn show<T: Debug + Blank>(result: Result<tonic::Response<T>, Status>) -> String {
     match result {
         Ok(response) => {

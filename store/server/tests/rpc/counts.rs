@@ -1,4 +1,5 @@
-//! A count is the number of keys that a list has, now and at old revisions, while keys are written, deleted and compacted.
+//! Checks that a count equals the number of listed keys, at the current and at old revisions, while keys are written,
+//! deleted and compacted.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -21,21 +22,21 @@ async fn index_bytes(server: &Server) -> u64 {
     metrics.lines().find_map(|line| line.strip_prefix(INDEX)?.parse().ok()).unwrap()
 }
 
-/// Counts until there is an index for that.
+/// Runs counts until the count index has been built.
 async fn count_until_indexed(client: &mut Client, server: &Server) {
     while index_bytes(server).await == 0 {
         check(client, 0).await;
     }
 }
 
-/// Puts a hundred keys from this one on at one revision.
+/// Puts a hundred keys, starting at `first`, in one revision.
 async fn put_hundred(client: &mut Client, first: usize) {
     let put = |number: usize| pb::PutRequest { key: bytes(&format!("k{:04}", number % 3_000)), ..Default::default() };
     let puts = (first..first + 100).map(|number| pb::RequestOp { request: Some(Op::RequestPut(put(number))) });
     client.kv.txn(pb::TxnRequest { success: puts.collect(), ..Default::default() }).await.unwrap();
 }
 
-/// Goes on until it is told to stop.
+/// Writes until `stops` is set.
 async fn write(mut client: Client, stops: Arc<AtomicBool>) {
     for round in 0.. {
         if stops.load(Ordering::Relaxed) {
@@ -75,7 +76,7 @@ async fn a_count_is_the_number_of_keys_that_are_listed_at_the_same_revision() {
     for hundred in 0..20 {
         put_hundred(&mut client, hundred * 100).await;
     }
-    assert_eq!(index_bytes(&server).await, 0, "nobody has counted");
+    assert_eq!(index_bytes(&server).await, 0, "there is no index before the first count");
     count_until_indexed(&mut client, &server).await;
     let stops = Arc::new(AtomicBool::new(false));
     let writer = tokio::spawn(write(Client::connect(&server.address()).await, stops.clone()));
@@ -109,7 +110,7 @@ async fn a_count_is_the_number_of_keys_that_are_listed_at_the_same_revision() {
 }
 
 #[tokio::test]
-async fn the_index_learns_a_revision_from_before_it_that_is_counted_again_and_again() {
+async fn the_index_is_extended_to_an_earlier_revision_that_is_counted_repeatedly() {
     let server = Server::quorate(&[]);
     let mut client = Client::connect(&server.address()).await;
     for hundred in 0..20 {

@@ -1,4 +1,4 @@
-//! Going back to the version before, beside a real etcd: each answer, and what is told while it lasts and afterwards.
+//! Downgrades, compared with a real etcd: each response, and the reported versions during and after a downgrade.
 
 use std::time::{Duration, Instant};
 
@@ -9,24 +9,24 @@ use crate::client::{Client, show};
 use crate::metrics::page;
 use crate::process::Server;
 
-/// etcd looks every 4 seconds whether its cluster version is to change.
-const PATIENCE: Duration = Duration::from_secs(180);
-const LOOK_AGAIN: Duration = Duration::from_millis(50);
+/// etcd checks every 4 seconds whether its cluster version must change.
+const TIMEOUT: Duration = Duration::from_secs(180);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 async fn status(client: &mut Client) -> StatusResponse {
     client.maintenance.status(StatusRequest {}).await.unwrap().into_inner()
 }
 
 async fn until_storage(client: &mut Client, version: &str) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while status(client).await.storage_version != version {
         assert!(Instant::now() < deadline, "{:?}", status(client).await);
-        tokio::time::sleep(LOOK_AGAIN).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 #[tokio::test]
-async fn a_downgrade_answers_as_etcds_from_its_beginning_to_its_end() {
+async fn a_downgrade_responds_as_in_etcd_from_start_to_end() {
     use DowngradeAction::{Cancel, Enable, Validate};
     let (quorate, etcd) = (Server::quorate(&[]), Server::etcd(&[]));
     let mut sides = [Client::connect(&quorate.address()).await, Client::connect(&etcd.address()).await];
@@ -65,12 +65,12 @@ async fn a_downgrade_answers_as_etcds_from_its_beginning_to_its_end() {
                 let request = pb::DowngradeRequest { action: *action, version: (*version).to_owned() };
                 answers.push(show(client.maintenance.downgrade(request).await));
             }
-            assert_eq!(answers[0], answers[1], "{action} {version}: ours is left, etcd's right");
+            assert_eq!(answers[0], answers[1], "{action} {version}: left is Quorate, right is etcd");
         }
     }
 }
 
-/// The version of the storage that a snapshot names.
+/// The storage version recorded in a snapshot.
 fn storage_version(file: &[u8]) -> String {
     let database = quorate_bolt::Database::open(file).unwrap();
     let (_, meta) = database.buckets().unwrap().into_iter().find(|(name, _)| name == b"meta").unwrap();
@@ -84,21 +84,21 @@ fn storage_version(file: &[u8]) -> String {
 }
 
 #[tokio::test]
-async fn the_page_of_versions_and_the_metrics_tell_of_a_downgrade_after_a_restart_too() {
+async fn the_version_endpoint_and_the_metrics_report_a_downgrade_after_a_restart() {
     let server = Server::quorate(&[]);
     let mut client = Client::connect(&server.address()).await;
     client.put("k", "v").await;
     let request = |action: DowngradeAction| pb::DowngradeRequest { action: action.into(), version: "3.6".to_owned() };
     client.maintenance.downgrade(request(DowngradeAction::Enable)).await.unwrap();
     until_storage(&mut client, "3.6.0").await;
-    // The log holds nothing now: what it held could not be read.
+    // The log is empty now: the older version could not have read its entries.
     let server = Server::quorate_on(server.stop_and_keep());
     let mut client = Client::connect(&server.address()).await;
     until_storage(&mut client, "3.6.0").await;
     assert_eq!(client.get("k").await.count, 1);
     let address = server.address();
-    let told = r#"{"etcdserver":"3.7.4","etcdcluster":"3.6.0","storage":"3.6.0"}"#;
-    assert!(page(&address, "/version").await.ends_with(told));
+    let expected = r#"{"etcdserver":"3.7.4","etcdcluster":"3.6.0","storage":"3.6.0"}"#;
+    assert!(page(&address, "/version").await.ends_with(expected));
     assert!(page(&address, "/metrics").await.contains("etcd_cluster_version{cluster_version=\"3.6\"} 1"));
     let mut pieces = client.maintenance.snapshot(pb::SnapshotRequest {}).await.unwrap().into_inner();
     let mut file = Vec::new();
@@ -106,7 +106,7 @@ async fn the_page_of_versions_and_the_metrics_tell_of_a_downgrade_after_a_restar
         assert_eq!(piece.version, "3.6.0");
         file.extend_from_slice(&piece.blob);
     }
-    assert_eq!(storage_version(&file), "3.6.0", "the etcd before this one takes the snapshot");
+    assert_eq!(storage_version(&file), "3.6.0", "the previous etcd version accepts the snapshot");
     let error = client.auth.auth_enable(pb::AuthEnableRequest {}).await.unwrap_err();
     assert_eq!(error.message(), "etcdserver: not capable", "the older version knows no users");
     client.maintenance.downgrade(request(DowngradeAction::Cancel)).await.unwrap();

@@ -1,4 +1,4 @@
-//! Wrong command lines to both programs: the same exit code and the same words.
+//! Command lines compared between Quorate and etcd: invalid flags must give the same exit code and message.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
@@ -9,13 +9,13 @@ use serde_json::Value;
 use crate::process::{Port, Server, etcd_path, quorate_path};
 
 fn run(program: &std::path::Path, flags: &[&str]) -> Output {
-    // A folder that is gone afterwards: neither program may leave a data directory behind.
-    let folder = tempfile::tempdir().unwrap();
-    Command::new(program).args(flags).env_clear().current_dir(folder.path()).output().unwrap()
+    // Run in a temporary directory, so that neither binary leaves a data directory behind.
+    let dir = tempfile::tempdir().unwrap();
+    Command::new(program).args(flags).env_clear().current_dir(dir.path()).output().unwrap()
 }
 
-/// etcd's own words: the first line before its usage, or the error of its last line of log.
-fn etcds_words(output: &Output) -> String {
+/// etcd's error message: the first line before its usage, or the error in its last log line.
+fn etcd_error(output: &Output) -> String {
     let text = String::from_utf8_lossy(&output.stderr);
     let plain = text.lines().next().unwrap_or_default().to_owned();
     let error = |line: &str| serde_json::from_str::<Value>(line).ok()?["error"].as_str().map(str::to_owned);
@@ -23,7 +23,7 @@ fn etcds_words(output: &Output) -> String {
 }
 
 #[test]
-fn wrong_flags_are_refused_as_by_etcd() {
+fn invalid_flags_are_rejected_as_by_etcd() {
     for flags in [
         &["--foo"][..],
         &["---x"],
@@ -65,14 +65,14 @@ fn wrong_flags_are_refused_as_by_etcd() {
         let (found, expected) = (run(&quorate_path(), flags), run(&etcd_path(), flags));
         let text = String::from_utf8_lossy(&found.stderr).into_owned();
         assert_eq!(found.status.code(), expected.status.code(), "{flags:?}: {text}");
-        assert_eq!(text.lines().next(), Some(etcds_words(&expected).as_str()), "{flags:?}");
+        assert_eq!(text.lines().next(), Some(etcd_error(&expected).as_str()), "{flags:?}");
         assert_eq!(text.contains("Usage:"), found.status.code() == Some(2), "{flags:?}: {text}");
     }
 }
 
-/// Login shells and service managers hand down names and places in whatever encoding they have.
+/// Login shells and service managers pass names and paths in arbitrary encodings.
 #[test]
-fn a_variable_of_somebody_else_may_be_no_text() {
+fn an_unrelated_environment_variable_may_be_invalid_utf8() {
     let mut command = Command::new(quorate_path());
     command.arg("--name=a").env_clear().env("ETCD_NAME", "b").env("REAL_NAME", OsStr::from_bytes(b"J\xfcrgen"));
     let output = command.output().unwrap();
@@ -80,7 +80,7 @@ fn a_variable_of_somebody_else_may_be_no_text() {
     assert_eq!(output.status.code(), Some(1), "{text}");
     assert!(text.starts_with("conflicting environment variable \"ETCD_NAME\""), "{text}");
 
-    // The member would start anew in another directory.
+    // Ignoring this variable would start an empty member in another directory.
     command.env("ETCD_DATA_DIR", OsStr::from_bytes(b"/srv/J\xfcrgen"));
     let output = command.output().unwrap();
     let text = String::from_utf8_lossy(&output.stderr);
@@ -99,7 +99,7 @@ fn version_and_help_print_and_succeed() {
     assert!(help.status.success() && String::from_utf8_lossy(&help.stdout).contains("--listen-client-urls"));
 }
 
-/// HTTP leaves the client listener when it has one of its own, and metrics have theirs.
+/// A dedicated HTTP listener takes HTTP off the client listener, and a metrics listener serves only metrics and health.
 #[test]
 fn listeners_serve_what_their_flags_say() {
     let (http, metrics) = (Port::reserve(), Port::reserve());
@@ -126,9 +126,9 @@ fn listeners_serve_what_their_flags_say() {
     }
 }
 
-/// A page of the web must not have its visitors' browsers ask a member under a name of its own.
+/// Prevents DNS rebinding: a website must not reach a member through its visitors' browsers under its own host name.
 #[test]
-fn hosts_that_are_not_listed_are_refused_as_by_etcd() {
+fn unlisted_hosts_are_rejected_as_by_etcd() {
     let flags = ["--host-whitelist=a.test,127.0.0.1"];
     let (etcd, quorate) = (Server::etcd(&flags), Server::quorate(&flags));
     let asked = |server: &Server, host: &str| {
@@ -145,7 +145,7 @@ fn hosts_that_are_not_listed_are_refused_as_by_etcd() {
     {
         let ((found, body), (expected, words)) = (asked(&quorate, host), asked(&etcd, host));
         assert_eq!((found.as_str(), expected.as_str()), (status, status), "{host}");
-        // What is behind it may not be decided yet.
+        // The bodies of successful responses may differ, because the cluster version may not be decided yet.
         assert!(status == "200" || body == words, "{host}: {body}");
     }
 }

@@ -1,4 +1,5 @@
-//! The JSON gateway: the same requests of HTTP to Quorate and to etcd; status, headers and body must be the same.
+//! Differential tests of the JSON gateway: the same HTTP requests to Quorate and to etcd must give the same status,
+//! headers and body.
 
 use std::time::Duration;
 
@@ -12,9 +13,9 @@ use crate::client::Client;
 use crate::process::Server;
 use crate::users::Side;
 
-/// What is awaited longer will not come.
-const PATIENCE: Duration = Duration::from_secs(120);
-/// Of an answer, in lower case; the rest is of the connection.
+/// A longer wait means a hang.
+const TIMEOUT: Duration = Duration::from_secs(120);
+/// The response headers that are compared, in lower case. The others describe the connection.
 const HEADERS: [&str; 6] =
     ["content-type", "access-control-", "grpc-metadata-", "www-authenticate", "allow", "location"];
 
@@ -36,7 +37,7 @@ impl Request {
     }
 }
 
-/// As it is compared: without who answered, and without the words in which a JSON library refuses a text.
+/// A response as it is compared: without the cluster and member IDs, and without the JSON library's error texts.
 #[derive(Debug, PartialEq)]
 pub struct Answer {
     pub status: String,
@@ -44,12 +45,14 @@ pub struct Answer {
     body: Vec<Value>,
 }
 
-/// A connection on which the request is sent. HTTP/1.0: the answer ends with the connection, and is not cut into chunks.
+/// Sends the request and returns its connection. With HTTP/1.0, the response is not chunked and ends with the
+/// connection.
 async fn send(address: &str, request: &Request) -> BufReader<TcpStream> {
     let Request { method, path, headers, body } = request;
     let headers: String = headers.iter().map(|header| format!("{header}\r\n")).collect();
     let length = body.len();
-    // In one piece: a server that answers by the head alone resets the connection when the body comes later.
+    // Send it in one write: a server that responds from the headers alone resets the connection if the body arrives
+    // later.
     let request = format!("{method} {path} HTTP/1.0\r\nHost: a\r\n{headers}Content-Length: {length}\r\n\r\n{body}");
     let mut stream = TcpStream::connect(address).await.unwrap();
     stream.write_all(request.as_bytes()).await.unwrap();
@@ -58,7 +61,7 @@ async fn send(address: &str, request: &Request) -> BufReader<TcpStream> {
 
 async fn line(stream: &mut BufReader<TcpStream>) -> String {
     let mut line = String::new();
-    let read = tokio::time::timeout(PATIENCE, stream.read_line(&mut line)).await;
+    let read = tokio::time::timeout(TIMEOUT, stream.read_line(&mut line)).await;
     read.expect("a line comes").unwrap();
     line.trim_end().to_owned()
 }
@@ -80,7 +83,7 @@ async fn head(stream: &mut BufReader<TcpStream>) -> (String, Vec<String>) {
     }
 }
 
-/// An answer's values: one, or one a line.
+/// The JSON values of a response: a single one, or one per line.
 fn values(body: &str) -> Vec<Value> {
     let values = serde_json::Deserializer::from_str(body).into_iter::<Value>();
     values.map(|value| blank(value.unwrap_or_else(|_| Value::String(body.to_owned())))).collect()
@@ -109,18 +112,18 @@ pub async fn ask(address: &str, request: &Request) -> Answer {
     let mut stream = send(address, request).await;
     let (status, headers) = head(&mut stream).await;
     let mut body = String::new();
-    tokio::time::timeout(PATIENCE, stream.read_to_string(&mut body)).await.expect("the answer ends").unwrap();
+    tokio::time::timeout(TIMEOUT, stream.read_to_string(&mut body)).await.expect("the answer ends").unwrap();
     Answer { status, headers, body: values(&body) }
 }
 
-/// Sends all to both servers, one after the other.
+/// Sends each request to both servers, one at a time, and compares the responses.
 async fn compare(flags: &[&str], requests: Vec<Request>) {
     let (quorate, etcd) = (Server::quorate(flags), Server::etcd(flags));
     for request in requests {
         let found = ask(&quorate.address(), &request).await;
         let expected = ask(&etcd.address(), &request).await;
         let shown: String = format!("{request:?}").chars().take(300).collect();
-        assert_eq!(found, expected, "{shown}: ours is left, etcd's right");
+        assert_eq!(found, expected, "{shown}: left is Quorate, right is etcd");
     }
 }
 
@@ -129,7 +132,7 @@ fn base64(text: impl AsRef<[u8]>) -> String {
 }
 
 #[tokio::test]
-async fn calls_are_answered_as_by_etcds_gateway() {
+async fn calls_get_the_same_responses_as_from_the_etcd_gateway() {
     let (key, value) = (base64("foo"), base64("bar"));
     compare(
         &[],
@@ -194,7 +197,7 @@ const TXN: &str = r#"{
 }"#;
 
 #[tokio::test]
-async fn bad_requests_are_refused_with_etcds_status_and_code() {
+async fn bad_requests_are_rejected_with_the_status_and_code_of_etcd() {
     let of = |method, path| Request { method, path, headers: Vec::new(), body: "{}".to_owned() };
     let with = |headers: &[&str]| post("/v3/kv/range", r#"{"key":"YQ=="}"#).with(headers);
     compare(
@@ -234,7 +237,7 @@ async fn bad_requests_are_refused_with_etcds_status_and_code() {
 }
 
 #[tokio::test]
-async fn paths_lead_where_they_do_in_etcd() {
+async fn paths_are_resolved_as_in_etcd() {
     let of = |method, path| Request { method, path, headers: Vec::new(), body: r#"{"key":"YQ=="}"#.to_owned() };
     let paths = [
         "/v3//kv/range?a=b",
@@ -258,7 +261,7 @@ async fn paths_lead_where_they_do_in_etcd() {
 }
 
 #[tokio::test]
-async fn a_request_for_no_host_or_two_is_refused() {
+async fn a_request_without_exactly_one_host_is_rejected() {
     let (quorate, etcd) = (Server::quorate(&[]), Server::etcd(&[]));
     for hosts in ["", "Host: a\r\nHost: a\r\n", "Host: a b\r\n", "Host: a\r\n"] {
         let request = format!("GET /health HTTP/1.1\r\n{hosts}Connection: close\r\n\r\n");
@@ -268,12 +271,12 @@ async fn a_request_for_no_host_or_two_is_refused() {
             let (head, body) = answer.split_once("\r\n\r\n").unwrap();
             answers.push((head.split(' ').nth(1).map(|status| status[..3].to_owned()), body.to_owned()));
         }
-        assert_eq!(answers[0], answers[1], "{hosts:?}: ours is left, etcd's right");
+        assert_eq!(answers[0], answers[1], "{hosts:?}: left is Quorate, right is etcd");
     }
 }
 
 #[tokio::test]
-async fn what_is_no_json_of_the_call_is_refused_with_etcds_code() {
+async fn invalid_json_is_rejected_with_the_code_of_etcd() {
     let (quorate, etcd) = (Server::quorate(&[]), Server::etcd(&[]));
     for body in [
         "{",
@@ -300,18 +303,18 @@ async fn what_is_no_json_of_the_call_is_refused_with_etcds_code() {
         let [ours, theirs] = [&mut found, &mut expected].map(|answer| match answer.body[0]["message"].take() {
             // Go's library uses one of two kinds of space, depending on its build.
             Value::String(text) if !text.is_empty() => text.replace('\u{a0}', " "),
-            other => panic!("{body}: the reason is not told but {other}"),
+            other => panic!("{body}: expected an error message, found {other}"),
         });
-        assert_eq!(found, expected, "{body}: ours is left, etcd's right");
-        // For wrong syntax the texts differ.
+        assert_eq!(found, expected, "{body}: left is Quorate, right is etcd");
+        // The texts of syntax errors differ.
         if theirs.starts_with("proto:") {
-            assert_eq!(ours, theirs, "{body}: ours is left, etcd's right");
+            assert_eq!(ours, theirs, "{body}: left is Quorate, right is etcd");
         }
     }
 }
 
 #[tokio::test]
-async fn bytes_that_are_no_text_are_refused_also_where_nobody_reads_them() {
+async fn invalid_encodings_are_rejected_even_in_ignored_fields() {
     let (quorate, etcd) = (Server::quorate(&[]), Server::etcd(&[]));
     let text: &[u8] = b"{\"key\":\"YQ==\",\"unknown\":\"\xff\"}";
     let head = format!("POST /v3/kv/range HTTP/1.0\r\nHost: a\r\nContent-Length: {}\r\n\r\n", text.len());
@@ -324,12 +327,12 @@ async fn bytes_that_are_no_text_are_refused_also_where_nobody_reads_them() {
     }
 }
 
-/// The whole answer to these bytes.
+/// Sends raw bytes and returns the whole response.
 async fn raw(address: &str, request: &[u8]) -> String {
     let mut stream = TcpStream::connect(address).await.unwrap();
     stream.write_all(request).await.unwrap();
     let mut answer = Vec::new();
-    tokio::time::timeout(PATIENCE, stream.read_to_end(&mut answer)).await.expect("the answer ends").unwrap();
+    tokio::time::timeout(TIMEOUT, stream.read_to_end(&mut answer)).await.expect("the answer ends").unwrap();
     String::from_utf8_lossy(&answer).into_owned()
 }
 
@@ -357,7 +360,7 @@ async fn origins_are_allowed_as_by_etcd() {
 }
 
 #[tokio::test]
-async fn who_calls_is_told_by_a_token_in_a_header() {
+async fn a_token_in_a_header_identifies_the_caller() {
     let servers = [Server::quorate(&["--bcrypt-cost=4"]), Server::etcd(&["--bcrypt-cost=4"])];
     let mut tokens = Vec::new();
     for server in &servers {
@@ -372,7 +375,7 @@ async fn who_calls_is_told_by_a_token_in_a_header() {
                 let request = post(path, format!(r#"{{"key":"{}"}}"#, base64(key)));
                 answers.push(ask(&server.address(), &request.with(&[&header.replace("TOKEN", token)])).await);
             }
-            assert_eq!(answers[0], answers[1], "{path} of {key} with {header}: ours is left, etcd's right");
+            assert_eq!(answers[0], answers[1], "{path} of {key} with {header}: left is Quorate, right is etcd");
             let is_permitted = header.ends_with("TOKEN") && !header.starts_with('X') && key == "a";
             assert_eq!(answers[0].status == "200", is_permitted, "{path} of {key} with {header}");
         }
@@ -392,7 +395,7 @@ async fn lines(address: &str, request: &Request, count: usize) -> (String, Vec<S
     for _ in 0..count {
         found.extend(values(&line(&mut stream).await));
     }
-    // Watchers of one stream are answered in any order.
+    // The watchers of one stream may respond in any order.
     found.sort_by_key(|value| value["result"]["watch_id"].as_str().unwrap_or_default().to_owned());
     (status, headers, found)
 }
@@ -420,12 +423,12 @@ async fn watches_are_lines_of_results_as_etcds() {
         let request = post("/v3/watch", body);
         let found = lines(&quorate.address(), &request, count).await;
         let expected = lines(&etcd.address(), &request, count).await;
-        assert_eq!(found, expected, "{request:?}: ours is left, etcd's right");
+        assert_eq!(found, expected, "{request:?}: left is Quorate, right is etcd");
     }
 }
 
 #[tokio::test]
-async fn streams_end_when_their_client_has_waited_for_as_long_as_it_wanted() {
+async fn streams_end_at_their_clients_timeout() {
     let (quorate, etcd) = (Server::quorate(&[]), Server::etcd(&[]));
     let (ours, etcds) = (&quorate.address(), &etcd.address());
     let streams = [
@@ -433,14 +436,14 @@ async fn streams_end_when_their_client_has_waited_for_as_long_as_it_wanted() {
         ("/v3/watch", ""),
         ("/v3/election/observe", r#"{"name":"ZQ=="}"#),
     ];
-    // All at once, because each takes as long as its client waits.
+    // Run concurrently, because each takes the full timeout.
     let ended = streams.map(|(path, body)| async move {
         let request = post(path, body).with(&["Grpc-Timeout: 4S"]);
         let (found, expected) = tokio::join!(ask(ours, &request), ask(etcds, &request));
         (request, found, expected)
     });
     for (request, found, expected) in futures::future::join_all(ended).await {
-        // Of etcd's own words and its library's the first ones there win.
+        // etcd returns either its own error text or its library's, whichever comes first.
         assert_eq!((&found.status, &found.headers), (&expected.status, &expected.headers), "{request:?}");
         let [ours, etcds] = [&found, &expected].map(|answer| &answer.body.last().unwrap()["error"]);
         assert_eq!((&ours["code"], &ours["message"]), (&4.into(), &"context deadline exceeded".into()));
@@ -449,7 +452,7 @@ async fn streams_end_when_their_client_has_waited_for_as_long_as_it_wanted() {
 }
 
 #[tokio::test]
-async fn a_watch_ends_with_its_client_and_one_without_json_at_once() {
+async fn a_watch_ends_when_its_client_disconnects_or_sends_invalid_json() {
     let server = Server::quorate(&[]);
     let watchers = async || {
         let page = Request { method: "GET", path: "/metrics", headers: Vec::new(), body: String::new() };
@@ -463,7 +466,7 @@ async fn a_watch_ends_with_its_client_and_one_without_json_at_once() {
     assert!(line(&mut watch).await.contains(r#""created":true"#));
     assert_eq!(watchers().await, "1");
     drop(watch);
-    let until = std::time::Instant::now() + PATIENCE;
+    let until = std::time::Instant::now() + TIMEOUT;
     while watchers().await != "0" {
         assert!(std::time::Instant::now() < until, "the watch outlives its client");
         tokio::task::yield_now().await;

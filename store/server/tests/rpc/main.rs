@@ -1,5 +1,6 @@
-//! The RPCs of a running server, asked by a real client: beside a real etcd, which must answer the same, and alone where the two
-//! differ on purpose or etcd cannot be brought into the state.
+//! Tests of a running server's RPCs with a real client. Most compare it with a real etcd, which must respond
+//! identically. Quorate is tested alone where the two differ on purpose, or where etcd cannot be brought into the
+//! required state.
 #![allow(clippy::unwrap_used)]
 
 mod alone;

@@ -1,5 +1,5 @@
-//! The metric families of a real etcd: Quorate has them under the same names, types, labels and buckets, but for what is listed here
-//! with its reason.
+//! Checks that Quorate exports every metric family of a real etcd with the same name, type, labels and buckets, except
+//! for those listed here with a reason.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +12,7 @@ use crate::client::Client;
 use crate::ports;
 use crate::process::Server;
 
-/// Families (or, with `*`, all that begin so) that Quorate does not have, and why.
+/// Families (or, with `*`, name prefixes) that Quorate does not export, and why.
 const ABSENT: &[(&str, &str)] = &[
     ("go_gc_*", "there is no garbage collector"),
     ("go_info", "the program is not written in Go"),
@@ -20,7 +20,7 @@ const ABSENT: &[(&str, &str)] = &[
     ("go_sched_*", "there is no scheduler of Go"),
 ];
 
-/// Those of them that are there all the same, because public dashboards for etcd ask for them.
+/// The families matching `ABSENT` that are exported anyway, because public etcd dashboards query them.
 const ASKED_FOR: [&str; 4] = [
     "go_memstats_alloc_bytes",
     "go_memstats_buck_hash_sys_bytes",
@@ -28,10 +28,11 @@ const ASKED_FOR: [&str; 4] = [
     "go_memstats_mspan_inuse_bytes",
 ];
 
-/// A family that a member shows once it has measured a connection; `tests/cluster/peer_metrics.rs` waits for that.
+/// A family that a member exports only after it has measured a connection; `tests/cluster/peer_metrics.rs` waits for
+/// that.
 const MEASURED: &str = "etcd_network_peer_round_trip_time_seconds";
 
-/// One family as the text shows it.
+/// One metric family, parsed from the text format.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Family {
     kind: String,
@@ -68,7 +69,7 @@ fn families(page: &str) -> BTreeMap<String, Family> {
     found
 }
 
-/// A little of everything that metrics tell of.
+/// Runs a little of every kind of operation that has metrics.
 async fn work(server: &Server) {
     let mut client = Client::connect(&server.address()).await;
     client.put("k", "v").await;
@@ -85,7 +86,7 @@ async fn work(server: &Server) {
     page(&server.address(), "/livez").await;
 }
 
-/// What the members of a cluster show after that, all together.
+/// The union of the metric families of all members after that workload.
 async fn metrics(members: &[Server]) -> BTreeMap<String, Family> {
     work(&members[0]).await;
     let mut all = BTreeMap::new();
@@ -111,7 +112,7 @@ fn three(start: fn(&[&str]) -> Server) -> Vec<Server> {
             .zip(&peers)
             .map(|(number, peer)| {
                 let flags = [
-                    // A leader that stands still for a moment goes on leading.
+                    // A long timeout keeps the leader in place through a brief stall.
                     "--election-timeout=5000".to_owned(),
                     format!("--name=m{number}"),
                     format!("--listen-peer-urls={peer}"),
@@ -125,7 +126,7 @@ fn three(start: fn(&[&str]) -> Server) -> Vec<Server> {
     })
 }
 
-/// A page in one piece: a server may send it to a client of HTTP/1.1 in chunks.
+/// Fetches a page with HTTP/1.0, because an HTTP/1.1 response may be chunked.
 pub async fn page(address: &str, path: &str) -> String {
     let mut stream = TcpStream::connect(address).await.unwrap();
     stream.write_all(format!("GET {path} HTTP/1.0\r\nHost: a\r\n\r\n").as_bytes()).await.unwrap();
@@ -142,7 +143,7 @@ fn is_listed(name: &str, list: &[(&str, &str)]) -> bool {
 }
 
 #[tokio::test]
-async fn every_family_of_etcd_is_there_with_its_type_labels_and_buckets_or_listed_with_a_reason() {
+async fn every_etcd_family_is_exported_with_its_type_labels_and_buckets_or_listed_with_a_reason() {
     let (etcd, quorate) = (three(Server::etcd), three(Server::quorate));
     let (theirs, ours) = (metrics(&etcd).await, metrics(&quorate).await);
     assert!(theirs.len() > 130, "etcd shows {} families", theirs.len());

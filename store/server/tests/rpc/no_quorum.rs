@@ -1,4 +1,4 @@
-//! What a member says that has lost the others, beside a real etcd.
+//! The responses of a member that has lost its quorum, compared with a real etcd.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -11,20 +11,20 @@ use crate::client::{Client, show, show_error};
 use crate::metrics::page;
 use crate::process::{Server, etcd_path, quorate_path};
 
-const PATIENCE: Duration = Duration::from_secs(180);
-const LOOK_AGAIN: Duration = Duration::from_millis(10);
+const TIMEOUT: Duration = Duration::from_secs(180);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// A member without the other one of two, when it knows of no leader any more; and a lease.
+/// The survivor of a two-member cluster, once it has no leader, with a client and a lease.
 async fn left_alone(program: &Path) -> (Server, Client, i64) {
     left_alone_with(program, 0).await
 }
 
-/// As `left_alone`, with so many values of 1 MB.
+/// Like `left_alone`, with this many values of 1 MB.
 async fn left_alone_with(program: &Path, values: usize) -> (Server, Client, i64) {
     let [server, other] = Server::two(program);
     let mut client = Client::connect(&server.address()).await;
-    let deadline = Instant::now() + PATIENCE;
-    // When one of the two stands still for a moment, they lose their leader, and what is asked of it may fail.
+    let deadline = Instant::now() + TIMEOUT;
+    // If either member stalls briefly, the cluster loses its leader and requests may fail, so retry them.
     for number in 0..values {
         let value = vec![b'v'; 1_000_000].into();
         let put = pb::PutRequest { key: format!("large {number}").into(), value, ..Default::default() };
@@ -41,7 +41,7 @@ async fn left_alone_with(program: &Path, values: usize) -> (Server, Client, i64)
     drop(other);
     while client.maintenance.status(pb::StatusRequest {}).await.unwrap().into_inner().leader != 0 {
         assert!(Instant::now() < deadline, "it has a leader");
-        tokio::time::sleep(LOOK_AGAIN).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     (server, client, lease)
 }
@@ -55,7 +55,7 @@ async fn renewed(mut client: Client, id: i64) -> String {
     show_error(&answers.unwrap_err())
 }
 
-/// What it answers to each of many calls that are made at the same time.
+/// The member's responses to many concurrent calls.
 async fn answers(client: &Client, lease: i64) -> Vec<String> {
     let [
         mut put,
@@ -123,11 +123,11 @@ async fn without_a_quorum_each_call_fails_as_with_etcd() {
     let (_ours, our_client, our_lease) = left_alone(&quorate_path()).await;
     let (_theirs, their_client, their_lease) = left_alone(&etcd_path()).await;
     let (found, expected) = tokio::join!(answers(&our_client, our_lease), answers(&their_client, their_lease));
-    assert_eq!(found, expected, "ours is left, etcd's right");
+    assert_eq!(found, expected, "left is Quorate, right is etcd");
     assert_eq!(found[0], "DeadlineExceeded: context deadline exceeded");
 }
 
-/// How many proposals are so: `pending`, or `failed_total`, which those are that were given up, too.
+/// The number of proposals in this state: `pending`, or `failed_total`, which includes abandoned ones.
 async fn proposals(server: &Server, state: &str) -> u64 {
     let page = page(&server.address(), "/metrics").await;
     let name = format!("etcd_server_proposals_{state} ");
@@ -135,17 +135,17 @@ async fn proposals(server: &Server, state: &str) -> u64 {
     count.unwrap_or_else(|| panic!("{name}is not in\n{page}"))
 }
 
-/// Clients that wait for less time than a member are those who notice an outage first.
+/// Clients with a shorter timeout than the member's are the first to notice an outage.
 #[tokio::test]
-async fn a_write_that_its_client_gives_up_has_failed_as_with_etcd() {
+async fn a_write_abandoned_by_its_client_counts_as_failed_as_in_etcd() {
     for program in [quorate_path(), etcd_path()] {
         let (server, mut client, _) = left_alone(&program).await;
         let before = proposals(&server, "failed_total").await;
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         while proposals(&server, "failed_total").await == before {
             assert!(Instant::now() < deadline, "{} counts {before}", program.display());
             let mut put = tonic::Request::new(pb::PutRequest { key: "k".into(), ..Default::default() });
-            // Less than a member waits. On a busy machine the request may not have reached it by then.
+            // Shorter than the member's timeout. On a busy machine the request may not have reached the member by then.
             put.set_timeout(Duration::from_secs(2));
             client.kv.put(put).await.unwrap_err();
         }
@@ -153,8 +153,8 @@ async fn a_write_that_its_client_gives_up_has_failed_as_with_etcd() {
 }
 
 #[tokio::test]
-async fn who_waits_for_a_quorum_hears_that_the_member_stops() {
-    // More than fits on the way to a client that takes nothing: 2 MB of HTTP/2, and 1 MB in the member.
+async fn calls_that_wait_for_a_quorum_fail_when_the_member_stops() {
+    // More than can be buffered for a client that does not read: 2 MB in HTTP/2, and 1 MB in the member.
     let (server, mut client, lease) = left_alone_with(&quorate_path(), 8).await;
     let mut snapshot = client.maintenance.snapshot(pb::SnapshotRequest {}).await.unwrap().into_inner();
     let [mut reader, mut holder, mut writer] = std::array::from_fn(|_| client.clone());
@@ -166,10 +166,10 @@ async fn who_waits_for_a_quorum_hears_that_the_member_stops() {
         );
         [read.map(drop), remaining.map(drop), put.map(drop)].map(|answer| show_error(&answer.unwrap_err()))
     });
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while proposals(&server, "pending").await == 0 {
         assert!(Instant::now() < deadline, "the write does not wait");
-        tokio::time::sleep(LOOK_AGAIN).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     let stopped = tokio::task::spawn_blocking(move || server.stop());
     assert_eq!(calls.await.unwrap(), ["Unavailable: etcdserver: server stopped"; 3]);

@@ -1,4 +1,4 @@
-//! Servers as processes of their own, stopped with the test.
+//! Runs Quorate and etcd servers as child processes, which stop when the test ends.
 
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
@@ -14,11 +14,11 @@ pub use crate::tools::tool_path;
 
 /// A start takes well under a second; a machine that is busy with other tests may need longer.
 const READY_TIMEOUT: Duration = Duration::from_secs(180);
-/// Lines of log that wait to be read; more than any test makes a server write.
+/// Capacity of the queue of log lines; more than any test makes a server write.
 const LINES_MAX: usize = 1_000_000;
 const READY: &str = "ready to serve client requests";
 
-/// A single member with a folder of its own.
+/// A single member with its own temporary directory.
 pub struct Server {
     child: Child,
     folder: TempDir,
@@ -27,7 +27,7 @@ pub struct Server {
     log: Vec<String>,
 }
 
-/// A port that is kept from everybody but servers started with `--socket-reuse-port`.
+/// A reserved port that only servers started with `--socket-reuse-port` can bind.
 pub struct Port {
     number: u16,
     _reserved: TcpSocket,
@@ -48,14 +48,14 @@ impl Port {
 
 impl Server {
     pub fn quorate(flags: &[&str]) -> Server {
-        Server::start(&quorate_path(), "http", flags, new_folder())
+        Server::start(&quorate_path(), "http", flags, new_dir())
     }
 
     pub fn quorate_tls(flags: &[&str]) -> Server {
-        Server::start(&quorate_path(), "https", flags, new_folder())
+        Server::start(&quorate_path(), "https", flags, new_dir())
     }
 
-    /// On what `data` in this folder holds.
+    /// Starts on the existing data directory `data` inside this directory.
     pub fn quorate_on(folder: TempDir) -> Server {
         Server::start(&quorate_path(), "http", &[], folder)
     }
@@ -67,25 +67,25 @@ impl Server {
 
     /// The etcd that `make setup` builds.
     pub fn etcd(flags: &[&str]) -> Server {
-        Server::start(&tool_path("etcd"), "http", flags, new_folder())
+        Server::start(&tool_path("etcd"), "http", flags, new_dir())
     }
 
     pub fn etcd_tls(flags: &[&str]) -> Server {
-        Server::start(&tool_path("etcd"), "https", flags, new_folder())
+        Server::start(&tool_path("etcd"), "https", flags, new_dir())
     }
 
-    /// One that may have so many files open: a soft limit, and a hard one.
+    /// Starts with these soft and hard limits on open files.
     pub fn quorate_with_files(soft: u64, hard: u64) -> Server {
         let mut command = Command::new("prlimit");
         command.arg(format!("--nofile={soft}:{hard}")).arg(quorate_path());
-        Server::spawn(command, "http", &[], new_folder())
+        Server::spawn(command, "http", &[], new_dir())
     }
 
-    /// One whose service manager listens on this socket.
+    /// Starts with `NOTIFY_SOCKET` set to this socket.
     pub fn quorate_for_manager(socket: &Path) -> Server {
         let mut command = Command::new("env");
         command.arg(format!("NOTIFY_SOCKET={}", socket.display())).arg(quorate_path());
-        Server::spawn(command, "http", &[], new_folder())
+        Server::spawn(command, "http", &[], new_dir())
     }
 
     fn start(program: &Path, scheme: &str, flags: &[&str], folder: TempDir) -> Server {
@@ -101,7 +101,7 @@ impl Server {
                 (format!("--listen-peer-urls={peer}"), format!("--initial-advertise-peer-urls={peer}"));
             let timers = ["--heartbeat-interval=50", "--election-timeout=500"];
             let flags = [&[name, &listen, &advertise, &cluster][..], &timers].concat();
-            Server::launch(Command::new(program), "http", &flags, new_folder())
+            Server::launch(Command::new(program), "http", &flags, new_dir())
         });
         servers.iter_mut().for_each(|server| server.wait_for(READY));
         servers
@@ -116,7 +116,7 @@ impl Server {
     fn launch(mut command: Command, scheme: &str, flags: &[&str], folder: TempDir) -> Server {
         let port = Port::reserve();
         let client = format!("{scheme}://{}", port.address());
-        // Nobody else joins: whatever port the system chooses will do.
+        // No other member joins, so any ephemeral port will do.
         let (listen_peer, peer) = ("http://127.0.0.1:0", "http://127.0.0.1:1");
         let mut child = command
             .args(["--name=a", "--data-dir"])
@@ -160,15 +160,15 @@ impl Server {
         self.child.id()
     }
 
-    /// Asks the process to stop, and gives back its exit code and all it logged.
+    /// Stops the process gracefully, and returns its exit code and its whole log.
     pub fn stop(mut self) -> (Option<i32>, String) {
         self.end()
     }
 
-    /// Asks the process to stop, and gives back its folder.
+    /// Stops the process gracefully, and returns its directory.
     pub fn stop_and_keep(mut self) -> TempDir {
         self.end();
-        std::mem::replace(&mut self.folder, new_folder())
+        std::mem::replace(&mut self.folder, new_dir())
     }
 
     fn end(&mut self) -> (Option<i32>, String) {
@@ -192,7 +192,7 @@ pub fn quorate_path() -> PathBuf {
     env!("CARGO_BIN_EXE_quorate").into()
 }
 
-fn new_folder() -> TempDir {
+fn new_dir() -> TempDir {
     tempfile::tempdir().unwrap()
 }
 

@@ -1,4 +1,4 @@
-//! HTTP/2 as a client that breaks its rules writes it: frames in the order that they are asked for.
+//! A minimal HTTP/2 client that writes frames in any order, including orders that violate the protocol.
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -47,7 +47,7 @@ impl Call {
         self.write(&frame(DATA, 0, 1, data)).await;
     }
 
-    /// As `send`, and nothing more comes.
+    /// Like `send`, and ends the stream.
     pub async fn send_last(&mut self, data: &[u8]) {
         self.write(&frame(DATA, END_STREAM, 1, data)).await;
     }
@@ -75,7 +75,7 @@ fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
     [&length[1..], &[kind, flags], &stream.to_be_bytes(), payload].concat()
 }
 
-/// A header field that no table knows.
+/// Encodes a header field as an HPACK literal without indexing.
 fn literal(name: &str, value: &str) -> Vec<u8> {
     let short = |text: &str| u8::try_from(text.len()).ok().filter(|length| *length < 127).unwrap();
     [&[0, short(name)][..], name.as_bytes(), &[short(value)], value.as_bytes()].concat()

@@ -1,4 +1,4 @@
-//! `etcd_network_server_stream_failures_total`: streams that fail while their client is there.
+//! `etcd_network_server_stream_failures_total`: streams that fail while their client is still connected.
 
 use std::time::{Duration, Instant};
 
@@ -6,10 +6,10 @@ use crate::metrics::page;
 use crate::process::Server;
 use crate::raw::{CANCEL, Call, INTERNAL_ERROR};
 
-/// What is awaited longer will not come.
-const PATIENCE: Duration = Duration::from_secs(120);
-/// Metrics have no event to await.
-const LOOK_AGAIN: Duration = Duration::from_millis(10);
+/// A longer wait means a hang.
+const TIMEOUT: Duration = Duration::from_secs(120);
+/// Metrics must be polled, because they have no event to await.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 const FAILURES: &str = "etcd_network_server_stream_failures_total";
 const METHODS: [(&str, &str); 2] = [("etcdserverpb.Watch", "Watch"), ("etcdserverpb.Lease", "LeaseKeepAlive")];
@@ -19,7 +19,7 @@ const METHODS: [(&str, &str); 2] = [("etcdserverpb.Watch", "Watch"), ("etcdserve
 enum Client {
     /// Sends this and awaits the end.
     Sends(&'static [u8]),
-    /// Sends this as its last, and awaits the end.
+    /// Sends this, half-closes the stream, and awaits the end.
     EndsWith(&'static [u8]),
     HalfClosesAndLeaves,
     /// In the middle of a message.
@@ -54,14 +54,14 @@ async fn count(server: &Server, family: &str, (service, method): (&str, &str)) -
 }
 
 async fn until_count(server: &Server, family: &str, method: (&str, &str), wanted: u64) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while count(server, family, method).await < wanted {
         assert!(Instant::now() < deadline, "{family} of {method:?} does not come to {wanted}");
-        tokio::time::sleep(LOOK_AGAIN).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-/// Has such a client on a stream of each kind, one after the other; returns when the server is done with them.
+/// Runs each client on a stream of each kind, one at a time. Returns when the server has finished with them.
 async fn serve(server: &Server, clients: &[Client]) {
     for method in METHODS {
         let before = count(server, "grpc_server_started_total", method).await;
@@ -101,10 +101,11 @@ fn receive(count: usize) -> Vec<String> {
     ["lease-keepalive", "watch"].map(|api| format!("{{API=\"{api}\",Type=\"receive\"}} {count}")).to_vec()
 }
 
-/// A real etcd counts none of these, nor any other: it means to leave out what fails after the stream's context has ended, and Go's gRPC
-/// ends that context before it hands over the error of a request that it cannot read (or of an answer that it cannot send).
+/// A real etcd counts none of these failures, nor any other. It intends to skip failures after the stream's context has
+/// ended, but grpc-go ends that context before it returns the error of an unreadable request (or of a response that it
+/// cannot send).
 #[tokio::test]
-async fn requests_that_cannot_be_read_are_failures_of_their_stream_which_etcd_never_counts() {
+async fn unreadable_requests_count_as_stream_failures_unlike_in_etcd() {
     let (quorate, etcd) = (Server::quorate(&[]), Server::etcd(&[]));
     assert_eq!(failures(&quorate).await, [""; 0]);
     tokio::join!(serve(&quorate, &UNREADABLE), serve(&etcd, &UNREADABLE));
@@ -113,7 +114,7 @@ async fn requests_that_cannot_be_read_are_failures_of_their_stream_which_etcd_ne
 }
 
 #[tokio::test]
-async fn a_stream_that_its_client_ends_is_no_failure_however_it_does_that() {
+async fn a_stream_ended_by_its_client_never_counts_as_a_failure() {
     let server = Server::quorate(&[]);
     serve(&server, &ENDED_BY_THE_CLIENT).await;
     assert_eq!(failures(&server).await, [""; 0]);

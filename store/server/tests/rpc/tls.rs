@@ -1,4 +1,4 @@
-//! A server with client certificates required, and one that makes its own certificate.
+//! TLS on the client listeners: client certificates (mTLS), revocation, and auto TLS.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
@@ -55,7 +55,7 @@ fn named_leaf(ca: &Ca, name: &str) -> (String, String) {
     (params.signed_by(&key, ca).unwrap().pem(), key.serialize_pem())
 }
 
-/// A list in PEM that revokes this serial number.
+/// A CRL in PEM that revokes this serial number.
 fn revocation(ca: &Ca, serial: u64) -> String {
     let revoked = RevokedCertParams {
         serial_number: SerialNumber::from(serial),
@@ -80,7 +80,7 @@ fn write(folder: &Path, name: &str, text: &str) -> String {
     path.to_str().unwrap().to_owned()
 }
 
-/// A server with a certificate of the CA that it trusts, its files in the folder.
+/// Starts a server with a certificate from the CA that it trusts, and writes its files to the directory.
 fn server(folder: &Path, ca: &Ca, more: &[&str]) -> Server {
     let (certificate, key) = leaf(ca);
     let certificate = write(folder, "server.crt", &certificate);
@@ -103,7 +103,7 @@ async fn connect(
     Ok(Client::over(endpoint.connect().await?))
 }
 
-/// TLS of a client with this certificate and key.
+/// A TLS connector with this client certificate and key.
 fn connector(trusted: &Ca, (certificate, key): (String, String)) -> TlsConnector {
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_slice(trusted.pem().as_bytes()).unwrap()).unwrap();
@@ -118,7 +118,7 @@ fn connector(trusted: &Ca, (certificate, key): (String, String)) -> TlsConnector
     TlsConnector::from(Arc::new(config))
 }
 
-/// What the JSON gateway answers to a put by a client with this certificate and key.
+/// The JSON gateway's response to a put by a client with this certificate and key.
 async fn put_json(server: &Server, trusted: &Ca, identity: (String, String)) -> String {
     let stream = TcpStream::connect(server.address()).await.unwrap();
     let name = ServerName::try_from("127.0.0.1").unwrap();
@@ -127,12 +127,12 @@ async fn put_json(server: &Server, trusted: &Ca, identity: (String, String)) -> 
     let head = format!("POST /v3/kv/put HTTP/1.0\r\nHost: a\r\nContent-Length: {}\r\n\r\n", body.len());
     stream.write_all((head + body).as_bytes()).await.unwrap();
     let mut answer = Vec::new();
-    // It may end without saying so.
+    // The connection may end without close_notify.
     let _ = stream.read_to_end(&mut answer).await;
     String::from_utf8(answer).unwrap()
 }
 
-/// Whether a member answers here.
+/// Whether a member responds on this stream.
 async fn is_alive(mut stream: impl AsyncRead + AsyncWrite + Unpin) -> bool {
     stream.write_all(b"GET /livez HTTP/1.0\r\nHost: a\r\n\r\n").await.unwrap();
     let mut answer = Vec::new();
@@ -181,14 +181,14 @@ async fn only_clients_with_a_certificate_of_the_ca_are_served() {
 }
 
 #[tokio::test]
-async fn the_name_in_a_certificate_is_that_of_its_user() {
+async fn the_common_name_of_a_certificate_identifies_its_user() {
     let folder = tempfile::tempdir().unwrap();
     let ours = ca();
     let server = server(folder.path(), &ours, &["--client-cert-auth", "--bcrypt-cost=4"]);
     let as_user = async |name: &str| Side::new(connect(&server, &ours, Some(named_leaf(&ours, name))).await.unwrap());
     assert!(put_json(&server, &ours, named_leaf(&ours, "root")).await.contains("200 OK"));
     as_user("x").await.make_users().await;
-    // For gRPC alone: a gateway calls for others.
+    // This applies only to gRPC, because a gateway calls on behalf of others.
     for (name, expected) in [("root", "CommonName of client"), ("", "etcdserver: user name is empty")] {
         let answer = put_json(&server, &ours, named_leaf(&ours, name)).await;
         assert!(answer.contains("400 Bad Request") && answer.contains(expected), "{name:?}: {answer}");
@@ -205,7 +205,7 @@ async fn the_name_in_a_certificate_is_that_of_its_user() {
         let refused = as_user(name).await.client.kv.put(put(key)).await.map(|_| ()).map_err(|error| show_error(&error));
         assert_eq!(refused.err().as_deref(), expected, "{name:?} puts {key}");
     }
-    // Who brings a token is who it says.
+    // A token takes precedence over the certificate.
     let mut root = as_user("root").await;
     root.log_in("u").await;
     assert_eq!(show(root.client.kv.put(root.ask("u", put("z"))).await), DENIED);
@@ -222,12 +222,12 @@ async fn a_client_whose_certificate_was_revoked_is_not_served() {
     assert!(can_read(connect(&server, &ours, Some(numbered_leaf(&ours, 8))).await).await);
     assert!(!can_read(connect(&server, &ours, Some(numbered_leaf(&ours, 7))).await).await);
     let (_, log) = server.stop();
-    let mut warned = log.lines().filter(|line| line.contains("a revocation list is not of a trusted CA"));
+    let mut warned = log.lines().filter(|line| line.contains("a revocation list was not issued by a trusted CA"));
     assert!(warned.next().is_some_and(|line| line.contains("CN=other")), "{log}");
 }
 
 #[tokio::test]
-async fn a_server_with_auto_tls_serves_who_was_given_its_certificate() {
+async fn a_server_with_auto_tls_serves_clients_that_trust_its_certificate() {
     let server = Server::quorate_tls(&["--auto-tls", "--self-signed-cert-validity=2"]);
     let made = server.folder().join("data/fixtures/client");
     let certificate = std::fs::read_to_string(made.join("cert.pem")).unwrap();
@@ -251,7 +251,7 @@ async fn a_server_with_auto_tls_serves_who_was_given_its_certificate() {
 }
 
 #[tokio::test]
-async fn files_that_are_given_win_over_auto_tls() {
+async fn configured_files_take_precedence_over_auto_tls() {
     let folder = tempfile::tempdir().unwrap();
     let ours = ca();
     let server = server(folder.path(), &ours, &["--auto-tls"]);
@@ -263,12 +263,12 @@ async fn files_that_are_given_win_over_auto_tls() {
 }
 
 #[tokio::test]
-async fn who_only_looks_whether_the_port_is_open_is_not_logged() {
+async fn a_port_probe_is_not_logged() {
     let server = Server::quorate_tls(&["--auto-tls"]);
     drop(TcpStream::connect(server.address()).await.unwrap());
     let mut without_tls = TcpStream::connect(server.address()).await.unwrap();
     without_tls.write_all(b"GET / HTTP/1.1\r\n\r\n").await.unwrap();
-    // It may answer with an alert before it hangs up.
+    // The server may send an alert before it closes the connection.
     let _ = without_tls.read_to_end(&mut Vec::new()).await;
     let (_, log) = server.stop();
     assert_eq!(log.matches("rejected connection").count(), 1, "{log}");

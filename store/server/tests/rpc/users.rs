@@ -1,4 +1,5 @@
-//! Users and roles: the same calls by the same people to Quorate and to etcd, with the same answers; and what Quorate does beyond.
+//! Users and roles: the same calls by the same users must get the same responses from Quorate and etcd. Also tests what
+//! only Quorate does.
 
 use std::collections::BTreeMap;
 use std::process::Command;
@@ -16,10 +17,10 @@ use tonic::{Request, Response, Status, Streaming};
 use crate::client::{Client, Op, bytes, show, show_error};
 use crate::process::{Server, tool_path};
 
-/// Hashes as quick as they can be.
+/// The lowest bcrypt cost, to keep tests fast.
 pub const QUICK: &str = "--bcrypt-cost=4";
 
-/// A server, and the tokens of who was let in there.
+/// A client of one server, with the tokens of the users who have logged in there.
 pub struct Side {
     pub client: Client,
     tokens: BTreeMap<String, String>,
@@ -27,12 +28,12 @@ pub struct Side {
 
 impl Side {
     pub fn new(client: Client) -> Side {
-        // Not from here.
+        // A token that this server never issued.
         let tokens = [("stranger".to_owned(), "AAAAAAAAAAAAAAAA.1".to_owned())].into();
         Side { client, tokens }
     }
 
-    /// A message of somebody; nobody's without a token.
+    /// A request with the token of user `who`, or without a token if that user has none.
     pub fn ask<T>(&self, who: &str, message: T) -> Request<T> {
         let mut request = Request::new(message);
         if let Some(token) = self.tokens.get(who) {
@@ -41,14 +42,15 @@ impl Side {
         request
     }
 
-    /// Users of these tests have their name for a password.
+    /// Logs in. In these tests, a user's password equals the name.
     pub async fn log_in(&mut self, who: &str) {
         let request = pb::AuthenticateRequest { name: who.to_owned(), password: who.to_owned() };
         let token = self.client.auth.authenticate(request).await.unwrap().into_inner().token;
         self.tokens.insert(who.to_owned(), token);
     }
 
-    /// Makes `root`, and `u` who reads and writes from `a` to `c`, reads `r` and writes `w`; from then on they are asked for.
+    /// Creates `root` and `u`, then enables authentication. `u` may read and write from `a` to `c`, read `r` and write
+    /// `w`.
     pub async fn make_users(&mut self) {
         let auth = &mut self.client.auth;
         auth.user_add(user("root")).await.unwrap();
@@ -64,7 +66,8 @@ impl Side {
         self.log_in("u").await;
     }
 
-    /// A watch stream of somebody that begins with this request, with its end for others. etcd answers nothing before the first.
+    /// Opens a watch stream as `who` with a first request, and returns a sender for more. etcd sends nothing before the
+    /// first request.
     pub async fn watch(
         &mut self,
         who: &str,
@@ -99,12 +102,12 @@ pub fn watch(key: &str, end: &str) -> pb::WatchRequest {
     pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) }
 }
 
-/// Whether a call was answered, for answers that differ between the servers.
+/// Only whether a call succeeded, for responses that differ between the servers.
 fn outcome<T>(result: Result<Response<T>, Status>) -> String {
     result.map_or_else(|error| show_error(&error), |_| "answered".to_owned())
 }
 
-/// The first message of a stream; a refusal may come before or after the stream has begun.
+/// The first message of a stream. An error may come before or after the stream has started.
 async fn first<T>(stream: Result<Response<Streaming<T>>, Status>) -> Result<Option<T>, String> {
     let message = match stream {
         Ok(stream) => stream.into_inner().message().await,
@@ -120,7 +123,7 @@ pub async fn both(flags: &[&str]) -> ([Server; 2], [Side; 2]) {
     (servers, sides)
 }
 
-/// Makes one call for somebody at both servers, which must answer the same.
+/// Makes one call as a user on both servers, which must respond identically.
 macro_rules! same {
     ($sides:ident, $show:ident, $who:expr, $service:ident.$method:ident($request:expr)) => {{
         let (who, request) = ($who, $request);
@@ -130,7 +133,7 @@ macro_rules! same {
             answers.push($show(side.client.$service.$method(asked).await));
         }
         let call = concat!(stringify!($service), ".", stringify!($method));
-        assert_eq!(answers[0], answers[1], "{call}({request:?}) by {who:?}: ours is left, etcd's right");
+        assert_eq!(answers[0], answers[1], "{call}({request:?}) by {who:?}: left is Quorate, right is etcd");
         answers.remove(0)
     }};
 }
@@ -140,13 +143,13 @@ async fn users_and_roles_are_managed_as_in_etcd() {
     let (_servers, mut sides) = both(&[QUICK]).await;
     let names = |name: &str| name.to_owned();
     for who in ["", "root", "u"] {
-        // First with authentication off, then for a root, then for somebody else.
+        // First with authentication disabled, then as root, then as another user.
         let long = pb::AuthUserAddRequest { password: "p".repeat(73), ..user("long") };
         same!(sides, show, who, auth.auth_enable(pb::AuthEnableRequest {}));
         same!(sides, show, who, auth.user_add(user("root")));
         same!(sides, show, who, auth.user_add(user("")));
         if who != "u" {
-            // Quorate hashes for nobody but a root.
+            // Quorate hashes passwords only for root.
             same!(sides, outcome, who, auth.user_add(long));
         }
         same!(sides, show, who, auth.auth_enable(pb::AuthEnableRequest {}));
@@ -214,7 +217,7 @@ async fn users_and_roles_are_managed_as_in_etcd() {
             side.log_in("u").await;
         }
     }
-    // An empty password is none.
+    // An empty password means no password.
     let empty = pb::AuthUserChangePasswordRequest { name: names("u"), ..Default::default() };
     same!(sides, show, "root", auth.user_change_password(empty));
     same!(sides, show, "", auth.authenticate(pb::AuthenticateRequest { name: names("u"), password: String::new() }));
@@ -232,10 +235,10 @@ fn txn(op: pb::RequestOp) -> pb::TxnRequest {
     pb::TxnRequest { success: vec![op], ..Default::default() }
 }
 
-/// The advisories of etcd are among these: nested transactions (CVE-2026-33343), MemberList, alarms, leases and compactions without a user
-/// (CVE-2026-33413), `prev_kv` and leases in transactions (CVE-2026-44283).
+/// This covers etcd's security advisories: nested transactions (CVE-2026-33343), MemberList, alarms, leases and
+/// compactions without a user (CVE-2026-33413), `prev_kv` and leases in transactions (CVE-2026-44283).
 #[tokio::test]
-async fn every_call_asks_who_makes_it() {
+async fn every_call_authorizes_its_caller() {
     let (_servers, mut sides) = both(&[QUICK]).await;
     for side in &mut sides {
         side.make_users().await;
@@ -305,7 +308,7 @@ async fn every_call_asks_who_makes_it() {
                 who,
                 cluster.member_add(pb::MemberAddRequest { peer_ur_ls: urls(), is_learner: true })
             );
-            // What etcd has and Quorate has not is refused all the same.
+            // Downgrade is also denied to these callers.
             same!(sides, outcome, who, maintenance.downgrade(pb::DowngradeRequest::default()));
         }
         same!(sides, outcome, who, maintenance.hash(pb::HashRequest {}));
@@ -328,7 +331,7 @@ async fn every_call_asks_who_makes_it() {
     );
 }
 
-/// What `u` observes of an election first.
+/// The first leader that `u` observes in an election.
 async fn observed(side: &mut Side, name: &str) -> Result<Option<KeyValue>, String> {
     let asked = side.ask("u", election::LeaderRequest { name: bytes(name) });
     let leader = first(side.client.election.observe(asked).await).await?;
@@ -336,7 +339,7 @@ async fn observed(side: &mut Side, name: &str) -> Result<Option<KeyValue>, Strin
 }
 
 #[tokio::test]
-async fn locks_and_elections_are_for_who_may_read_and_write_their_keys() {
+async fn locks_and_elections_require_read_and_write_permission_on_their_keys() {
     let (_servers, mut sides) = both(&[QUICK]).await;
     for side in &mut sides {
         side.make_users().await;
@@ -369,7 +372,7 @@ async fn locks_and_elections_are_for_who_may_read_and_write_their_keys() {
 }
 
 #[tokio::test]
-async fn a_watcher_from_before_there_were_users_goes_on_and_a_new_one_needs_a_user() {
+async fn a_watcher_from_before_auth_was_enabled_continues_and_a_new_one_needs_a_user() {
     let (_servers, sides) = both(&[QUICK]).await;
     for mut side in sides {
         let (_requests, mut seen) = side.watch("nobody", watch("a", "")).await;
@@ -384,7 +387,7 @@ async fn a_watcher_from_before_there_were_users_goes_on_and_a_new_one_needs_a_us
 }
 
 #[tokio::test]
-async fn who_gives_up_a_lock_leaves_the_queue_also_when_their_token_is_gone() {
+async fn a_canceled_lock_call_leaves_the_queue_even_if_its_token_is_invalid() {
     let server = Server::quorate(&[QUICK]);
     let mut side = Side::new(Client::connect(&server.address()).await);
     side.make_users().await;
@@ -409,7 +412,7 @@ async fn who_gives_up_a_lock_leaves_the_queue_also_when_their_token_is_gone() {
 }
 
 #[tokio::test]
-async fn who_waits_for_a_lock_or_a_leader_goes_on_when_their_token_is_gone() {
+async fn waiting_for_a_lock_or_a_leader_continues_after_the_token_is_invalidated() {
     let server = Server::quorate(&[QUICK]);
     let mut side = Side::new(Client::connect(&server.address()).await);
     side.make_users().await;
@@ -440,7 +443,7 @@ async fn who_waits_for_a_lock_or_a_leader_goes_on_when_their_token_is_gone() {
 }
 
 #[tokio::test]
-async fn who_gives_a_wrong_password_is_logged_with_their_address() {
+async fn a_wrong_password_is_logged_with_the_client_address() {
     let server = Server::quorate(&["--bcrypt-cost=4"]);
     let mut side = Side::new(Client::connect(&server.address()).await);
     side.make_users().await;
@@ -449,16 +452,16 @@ async fn who_gives_a_wrong_password_is_logged_with_their_address() {
         side.client.auth.authenticate(request).await.unwrap_err();
     }
     let (_, log) = server.stop();
-    let mut told = log.lines().filter(|line| line.contains("invalid authentication was requested"));
+    let mut logged = log.lines().filter(|line| line.contains("invalid authentication was requested"));
     for name in ["u", "nobody"] {
-        let line = told.next().unwrap();
+        let line = logged.next().unwrap();
         assert!(line.contains(&format!("\"user\":\"{name}\"")) && line.contains("\"remote\":\"127.0.0.1:"), "{line}");
     }
-    assert!(told.next().is_none() && !log.contains("guessed"), "{log}");
+    assert!(logged.next().is_none() && !log.contains("guessed"), "{log}");
 }
 
 #[tokio::test]
-async fn leases_are_renewed_by_who_may_write_their_keys() {
+async fn renewing_a_lease_requires_write_permission_on_its_keys() {
     let (_servers, mut sides) = both(&[QUICK]).await;
     for side in &mut sides {
         side.make_users().await;
@@ -483,7 +486,7 @@ async fn leases_are_renewed_by_who_may_write_their_keys() {
     }
 }
 
-/// Each server takes the other's tokens, as both have the same keys.
+/// Each server accepts the other's tokens, because both have the same keys.
 #[tokio::test]
 async fn signed_tokens_are_those_of_etcd() {
     for method in ["HS256", "RS256", "PS384", "ES256", "ES384", "ES512", "EdDSA"] {
@@ -504,7 +507,7 @@ async fn signed_tokens_are_those_of_etcd() {
             let answer = same!(sides, show, who, kv.put(put.clone()));
             assert_eq!(answer.starts_with("PutResponse"), who != "stranger", "{method}: {answer}");
         }
-        // Any change makes all tokens old, but a root looks after the cluster with one.
+        // Any auth change makes all tokens stale, but root can still administer the cluster with one.
         same!(sides, show, "root", auth.user_add(user("more")));
         let old = same!(sides, show, "root", kv.put(put));
         assert_eq!(old, "InvalidArgument: etcdserver: revision of auth store is old", "{method}");
@@ -513,7 +516,7 @@ async fn signed_tokens_are_those_of_etcd() {
 }
 
 #[tokio::test]
-async fn etcdctl_does_its_work_as_a_user() {
+async fn etcdctl_works_with_authentication() {
     let servers = [Server::quorate(&[QUICK]), Server::etcd(&[QUICK])];
     let run = |server: &Server, arguments: &str| {
         let mut command = Command::new(tool_path("etcdctl"));
@@ -521,7 +524,7 @@ async fn etcdctl_does_its_work_as_a_user() {
         command.args(arguments.split(' '));
         let output = command.output().unwrap();
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-        // Its log has times and addresses.
+        // Drop its log lines, which contain times and addresses.
         let errors = text(&output.stderr);
         let errors: Vec<&str> = errors.lines().filter(|line| !line.starts_with('{')).collect();
         (output.status.code(), text(&output.stdout), errors.join("\n"))
@@ -550,6 +553,6 @@ async fn etcdctl_does_its_work_as_a_user() {
         "get a --prefix",
     ] {
         let [found, expected] = [run(&servers[0], arguments), run(&servers[1], arguments)];
-        assert_eq!(found, expected, "{arguments}: ours is left, etcd's right");
+        assert_eq!(found, expected, "{arguments}: left is Quorate, right is etcd");
     }
 }

@@ -1,4 +1,4 @@
-//! What large events for many watchers do to a member's memory, and to its other clients.
+//! The effect of large events with many watchers on a member's memory and on its other clients.
 
 use std::time::Duration;
 
@@ -16,14 +16,14 @@ use crate::process::Server;
 const WATCHES: &str = "quorate_memory_charged_bytes{part=\"watches\"}";
 const MEGABYTE: usize = 1_000_000;
 
-/// It takes 64 KiB of each stream before its client reads on.
+/// A client that buffers only 64 KiB of each stream until it reads.
 async fn slow(server: &Server) -> WatchClient<Channel> {
     let endpoint = Endpoint::try_from(format!("http://{}", server.address())).unwrap();
     let endpoint = endpoint.initial_stream_window_size(65_535).initial_connection_window_size(1 << 30);
     WatchClient::new(endpoint.connect().await.unwrap())
 }
 
-/// A stream with so many watchers of the key `k`, who want previous values.
+/// A stream with this many watchers on the key `k`, all with `prev_kv`.
 async fn stream(client: &mut WatchClient<Channel>, watchers: usize) -> Streaming<pb::WatchResponse> {
     let create = pb::WatchCreateRequest { key: bytes("k"), prev_kv: true, ..Default::default() };
     let create = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
@@ -48,7 +48,7 @@ async fn next_value(answers: &mut Streaming<pb::WatchResponse>) -> bytes::Bytes 
 }
 
 #[tokio::test]
-async fn a_large_event_for_many_watchers_and_streams_is_held_once_and_those_behind_it_count_as_slow() {
+async fn a_large_event_for_many_watchers_is_held_once_and_blocked_watchers_count_as_slow() {
     let server = Server::quorate(&["--memory-budget-bytes=67108864"]);
     let (mut client, mut slow) = (Client::connect(&server.address()).await, slow(&server).await);
     let mut streams = vec![stream(&mut slow, 300).await];
@@ -72,7 +72,7 @@ async fn a_large_event_for_many_watchers_and_streams_is_held_once_and_those_behi
 }
 
 #[tokio::test]
-async fn streams_that_fill_the_budget_and_are_not_read_keep_no_request_out() {
+async fn unread_streams_that_fill_the_budget_do_not_block_requests() {
     const BUDGET: i64 = 1 << 20;
     let server = Server::quorate(&[&format!("--memory-budget-bytes={BUDGET}")]);
     let (mut client, mut slow) = (Client::connect(&server.address()).await, slow(&server).await);
@@ -87,7 +87,7 @@ async fn streams_that_fill_the_budget_and_are_not_read_keep_no_request_out() {
 }
 
 #[tokio::test]
-async fn who_compresses_its_requests_gets_events_so_unless_they_are_long() {
+async fn a_client_that_compresses_requests_gets_compressed_events_unless_they_are_long() {
     const SENT: &str = "etcd_network_client_grpc_sent_bytes_total";
     let server = Server::quorate(&[]);
     let mut client = Client::connect(&server.address()).await;

@@ -1,4 +1,4 @@
-//! Watchers of users: who may create one, and what happens to it when permissions change.
+//! Authorization of watchers: who may create one, and what happens to it when permissions change.
 
 use quorate_api::authpb::permission::Type;
 use quorate_api::etcdserverpb::{self as pb};
@@ -9,7 +9,7 @@ use crate::users::{QUICK, Side, both, granted, permitted, role, watch};
 
 /// GHSA-xg4h-6gfc-h4m8: a user with permission for one key could watch all keys from that one on.
 #[tokio::test]
-async fn a_watcher_is_made_for_who_may_read_its_keys() {
+async fn creating_a_watcher_requires_read_permission_on_its_keys() {
     let (_servers, mut sides) = both(&[QUICK]).await;
     for side in &mut sides {
         side.make_users().await;
@@ -55,9 +55,12 @@ async fn a_watcher_ends_at_the_first_event_that_its_user_may_not_read() {
     for (key, watch_id, reason) in [("a", 0, ""), ("b", 0, refused), ("r", 1, "")] {
         let asked = side.ask("root", put(key));
         side.client.kv.put(asked).await.unwrap();
-        let told = responses.message().await.unwrap().unwrap();
-        assert_eq!((told.watch_id, told.canceled, &told.cancel_reason[..]), (watch_id, !reason.is_empty(), reason));
-        let keys: Vec<_> = told.events.iter().map(|event| event.kv.as_ref().unwrap().key.clone()).collect();
+        let response = responses.message().await.unwrap().unwrap();
+        assert_eq!(
+            (response.watch_id, response.canceled, &response.cancel_reason[..]),
+            (watch_id, !reason.is_empty(), reason)
+        );
+        let keys: Vec<_> = response.events.iter().map(|event| event.kv.as_ref().unwrap().key.clone()).collect();
         assert_eq!(keys, if reason.is_empty() { vec![bytes(key)] } else { Vec::new() });
     }
     let asked = side.ask("root", pb::AuthUserDeleteRequest { name: "u".to_owned() });
@@ -105,9 +108,9 @@ async fn a_watcher_outlives_a_gap_in_its_permission_without_events() {
             let asked =
                 side.ask("root", pb::PutRequest { key: bytes("b"), value: bytes(change), ..Default::default() });
             side.client.kv.put(asked).await.unwrap();
-            let told = responses.message().await.unwrap().unwrap();
-            assert!(!told.canceled, "{change}: {told:?}");
-            assert_eq!(told.events[0].kv.as_ref().unwrap().value, change);
+            let response = responses.message().await.unwrap().unwrap();
+            assert!(!response.canceled, "{change}: {response:?}");
+            assert_eq!(response.events[0].kv.as_ref().unwrap().value, change);
         }
     }
 }

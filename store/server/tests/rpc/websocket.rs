@@ -1,4 +1,4 @@
-//! The gateway over WebSockets, as pages in browsers use it: what they see of a watch is what etcd shows them.
+//! The JSON gateway over WebSocket, as browsers use it. A watch must look the same as with etcd.
 
 use std::time::{Duration, Instant};
 
@@ -16,15 +16,15 @@ use crate::json::blank;
 use crate::process::Server;
 use crate::users::{QUICK, Side};
 
-/// What is awaited longer will not come.
-const PATIENCE: Duration = Duration::from_secs(120);
+/// A longer wait means a hang.
+const TIMEOUT: Duration = Duration::from_secs(120);
 const PROTOCOL: &str = "sec-websocket-protocol";
 const PUT: &str = r#"{"key":"aw==","value":"dg=="}"#;
 const READ: &str = r#"{"key":"aw=="}"#;
 
 struct Page(WebSocketStream<TcpStream>);
 
-/// Opens a WebSocket; with it comes the protocol that the server chose.
+/// Opens a WebSocket, and returns it with the subprotocol that the server chose.
 async fn open(server: &Server, path: &str, headers: &[(&'static str, &str)]) -> Result<(Page, Option<String>), Error> {
     let mut request = format!("ws://{}{path}", server.address()).into_client_request().unwrap();
     for (name, value) in headers {
@@ -43,11 +43,11 @@ impl Page {
 
     /// The next message; `None` when the connection has ended.
     async fn hear(&mut self) -> Option<Message> {
-        let message = tokio::time::timeout(PATIENCE, self.0.next()).await.expect("something comes");
+        let message = tokio::time::timeout(TIMEOUT, self.0.next()).await.expect("something comes");
         message.map(Result::unwrap)
     }
 
-    /// The next message as JSON, without who sent it.
+    /// The next message as JSON, without the cluster and member IDs.
     async fn value(&mut self) -> Value {
         let message = self.hear().await.unwrap();
         blank(serde_json::from_str(message.to_text().unwrap()).unwrap())
@@ -63,7 +63,7 @@ async fn a_page_watches_as_with_etcd() {
     let (quorate, etcd) = (Server::quorate(&[]), Server::etcd(&[]));
     let mut seen = Vec::new();
     for server in [&quorate, &etcd] {
-        // etcd takes every WebSocket for a POST, whatever this says.
+        // etcd treats every WebSocket as a POST, regardless of this parameter.
         let (mut page, protocol) = open(server, "/v3/watch?method=PUT", &[(PROTOCOL, "Bearer, nobody")]).await.unwrap();
         let mut values = vec![json!(protocol)];
         // A message may end within a value.
@@ -81,7 +81,7 @@ async fn a_page_watches_as_with_etcd() {
         assert_eq!(page.hear().await, None);
         seen.push(values);
     }
-    assert_eq!(seen[0], seen[1], "ours is left, etcd's right");
+    assert_eq!(seen[0], seen[1], "left is Quorate, right is etcd");
     assert_eq!((&seen[0][0], &seen[0][2]["result"]["events"][0]["kv"]["value"]), (&json!("Bearer"), &json!("dg==")));
 }
 
@@ -105,13 +105,13 @@ async fn a_call_with_one_request_is_answered_and_the_websocket_closed() {
 }
 
 #[tokio::test]
-async fn a_write_is_done_though_its_client_closes_the_websocket_at_once() {
+async fn a_write_is_applied_even_if_its_client_closes_the_websocket_immediately() {
     let server = Server::quorate(&[]);
     let (mut page, _) = open(&server, "/v3/kv/put", &[]).await.unwrap();
     page.say(PUT).await;
     page.0.close(None).await.unwrap();
     let mut client = Client::connect(&server.address()).await;
-    let until = Instant::now() + PATIENCE;
+    let until = Instant::now() + TIMEOUT;
     while client.get("k").await.kvs.is_empty() {
         assert!(Instant::now() < until, "the write is lost");
     }
@@ -138,7 +138,7 @@ async fn values_of_any_size_and_snapshots_pass() {
 }
 
 #[tokio::test]
-async fn an_open_watch_does_not_hold_up_the_end_of_its_member() {
+async fn an_open_watch_does_not_delay_shutdown() {
     let server = Server::quorate(&[]);
     let (mut page, _) = open(&server, "/v3/watch", &[]).await.unwrap();
     page.say(r#"{"create_request":{"key":"aw=="}}"#).await;
@@ -146,11 +146,11 @@ async fn an_open_watch_does_not_hold_up_the_end_of_its_member() {
     let stopped = tokio::task::spawn_blocking(move || server.stop());
     while page.hear().await.is_some() {}
     let (code, log) = stopped.await.unwrap();
-    assert!(code == Some(0) && !log.contains("did not end in time"), "{log}");
+    assert!(code == Some(0) && !log.contains("did not finish within the grace period"), "{log}");
 }
 
 #[tokio::test]
-async fn a_page_says_who_calls_and_comes_from_an_allowed_origin() {
+async fn a_page_must_authenticate_and_come_from_an_allowed_origin() {
     let server = Server::quorate(&[QUICK, "--cors=https://a.example"]);
     let mut side = Side::new(Client::connect(&server.address()).await);
     side.make_users().await;

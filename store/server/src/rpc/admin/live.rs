@@ -1,5 +1,6 @@
-//! What is pushed to a running member and outlives it: timers and the fence. Each is durable in the member-local file before it is in
-//! force, with a generation that only rises; a member whose raft does not run keeps it for later.
+//! The timers and the fence, which the operator changes on a running member and which survive a restart. Each is
+//! persisted in the member-local file, with a monotonic generation, before it takes effect. A member whose Raft is not
+//! running stores it for later.
 
 use std::time::Duration;
 
@@ -11,8 +12,8 @@ use crate::config;
 use crate::directory::{self, Member, Setting};
 use crate::store::{Store, Timers};
 
-/// How long a leader that is fenced waits for another to take over; the fence comes in any case.
-const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a leader that is being fenced waits for the leadership transfer. The fence is applied either way.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl AdminService {
     pub(super) async fn push_timers(&self, request: admin::SetTimersRequest) -> Result<(), Status> {
@@ -37,13 +38,13 @@ impl AdminService {
         }
         let push = move |member: &mut Member| member.set_fence(generation, fenced);
         let _one = self.changing.lock().await;
-        // A push that is refused must not cost the leadership.
+        // Validate first: a rejected request must not cost the leadership.
         let mut member = self.lifecycle.directory().map_err(refused)?.member();
         let was_fenced = member.is_fenced();
         push(&mut member).map_err(disk)?;
         let store = self.lifecycle.store();
         if fenced && let Some(store) = &store {
-            hand_over(store).await;
+            transfer_leadership(store).await;
         }
         self.keep(push).await?;
         if let Some(store) = store {
@@ -59,7 +60,7 @@ impl AdminService {
         Ok(())
     }
 
-    /// Changes the member-local file, durably.
+    /// Applies a change to the member-local file and persists it.
     pub(super) async fn keep(
         &self,
         change: impl FnOnce(&mut Member) -> Result<(), directory::Error> + Send + 'static,
@@ -69,15 +70,15 @@ impl AdminService {
     }
 }
 
-/// So that the others need not wait for an election timeout.
-async fn hand_over(store: &Store) {
+/// Transfers leadership, so that the other members need not wait for an election timeout.
+async fn transfer_leadership(store: &Store) {
     if !store.status().is_leader() {
         return;
     }
     let Ok(successor) = store.successor().await else { return };
-    match tokio::time::timeout(HAND_OVER_TIMEOUT, store.move_leader(successor)).await {
+    match tokio::time::timeout(TRANSFER_TIMEOUT, store.move_leader(successor)).await {
         Ok(Ok(())) => {}
-        Ok(Err(error)) => tracing::warn!(%error, "leadership was not handed over before the fence"),
-        Err(_) => tracing::warn!("leadership was not taken over in time before the fence"),
+        Ok(Err(error)) => tracing::warn!(%error, "cannot transfer leadership before fencing"),
+        Err(_) => tracing::warn!("leadership transfer timed out before fencing"),
     }
 }

@@ -1,4 +1,4 @@
-//! The operator's changes of the configuration: what it asked for, with the checks that need to know more than the configuration, and
+//! Membership changes requested by the operator, with the checks that need more than the configuration itself, and
 //! raising the feature level.
 
 use quorate_api::Error as ApiError;
@@ -29,10 +29,12 @@ pub(super) fn requested(wanted: Option<Wanted>) -> Result<Change, Status> {
     })
 }
 
-/// A learner as the operator wants it added; it must say which disk is meant.
+/// Converts the operator's description of a learner, which must name its data directory by `disk_id`.
 fn learner(member: admin::Member) -> Result<Member, Status> {
     if member.disk_id.is_empty() {
-        return Err(Status::invalid_argument("disk_id is missing: a learner is added for one disk"));
+        return Err(Status::invalid_argument(
+            "disk_id is missing: a learner must be added for a specific data directory",
+        ));
     }
     if member.peer_urls.is_empty() {
         return Err(ApiError::MemberBadURLs.into());
@@ -44,8 +46,8 @@ fn learner(member: admin::Member) -> Result<Member, Status> {
     Ok(member)
 }
 
-/// Changes the membership, as the leader.
-pub(super) async fn carry_out(store: &Store, change: Change, expected_index: u64) -> Result<(), Status> {
+/// Applies a membership change. Must run on the leader.
+pub(super) async fn apply_change(store: &Store, change: Change, expected_index: u64) -> Result<(), Status> {
     let promotes = matches!(change, Change::Promote(_));
     let changed = match change {
         Change::Joint(changes) => store.change_jointly(changes, expected_index).await,
@@ -66,7 +68,7 @@ pub(super) async fn carry_out(store: &Store, change: Change, expected_index: u64
     })
 }
 
-/// Raises what may be proposed, once every member is known to know it.
+/// Raises the feature level, once every member is known to support it.
 pub(super) async fn raise_feature_level(store: &Store, level: u32) -> Result<(), Status> {
     member::raise_feature_level(store, level).await.map_err(|refused| match refused {
         NotRaised::Api(error) => error.into(),

@@ -1,4 +1,4 @@
-//! `Admin.Recover`: the decision is `member/recovery.rs`, what it does is `member/recovery/alone.rs`.
+//! `Admin.Recover`. The decision is made in `member/recovery.rs`, and applied by `member/recovery/alone.rs`.
 
 use quorate_api::admin;
 use tonic::Status;
@@ -13,9 +13,11 @@ impl AdminService {
     ) -> Result<admin::RecoverResponse, Status> {
         let (member_id, bytes) = (request.member_id, request.incident.len());
         if bytes == 0 || bytes > INCIDENT_BYTES_MAX {
-            return Err(Status::invalid_argument(format!("incident has {bytes} bytes, not 1 to {INCIDENT_BYTES_MAX}")));
+            return Err(Status::invalid_argument(format!(
+                "incident is {bytes} bytes long; it must be 1 to {INCIDENT_BYTES_MAX} bytes"
+            )));
         }
-        // No fence is lifted meanwhile.
+        // The lock keeps the fence from being lifted during this call.
         let _one = self.changing.lock().await;
         let lifecycle = self.lifecycle.clone();
         let recovery = blocking(move || lifecycle.recover(&request)).await?.map_err(refused)?;

@@ -1,4 +1,4 @@
-//! The calls of the operator that free space: defragmentation, compaction, and disarming NOSPACE.
+//! The operator's calls that free disk space: defragmentation, compaction, and disarming NOSPACE.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
@@ -25,7 +25,7 @@ struct Known {
 }
 
 impl Defragmentations {
-    /// The state of defragmentations, including those that others have started.
+    /// The defragmentation state, including defragmentations that other clients have started.
     pub(super) fn state(&self, store: &Store) -> admin::Defragmentation {
         let known = self.known();
         let last = known.last.as_ref().map(|(ended, failure)| admin::EndedDefragmentation {
@@ -35,7 +35,7 @@ impl Defragmentations {
         admin::Defragmentation { running: known.is_running || store.is_defragmenting(), last }
     }
 
-    /// Notes that one begins; returns false if one is already running.
+    /// Marks a defragmentation as running. Returns false if one is already running.
     fn begin(&self) -> bool {
         !std::mem::replace(&mut self.known().is_running, true)
     }
@@ -51,11 +51,11 @@ impl Defragmentations {
 }
 
 impl AdminService {
-    /// Starts a defragmentation and returns, because it may take longer than a call.
+    /// Starts a defragmentation and returns, because it may outlast the call's deadline.
     pub(super) fn begin_defragmentation(&self) -> Result<(), Status> {
         let store = self.store()?;
         if let Some(full) = store.status().disk_full.as_ref() {
-            let message = format!("there is no room to rewrite the database: {}", full.reason);
+            let message = format!("not enough free space to rewrite the database: {}", full.reason);
             return Err(Status::failed_precondition(message));
         }
         if store.is_defragmenting() || !self.defragmentations.begin() {
@@ -69,7 +69,7 @@ impl AdminService {
     pub(super) async fn compact_to(&self, revision: i64) -> Result<(), Status> {
         let compaction = pb::CompactionRequest { revision, physical: false };
         match self.store()?.propose_own(Command::Compact(compaction)).await {
-            // Somebody else has already compacted it.
+            // The revision is already compacted.
             Ok(_) | Err(ApiError::Compacted) => Ok(()),
             Err(error) => Err(error.into()),
         }

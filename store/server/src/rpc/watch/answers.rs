@@ -1,5 +1,5 @@
-//! The answers of a watch stream as bytes. A long one is encoded piece by piece, as its client reads. Otherwise each stream would hold a copy of events
-//! that all of them share.
+//! Encodes the responses of a watch stream. A long response is encoded piece by piece, as its client reads. Otherwise
+//! each stream would hold a copy of the events that all streams share.
 
 use std::collections::VecDeque;
 use std::io::Write as _;
@@ -21,17 +21,17 @@ use crate::rpc::direct::{PREFIX_BYTES, prefix};
 use crate::rpc::held::COMPRESSED_BYTES_MAX;
 use crate::watch_hub::{Held, Responses};
 
-/// The largest answer: clients in Go take no larger one, and etcd's server sends none.
+/// Maximum response size: Go clients accept no larger message, and etcd sends none.
 const ANSWER_BYTES_MAX: usize = i32::MAX as usize;
-/// What is handed to the connection at once ends when it has so many bytes, a frame of HTTP/2. A client that reads nothing holds two such pieces.
+/// Size of a piece passed to the connection: one HTTP/2 frame. A client that reads nothing holds two such pieces.
 const PIECE_BYTES: usize = 16 << 10;
 
 /// The body of a stream.
 pub(super) struct Answers {
     responses: Responses,
-    /// Whether its client takes gzip.
+    /// Whether the client accepts gzip.
     compresses: bool,
-    /// Counts answers that cannot be sent.
+    /// Counts responses that cannot be sent.
     failures: IntCounter,
     state: State,
 }
@@ -39,22 +39,22 @@ pub(super) struct Answers {
 enum State {
     BetweenMessages,
     Within(Box<Long>),
-    /// This follows the messages.
+    /// The status to send after the messages.
     Ending(Box<Status>),
     Ended,
 }
 
-/// A message of which the beginning is encoded.
+/// A partly encoded message.
 struct Long {
     message: Held,
-    /// The first event that is not begun.
+    /// Index of the first event whose encoding has not started.
     next: usize,
-    /// What is left of the event before it.
+    /// The remaining parts of the previous event.
     rest: VecDeque<Bytes>,
 }
 
 impl Long {
-    /// Adds what comes next, until the data are a piece. Returns whether anything may be left.
+    /// Appends bytes until `data` is a full piece. Returns whether any may remain.
     fn fill(&mut self, data: &mut Vec<u8>) -> bool {
         while let Some(room) = PIECE_BYTES.checked_sub(data.len()).filter(|room| *room > 0) {
             if let Some(mut part) = self.rest.pop_front() {
@@ -75,8 +75,8 @@ impl Long {
     }
 }
 
-/// Refuses an answer of so many bytes if it is too large: a transaction's events, with what the keys held before, are one message for a watcher that did
-/// not ask for fragments.
+/// Rejects a response that is too large. For a watcher without fragmentation, all events of a transaction, with their
+/// previous values, form one message.
 fn fits(bytes: usize, failures: &IntCounter) -> Result<(), Status> {
     if bytes <= ANSWER_BYTES_MAX {
         return Ok(());
@@ -87,7 +87,7 @@ fn fits(bytes: usize, failures: &IntCounter) -> Result<(), Status> {
     Err(Status::resource_exhausted(text))
 }
 
-/// Adds a message of so many bytes, with its prefix.
+/// Appends a compressed message with its prefix. `bytes` is its uncompressed length.
 fn compress(message: &Message, bytes: usize, data: &mut Vec<u8>) -> Result<(), Status> {
     let mut plain = Vec::with_capacity(bytes);
     message.encode(&mut plain);
@@ -103,7 +103,7 @@ impl Answers {
         Answers { responses, compresses, failures, state: State::BetweenMessages }
     }
 
-    /// Adds a message with its prefix, or the beginning of a long one.
+    /// Appends a message with its prefix, or the start of a long one.
     fn begin(&self, message: Message, data: &mut Vec<u8>) -> Result<State, Status> {
         let bytes = message.encoded_len();
         fits(bytes, &self.failures)?;
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_that_no_client_takes_is_refused_and_counted_as_a_failed_send() {
+    fn an_oversized_response_is_rejected_and_counted_as_a_failed_send() {
         let failures = failures();
         fits(2_147_483_647, &failures).unwrap();
         assert_eq!(failures.get(), 0);
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn messages_of_any_length_come_whole_in_small_pieces_and_then_the_end() {
+    async fn messages_of_any_length_arrive_intact_in_small_pieces_before_the_trailers() {
         let around_a_piece = (PIECE_BYTES - 20..PIECE_BYTES + 5).map(|size| message(&[size]));
         let others = [&[][..], &[1], &[100_000, 100_000, 0, 1], &[300; 500], &[1]].map(message);
         for messages in [vec![], around_a_piece.chain(others).collect()] {
