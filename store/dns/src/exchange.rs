@@ -1,4 +1,4 @@
-//! One question to one DNS server: by UDP, and by TCP when the answer is too long for that.
+//! One query to one DNS server: over UDP, and over TCP if the response is truncated.
 
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -10,10 +10,10 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
 use tokio::time::timeout;
 
-/// What a datagram may hold without being cut into pieces on the way: the recommendation of DNS Flag Day 2020.
+/// The largest UDP payload that avoids IP fragmentation, as recommended by DNS Flag Day 2020.
 const DATAGRAM_BYTES_MAX: u16 = 1232;
 
-/// A question for a name's SRV records, with the bytes that carry it.
+/// A query for a name's SRV records, with its encoded bytes.
 pub struct Question {
     id: u16,
     name: String,
@@ -21,9 +21,9 @@ pub struct Question {
 }
 
 impl Question {
-    /// Nothing for a name that DNS cannot carry.
+    /// `None` if the name cannot be encoded.
     pub fn new(name: &str) -> Option<Question> {
-        // Drawn, as the port is, so that nobody who does not see the question can answer it.
+        // The id is random, like the source port, so that an off-path attacker cannot forge a response.
         let id = rand::random();
         let mut packet = Packet::new_query(id);
         packet.set_flags(PacketFlag::RECURSION_DESIRED);
@@ -32,7 +32,7 @@ impl Question {
         Some(Question { id, name: name.to_owned(), bytes: packet.build_bytes_vec().ok()? })
     }
 
-    /// Whether these bytes answer it, and whether they are only the beginning of the answer.
+    /// Whether these bytes are a response to this query, and whether that is truncated.
     fn is_answered_by(&self, bytes: &[u8]) -> Option<Answered> {
         let packet = Packet::parse(bytes).ok()?;
         let question = packet.questions.first()?;
@@ -59,7 +59,7 @@ const fn internet() -> QCLASS {
     QCLASS::CLASS(CLASS::IN)
 }
 
-/// The answer's bytes. Each of UDP and TCP may take `limit`.
+/// Returns the bytes of the response. `limit` applies to UDP and to TCP separately.
 pub async fn exchange(server: SocketAddr, question: &Question, limit: Duration, tcp_only: bool) -> io::Result<Vec<u8>> {
     if !tcp_only {
         let (answer, answered) = timeout(limit, by_udp(server, question)).await??;
@@ -79,7 +79,7 @@ async fn by_udp(server: SocketAddr, question: &Question) -> io::Result<(Vec<u8>,
     socket.connect(server).await?;
     socket.send(&question.bytes).await?;
     let mut answer = vec![0; DATAGRAM_BYTES_MAX.into()];
-    // Bounded by the caller's limit; what does not answer the question may be forged and ends nothing.
+    // Bounded by the caller's timeout. A datagram that does not match the query may be forged, and is ignored.
     loop {
         let length = socket.recv(&mut answer).await?;
         if let Some(answered) = question.is_answered_by(&answer[..length]) {
@@ -91,7 +91,7 @@ async fn by_udp(server: SocketAddr, question: &Question) -> io::Result<(Vec<u8>,
 
 async fn by_tcp(server: SocketAddr, question: &Question) -> io::Result<Vec<u8>> {
     let mut stream = TcpStream::connect(server).await?;
-    let length = u16::try_from(question.bytes.len()).expect("a question holds one name, of 255 bytes at most");
+    let length = u16::try_from(question.bytes.len()).expect("a query holds one name of at most 255 bytes");
     stream.write_all(&[&length.to_be_bytes(), question.bytes.as_slice()].concat()).await?;
     let mut answer = vec![0; stream.read_u16().await?.into()];
     stream.read_exact(&mut answer).await?;
@@ -109,7 +109,7 @@ mod tests {
 
     const LIMIT: Duration = Duration::from_secs(10);
 
-    /// The question's bytes turned into an answer to `name`.
+    /// Turns the query's bytes into a response for `name`.
     fn reply(question: &[u8], name: &str, truncated: bool) -> Vec<u8> {
         let mut packet = Packet::parse(question).unwrap().into_reply();
         packet.questions[0].qname = Name::new(name).unwrap();
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_answers_another_question_is_not_taken() {
+    async fn a_response_to_another_query_is_ignored() {
         let server = UdpSocket::bind("127.0.0.1:0").await.unwrap();
         let address = server.local_addr().unwrap();
         let answering = tokio::spawn(async move {
@@ -142,10 +142,10 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_answer_that_is_cut_off_is_asked_for_again_by_tcp() {
+    async fn a_truncated_response_is_retried_over_tcp() {
         let (tcp, udp) = loop {
             let tcp = TcpListener::bind("127.0.0.1:0").await.unwrap();
-            // Another test may have this port of UDP.
+            // Another test may be using this UDP port.
             if let Ok(udp) = UdpSocket::bind(tcp.local_addr().unwrap()).await {
                 break (tcp, udp);
             }
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_server_that_does_not_answer_is_given_up() {
+    async fn a_server_that_does_not_respond_times_out() {
         let server = UdpSocket::bind("127.0.0.1:0").await.unwrap();
         let question = Question::new("_a._tcp.d.").unwrap();
         let limit = Duration::from_millis(10);

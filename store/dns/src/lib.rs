@@ -1,6 +1,6 @@
-//! SRV records from DNS in the way of Go's resolver, because etcd's tools use it and scripts know its words: which names and
-//! servers are asked in which order, what is made of the answers, and what an error says. The machine's `/etc/resolv.conf`
-//! says whom to ask.
+//! SRV lookups that behave like Go's resolver, because etcd's tools use it and scripts match its errors: the same order
+//! of names and servers, the same interpretation of responses, and the same error texts. The servers come from
+//! `/etc/resolv.conf`.
 
 mod exchange;
 
@@ -17,11 +17,11 @@ use exchange::Question;
 
 const SETTINGS: &str = "/etc/resolv.conf";
 const PORT: u16 = 53;
-/// Servers behind the third are not asked, by the C library neither.
+/// Only the first three servers are queried, as in the C library.
 const SERVERS_MAX: usize = 3;
-/// More dots are not waited for before a name is tried as it stands.
+/// The upper limit of the `ndots` option.
 const NDOTS_MAX: usize = 15;
-/// Characters of a name with its last dot, by RFC 1035.
+/// Maximum length of a name with its trailing dot (RFC 1035).
 const NAME_LENGTH_MAX: usize = 254;
 const LABEL_LENGTH_MAX: usize = 63;
 
@@ -30,12 +30,12 @@ const LABEL_LENGTH_MAX: usize = 63;
 pub struct Service {
     pub priority: u16,
     pub weight: u16,
-    /// With the dot at the end.
+    /// With the trailing dot.
     pub target: String,
     pub port: u16,
 }
 
-/// Why a name has no records, in the words of Go's resolver.
+/// Why a lookup failed, with the error texts of Go's resolver.
 #[derive(Debug, thiserror::Error)]
 pub enum Reason {
     #[error("no such host")]
@@ -64,38 +64,38 @@ impl From<io::Error> for Reason {
     }
 }
 
-/// A name that DNS gave no records for.
+/// A failed lookup.
 #[derive(Debug, thiserror::Error)]
 #[error("lookup {name}{}: {reason}", .server.map(|server| format!(" on {server}")).unwrap_or_default())]
 pub struct LookupError {
     name: String,
-    /// Who was asked last, if anyone was.
+    /// The last server that was queried, if any.
     server: Option<SocketAddr>,
     reason: Reason,
 }
 
-/// Whom to ask, and how.
+/// The servers to query, and the resolver options.
 #[derive(Debug, Clone)]
 pub struct Resolver {
     servers: Vec<SocketAddr>,
-    /// Domains behind a name that is not found as it stands; with the dot at the end.
+    /// The search domains, each with a trailing dot.
     search: Vec<String>,
-    /// A name with fewer dots is tried behind the others.
+    /// A name with fewer dots is tried with the search domains first.
     ndots: usize,
-    /// For one server's answer.
+    /// Timeout for one server's response.
     timeout: Duration,
-    /// Rounds over all servers; at least one.
+    /// Number of passes over all servers; at least one.
     attempts: u32,
     tcp_only: bool,
 }
 
 impl Resolver {
-    /// By the machine's settings. A line that means nothing is ignored, and without the file this machine itself is asked.
+    /// Uses `/etc/resolv.conf`. Invalid lines are ignored, and without the file the local host is queried.
     pub fn of_this_machine() -> Resolver {
         Resolver::new(&fs::read(SETTINGS).unwrap_or_default())
     }
 
-    /// Asks these servers, and nothing of the machine's settings.
+    /// Queries these servers, and ignores `/etc/resolv.conf`.
     pub fn asking(servers: Vec<SocketAddr>) -> Resolver {
         Resolver { servers, ..Resolver::new(b"search .\n") }
     }
@@ -104,7 +104,7 @@ impl Resolver {
         let (config, _) = Config::parse_with_errors(settings);
         let servers = config.get_nameservers_or_local();
         let addresses = servers.iter().take(SERVERS_MAX).filter_map(|server| {
-            // The text, since an address may name its interface.
+            // Parse the text form, because an IPv6 address may have a zone.
             (server.to_string().as_str(), PORT).to_socket_addrs().ok()?.next()
         });
         let mut search: Vec<String> = config.get_last_search_or_domain().map(|domain| rooted(domain)).collect();
@@ -122,10 +122,10 @@ impl Resolver {
         }
     }
 
-    /// The records of `_service._tcp.domain`, in the order of the answer; at least one.
+    /// The records of `_service._tcp.domain`, in the order of the response; at least one.
     ///
     /// # Errors
-    /// There are none, or nobody knows.
+    /// There are no records, or no server gave a usable response.
     pub async fn services(&self, service: &str, domain: &str) -> Result<Vec<Service>, LookupError> {
         let name = format!("_{service}._tcp.{domain}");
         let failed = |(server, reason)| LookupError { name: name.clone(), server, reason };
@@ -147,7 +147,7 @@ impl Resolver {
         }
     }
 
-    /// The names to ask for, one after the other; each ends with a dot.
+    /// The fully qualified names to query, in order.
     fn candidates(&self, name: &str) -> Vec<String> {
         if name.ends_with('.') {
             return vec![name.to_owned()];
@@ -159,13 +159,13 @@ impl Resolver {
         names
     }
 
-    /// Asks one server after the other until one of them knows whether the name has records.
+    /// Queries the servers one at a time until one gives a definitive response.
     async fn ask(&self, name: &str) -> Result<Vec<Service>, (Option<SocketAddr>, Reason)> {
         let question = Question::new(name).ok_or((None, Reason::NoSuchHost))?;
         let mut last = (None, Reason::NoSuchHost);
         for server in (0..self.attempts).flat_map(|_| &self.servers) {
             let answer = exchange::exchange(*server, &question, self.timeout, self.tcp_only).await;
-            match answer.map_err(Reason::from).and_then(|answer| judge(&answer)) {
+            match answer.map_err(Reason::from).and_then(|answer| parse_response(&answer)) {
                 Ok(services) => return Ok(services),
                 Err(Reason::NoSuchHost) => return Err((Some(*server), Reason::NoSuchHost)),
                 Err(reason) => last = (Some(*server), reason),
@@ -175,8 +175,8 @@ impl Resolver {
     }
 }
 
-/// The records in an answer.
-fn judge(answer: &[u8]) -> Result<Vec<Service>, Reason> {
+/// The SRV records in a response.
+fn parse_response(answer: &[u8]) -> Result<Vec<Service>, Reason> {
     let answer = Packet::parse(answer).map_err(|_| Reason::Malformed)?;
     let knows = PacketFlag::AUTHORITATIVE_ANSWER | PacketFlag::RECURSION_AVAILABLE;
     match answer.rcode() {
@@ -192,7 +192,7 @@ fn judge(answer: &[u8]) -> Result<Vec<Service>, Reason> {
             target: rooted(&record.target.to_string()),
             port: record.port,
         }),
-        // An alias that led to the records.
+        // A CNAME that led to the records.
         _ => None,
     });
     match services.collect::<Vec<_>>() {
@@ -210,7 +210,7 @@ fn rooted(domain: &str) -> String {
     if domain.ends_with('.') { domain.to_owned() } else { format!("{domain}.") }
 }
 
-/// What Go takes for one: labels of letters, digits, hyphens inside, and underscores; not only digits.
+/// Go's rule for a valid name: labels of letters, digits, inner hyphens and underscores; not only digits.
 fn is_domain_name(name: &str) -> bool {
     let is_label = |label: &str| {
         (1..=LABEL_LENGTH_MAX).contains(&label.len())
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn settings_are_read_as_far_as_they_mean_anything() {
+    fn invalid_settings_are_ignored_and_valid_ones_are_read() {
         let text = "nameserver 192.0.2.1\nbogus line\nnameserver 2001:db8::1\nnameserver xyz\nnameserver 192.0.2.3\n\
                     nameserver 192.0.2.4\nsearch a.test . b.test.\noptions ndots:40 timeout:0 attempts:0 use-vc bogus:1\n";
         let resolver = Resolver::new(text.as_bytes());
@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_with_enough_dots_is_tried_as_it_stands_first() {
+    fn a_name_with_enough_dots_is_tried_without_search_domains_first() {
         let resolver = |ndots| Resolver::new(format!("search s.test\noptions ndots:{ndots}\n").as_bytes());
         assert_eq!(resolver(1).candidates("_a._tcp.d"), ["_a._tcp.d.", "_a._tcp.d.s.test."]);
         assert_eq!(resolver(3).candidates("_a._tcp.d"), ["_a._tcp.d.s.test.", "_a._tcp.d."]);
@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_what_go_takes_for_one() {
+    fn names_are_validated_as_in_go() {
         for name in [".", "a", "_x._tcp.example.test.", "1.a", "a-b", &["x".repeat(63).as_str(); 3].join(".")] {
             assert!(is_domain_name(name), "{name}");
         }
@@ -283,11 +283,11 @@ mod tests {
                 ResourceRecord::new(Name::new("_a._tcp.d").unwrap(), CLASS::IN, 60, RData::SRV(record))
             })
             .collect();
-        judge(&packet.build_bytes_vec().unwrap())
+        parse_response(&packet.build_bytes_vec().unwrap())
     }
 
     #[test]
-    fn answers_are_told_apart() {
+    fn responses_are_classified_as_in_go() {
         let own = PacketFlag::AUTHORITATIVE_ANSWER;
         let service = |target: &str| Service { priority: 1, weight: 2, target: target.into(), port: 2379 };
         assert_eq!(answer(RCODE::NoError, own, &["m1.d", "m2.d"]).unwrap(), [service("m1.d."), service("m2.d.")]);
@@ -297,6 +297,6 @@ mod tests {
         assert!(matches!(answer(RCODE::NoError, PacketFlag::empty(), &[]), Err(Reason::LameReferral)));
         assert!(matches!(answer(RCODE::ServerFailure, own, &[]), Err(Reason::Misbehaving)));
         assert!(matches!(answer(RCODE::Refused, own, &["m1.d"]), Err(Reason::Misbehaving)));
-        assert!(matches!(judge(b"short"), Err(Reason::Malformed)));
+        assert!(matches!(parse_response(b"short"), Err(Reason::Malformed)));
     }
 }

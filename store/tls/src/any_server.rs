@@ -1,4 +1,4 @@
-//! Trust in whoever answers.
+//! A verifier that accepts any server certificate.
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
@@ -7,7 +7,8 @@ use rustls::{DigitallySignedStruct, Error, SignatureScheme};
 
 use crate::shown::readable;
 
-/// Talks to any server that holds the key of the certificate which it shows, whosever it is: self-signed ones prove no more.
+/// Accepts any server that holds the private key of the certificate it presents, regardless of issuer or name. A
+/// self-signed certificate proves no more than that.
 #[derive(Debug)]
 pub struct AnyServer(WebPkiSupportedAlgorithms);
 

@@ -70,9 +70,9 @@ impl Trust {
         let shown: Option<Vec<Shown>> = iter::once(Shown::of(certificate, Role::Leaf)).chain(issuers).collect();
         let shown = shown.ok_or(CertificateError::BadEncoding)?;
         let chain: Vec<CertificateDer<'_>> = shown.iter().map(|shown| shown.certificate.clone()).collect();
-        let leaf = EndEntityCert::try_from(&chain[0]).map_err(refused)?;
+        let leaf = EndEntityCert::try_from(&chain[0]).map_err(rejected)?;
         if self.roots.contains(certificate) {
-            return constraints::check_leaf(certificate, now, purpose).map_err(refused);
+            return constraints::check_leaf(certificate, now, purpose).map_err(rejected);
         }
         let originals: Vec<Originals<'_>> =
             self.algorithms.all.iter().map(|algorithm| Originals { algorithm: *algorithm, shown: &shown }).collect();
@@ -99,7 +99,7 @@ impl Trust {
         match leaf.verify_for_usage(&algorithms, &self.roots.store().roots, &chain[1..], now, usage, None, Some(&check))
         {
             Ok(_) => Ok(()),
-            Err(error) => Err(violation.take().map_or_else(|| refused(error), refused)),
+            Err(error) => Err(violation.take().map_or_else(|| rejected(error), rejected)),
         }
     }
 
@@ -122,7 +122,7 @@ impl Trust {
 }
 
 /// Translates a reason into rustls' own error if there is one, because that decides which alert the other side gets.
-fn refused(reason: impl std::error::Error + Send + Sync + 'static) -> Error {
+fn rejected(reason: impl std::error::Error + Send + Sync + 'static) -> Error {
     let reason: Arc<dyn std::error::Error + Send + Sync> = Arc::new(reason);
     let known = match reason.downcast_ref::<webpki::Error>() {
         Some(webpki::Error::UnknownIssuer) => Some(CertificateError::UnknownIssuer),
@@ -149,7 +149,7 @@ macro_rules! signatures {
             dss: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
             verify_tls12_signature(message, &readable(cert), dss, &self.trust.algorithms)
-                .map_err(|error| ShortKey::of(cert).map_or(error, refused))
+                .map_err(|error| ShortKey::of(cert).map_or(error, rejected))
         }
 
         fn verify_tls13_signature(
@@ -159,7 +159,7 @@ macro_rules! signatures {
             dss: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
             verify_tls13_signature(message, &readable(cert), dss, &self.trust.algorithms)
-                .map_err(|error| ShortKey::of(cert).map_or(error, refused))
+                .map_err(|error| ShortKey::of(cert).map_or(error, rejected))
         }
 
         fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {

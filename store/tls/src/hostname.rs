@@ -18,7 +18,7 @@ pub fn has_hostname(certificate: &[u8], host: &str) -> bool {
     })
 }
 
-/// The common name of the subject. Of several the last one counts.
+/// The common name of the subject. If there are several, the last one is used.
 pub fn common_name(certificate: &[u8]) -> Option<String> {
     let (_, certificate) = x509_parser::parse_x509_certificate(certificate).ok()?;
     let name = certificate.subject().iter_common_name().last()?;
@@ -51,7 +51,7 @@ mod tests {
     use super::matches;
 
     #[test]
-    fn a_wildcard_stands_for_exactly_one_leftmost_label() {
+    fn a_wildcard_matches_exactly_one_leftmost_label() {
         for (pattern, host) in [("*.etcd", "m0.ETCD"), ("*.etcd", "m0.etcd."), ("m0", "M0."), ("m0.", "m0.")] {
             assert!(matches(pattern, host), "{pattern} {host}");
         }

@@ -1,4 +1,4 @@
-//! A certificate with its key, as one side of a connection uses them.
+//! Pairs a certificate chain with its private key, for one side of a connection.
 
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};

@@ -28,7 +28,8 @@ impl fmt::Display for ShortKey {
         let bits = self.bits;
         write!(
             f,
-            "its RSA key has {bits} bits, and {RSA_BITS_MIN} are the least: make one with `openssl req -newkey rsa:{RSA_BITS_MIN}`"
+            "its RSA key has {bits} bits, but at least {RSA_BITS_MIN} are required: generate one with `openssl \
+             req -newkey rsa:{RSA_BITS_MIN}`"
         )
     }
 }

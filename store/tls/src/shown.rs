@@ -1,8 +1,8 @@
-//! A copy of a certificate for webpki, without the parts that Go's programs ignore and webpki refuses.
+//! A sanitized copy of a certificate for webpki, without the parts that Go ignores and webpki rejects.
 //!
-//! webpki reads only version 3. It refuses a CA as a program's certificate, critical policies, the usage "any" and dates before 1970.
-//! The copy lacks only these, and the constraints that `constraints` checks on the original.
-//! Its signature would be wrong, so [`Originals`] verifies the signature of the original instead.
+//! webpki reads only version 3. It rejects a CA as an end-entity certificate, critical policies, the usage "any" and
+//! dates before 1970. The copy lacks only these, and the constraints that `constraints` checks on the original. Its
+//! signature would be invalid, so [`Originals`] verifies the signature of the original instead.
 
 use rustls::pki_types::{AlgorithmIdentifier, CertificateDer, InvalidSignature, SignatureVerificationAlgorithm};
 use x509_parser::asn1_rs::{Any, FromDer, ParseResult};
@@ -26,7 +26,7 @@ const ANY_USAGE: &[u8] = &[0x55, 0x1d, 37, 0];
 /// The role of a certificate in its chain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
-    /// The certificate of a program.
+    /// An end-entity certificate.
     Leaf,
     /// The certificate of a CA, which must be marked as one.
     Issuer,
@@ -56,7 +56,7 @@ impl Shown {
     }
 }
 
-/// The certificate of a program in a form that webpki can read; unchanged if it cannot be parsed.
+/// An end-entity certificate in a form that webpki can read; unchanged if it cannot be parsed.
 pub fn readable(certificate: &CertificateDer<'_>) -> CertificateDer<'static> {
     let shown = Shown::of(certificate, Role::Leaf).map(|shown| shown.certificate);
     shown.unwrap_or_else(|| certificate.clone().into_owned())
@@ -149,7 +149,7 @@ fn fields(mut signed: &[u8], role: Role) -> Option<Vec<u8>> {
         let mut kept = Vec::new();
         while !extensions.is_empty() {
             let extension = take(&mut extensions)?;
-            if !is_overlooked(extension.contents, role) {
+            if !is_ignored(extension.contents, role) {
                 kept.extend_from_slice(extension.whole);
             }
         }
@@ -165,7 +165,7 @@ fn since_1970(field: &Element<'_>) -> Option<Vec<u8>> {
     (field.tag == SEQUENCE && not_before.timestamp() < 0).then(|| element(SEQUENCE, &[EPOCH, not_after].concat()))
 }
 
-fn is_overlooked(mut extension: &[u8], role: Role) -> bool {
+fn is_ignored(mut extension: &[u8], role: Role) -> bool {
     match take(&mut extension).map(|name| name.contents) {
         Some(BASIC_CONSTRAINTS) => role == Role::Leaf,
         Some([0x55, 0x1d, id]) if CHECKED_ELSEWHERE.contains(id) => true,
