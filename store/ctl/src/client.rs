@@ -1,9 +1,9 @@
-//! A client of etcd's API that other crates use too: one gRPC channel over several endpoints, TLS by PEM files, user and
-//! password or token. The generated clients come from [`Client::kv`] and its siblings.
+//! A client for etcd's API, also used by other crates: one gRPC channel over several endpoints, TLS from PEM files, and
+//! authentication by password or token. The generated clients come from [`Client::kv`] and its siblings.
 //!
-//! The channel speaks to one endpoint at a time. When that connection breaks, the next request connects anew, trying
-//! every endpoint once, beginning after the broken one. Requests are never repeated here: whether one may be is for the
-//! caller to know.
+//! The channel uses one endpoint at a time. When that connection breaks, the next request reconnects, trying every
+//! endpoint once, starting after the broken one. Requests are never retried here: only the caller knows whether that is
+//! safe.
 
 pub mod connector;
 pub mod discovery;
@@ -45,22 +45,22 @@ pub use retry::{call_any, may_pass, read_any, reconnect, repeat_read};
 pub use secured::CUT_OFF;
 pub use token::Token;
 
-/// etcd's client sends no message above this unless told otherwise.
+/// The default send limit of etcd's client.
 const REQUEST_BYTES_MAX_DEFAULT: usize = 2 * 1024 * 1024;
-/// Pause after every endpoint refused, before all are tried again.
+/// Delay before all endpoints are tried again, after every one has failed.
 const RECONNECT_PAUSE: Duration = Duration::from_millis(50);
 
-/// How to reach a cluster.
+/// Connection settings for a cluster.
 #[derive(Debug, Clone)]
 pub struct Options {
     /// `host:port`, `http[s]://host:port` or `unix[s]://path`; without a scheme TLS is used if `tls` is set.
     pub endpoints: Vec<String>,
     pub tls: Option<tls::Options>,
-    /// For TCP, TLS and the first answer of one endpoint.
+    /// Timeout for TCP, TLS and the first response of one endpoint.
     pub dial_timeout: Duration,
     /// Idle time after which the connection is probed; zero = never.
     pub keepalive_time: Duration,
-    /// Silence after a probe that ends the connection.
+    /// How long to wait for the response to a probe before closing the connection.
     pub keepalive_timeout: Duration,
     /// 0 = 2 MiB.
     pub request_bytes_max: usize,
@@ -69,7 +69,7 @@ pub struct Options {
     pub credentials: Option<Credentials>,
 }
 
-/// Who the client is to the server's authorization.
+/// The credentials with which the client authenticates.
 #[derive(Debug, Clone)]
 pub enum Credentials {
     Password { user: String, password: String },
@@ -97,20 +97,20 @@ impl Options {
     }
 }
 
-/// Why there is no client.
+/// Errors from creating a client.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("etcdclient: no available endpoints")]
     NoEndpoints,
     #[error("endpoint {endpoint:?} is not host:port, http://host:port, https://host:port, unix://path or unixs://path")]
     Endpoint { endpoint: String },
-    #[error("endpoint {endpoint:?} needs TLS: give --cacert, or --insecure-skip-tls-verify for tests")]
+    #[error("endpoint {endpoint:?} needs TLS: pass --cacert, or --insecure-skip-tls-verify for tests")]
     TlsMissing { endpoint: String },
     #[error(transparent)]
     Tls(#[from] tls::Error),
     #[error(transparent)]
     Discovery(#[from] discovery::Error),
-    /// No endpoint took the connection; the reasons, one an endpoint.
+    /// No endpoint accepted the connection. The text has the reason for each endpoint.
     #[error("cannot connect to {0}")]
     Connect(String),
     #[error("context deadline exceeded")]
@@ -122,7 +122,7 @@ pub enum Error {
 }
 
 impl Error {
-    /// etcdctl's exit code: 2 for a client that cannot be made, 128 for what the caller gave.
+    /// etcdctl's exit code: 2 if the client cannot be created, 128 for invalid input.
     pub fn exit_code(&self) -> u8 {
         match self {
             Error::NoEndpoints | Error::Authenticate(_) => 2,
@@ -132,7 +132,7 @@ impl Error {
     }
 }
 
-/// What the generated clients run on.
+/// The transport of the generated clients.
 pub type Service = InterceptedService<Channel, Token>;
 
 /// A connection to a cluster; cheap to clone, all clones share the channel.
@@ -168,12 +168,13 @@ clients! {
     health, HealthClient;
     recovery, RecoveryClient;
     backup, BackupClient;
-    /// Only where a member serves it: on its own address.
+    /// Members serve this only on the admin address.
     admin, AdminClient;
 }
 
 impl Client {
-    /// Connects to the first endpoint that answers, trying each once, and logs in there, or where that is possible.
+    /// Connects to the first endpoint that responds, trying each once, and authenticates. If that member may be
+    /// partitioned, it authenticates at the next one.
     pub async fn connect(options: &Options) -> Result<Client, Error> {
         let connector = connector::Connector::new(options, b"h2")?;
         let answering = connector.answering();
@@ -186,7 +187,7 @@ impl Client {
         }
         let mut others = 1..options.endpoints.len();
         let (channel, token) = loop {
-            // It goes on behind the endpoint that answered last.
+            // The connector continues after the endpoint that responded last.
             let connecting = endpoint.connect_with_connector(connector.clone().service());
             let channel = connecting.await.map_err(|error| Error::Connect(innermost(&error)))?;
             let token = match &options.credentials {
@@ -207,12 +208,12 @@ impl Client {
         })
     }
 
-    /// The endpoint that answered last: its index in the options, and its name for people.
+    /// The endpoint that responded last: its index in the options, and its display name.
     pub fn endpoint(&self) -> (usize, &str) {
         self.answering.endpoint()
     }
 
-    /// Connects, trying all endpoints again and again until `deadline`; `failed` hears of each vain round.
+    /// Connects, retrying all endpoints until `deadline`. `failed` is called after each unsuccessful pass.
     pub async fn connect_until(
         options: &Options,
         deadline: Instant,
@@ -231,7 +232,7 @@ impl Client {
     }
 }
 
-/// The first key behind all that begin with `prefix`; a single zero byte, which means no end, if there is none.
+/// The range end for all keys with this prefix. If there is none, it returns a single zero byte, which means unbounded.
 pub fn prefix_end(prefix: &[u8]) -> Bytes {
     match prefix.iter().rposition(|byte| *byte < 0xff) {
         Some(last) => {

@@ -1,4 +1,4 @@
-//! What commands share: connecting, deadlines, printing. Each command stands in a file of its own.
+//! Command dispatch and shared helpers for connecting, deadlines and printing. Each command has its own file.
 
 pub mod alarm;
 pub mod auth;
@@ -41,14 +41,14 @@ use crate::flags::Parsed;
 use crate::render::{Render, Style, render};
 use crate::settings::{Environment, Settings};
 
-/// What a command has to work with.
+/// The settings, arguments and environment of a command.
 pub struct Context {
     pub settings: Settings,
     pub parsed: Parsed,
     pub environment: Environment,
 }
 
-/// Runs one command to its end.
+/// Runs one command to completion.
 pub async fn run(action: Action, context: &Context) -> Result<(), Error> {
     match action {
         Action::Get => get::run(context).await,
@@ -105,16 +105,16 @@ pub async fn run(action: Action, context: &Context) -> Result<(), Error> {
         Action::MakeMirror => make_mirror::run(context).await,
         Action::CheckPerf => check::perf(context).await,
         Action::CheckDatascale => check::datascale(context).await,
-        // These only print what the program knows of itself, before there is a context.
+        // These commands only print static information, and are handled before a context exists.
         Action::Version | Action::Options | Action::Completion => Ok(()),
     }
 }
 
-/// Writes to standard output at once, so that nothing waits in a buffer when the program ends.
+/// Writes to standard output and flushes, so that nothing is left in a buffer when the process exits.
 pub fn write(bytes: &[u8]) -> std::io::Result<()> {
     let mut out = std::io::stdout().lock();
     match out.write_all(bytes).and_then(|()| out.flush()) {
-        // A reader that has enough (`| head`) is no failure.
+        // A reader that closes the pipe early (`| head`) is not a failure.
         Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => Ok(()),
         done => done,
     }
@@ -133,12 +133,13 @@ impl Context {
         Style { hex: self.settings.hex, values_only: false }
     }
 
-    /// Connects and calls, all within the command's timeout. `call` runs again if a member has refused it unbegun.
+    /// Connects and makes a call within the command timeout. `call` is retried if a member rejected it without starting
+    /// it.
     pub async fn call<T>(&self, call: impl AsyncFnMut(Client) -> Result<T, Status>) -> Result<T, Error> {
         self.call_with(&self.settings.client, call).await
     }
 
-    /// As [`Context::call`], for what changes nothing: it is repeated while no member can answer.
+    /// Like [`Context::call`], for reads: they are retried while no member can respond.
     pub async fn read<T>(&self, read: impl AsyncFnMut(Client) -> Result<T, Status>) -> Result<T, Error> {
         let options = &self.settings.client;
         let deadline = Instant::now() + self.settings.command_timeout;
@@ -157,13 +158,13 @@ impl Context {
         Ok(timeout_at(deadline, call_any(client, options, call)).await.map_err(|_| Error::DeadlineExceeded)??)
     }
 
-    /// Prints an answer in the format that was asked for.
-    pub fn print(&self, answer: &impl Render) -> Result<(), Error> {
-        Ok(write(&render(answer, self.settings.format, self.style())?)?)
+    /// Prints a response in the requested format.
+    pub fn print(&self, response: &impl Render) -> Result<(), Error> {
+        Ok(write(&render(response, self.settings.format, self.style())?)?)
     }
 }
 
-/// Connects within `deadline`; tells on standard error why it could not.
+/// Connects by `deadline`, or prints the reason for the failure to standard error.
 pub async fn connect(options: &Options, deadline: Instant) -> Result<Client, Error> {
     let mut reason = None;
     let result = Client::connect_until(options, deadline, |why| reason = Some(why.to_owned())).await;
@@ -173,7 +174,7 @@ pub async fn connect(options: &Options, deadline: Instant) -> Result<Client, Err
     Ok(result?)
 }
 
-/// An argument as text; what is not UTF-8 in it shows as such and then fails to parse.
+/// An argument as text. Invalid UTF-8 becomes replacement characters, which then fail to parse.
 pub fn text(arg: &Bytes) -> String {
     String::from_utf8_lossy(arg).into_owned()
 }

@@ -1,4 +1,4 @@
-//! The table of commands: names, flags and help. What they do is in `command`.
+//! The table of commands: names, flags and help. Their implementations are in `command`.
 
 use crate::command::{
     backup, check, compaction, defrag, del, elect, endpoint, get, hashkv, lease, lock, make_mirror, member, migrate,
@@ -6,7 +6,7 @@ use crate::command::{
 };
 use crate::flags::Flag;
 
-/// What a command is for, as the heading of the help text.
+/// The heading under which the help text lists a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Group {
     KeyValue,
@@ -31,7 +31,7 @@ impl Group {
     }
 }
 
-/// What runs for a command that has no sub-commands.
+/// The action of a command that has no subcommands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Action {
     Get,
@@ -103,13 +103,13 @@ pub enum Body {
 pub struct Command {
     pub name: &'static str,
     pub group: Group,
-    /// One line.
+    /// The one-line summary.
     pub about: &'static str,
     /// More lines for the command's own help; empty = none.
     pub details: &'static str,
-    /// What follows the name.
+    /// The synopsis of the positional arguments.
     pub arguments: &'static str,
-    /// For this command and those below it.
+    /// The flags of this command and its subcommands.
     pub flags: &'static [Flag],
     pub body: Body,
 }
@@ -250,7 +250,7 @@ const SNAPSHOT: &[Command] = &[
     leaf("status", "Prints the status of a snapshot file", "<filename>", &[], Action::SnapshotStatus),
 ];
 
-/// Every command at the top.
+/// All top-level commands.
 pub const ALL: &[Command] = &[
     key_value(leaf("compaction", "Compacts the history", "<revision>", compaction::FLAGS, Action::Compaction), ""),
     key_value(
@@ -285,7 +285,7 @@ pub const ALL: &[Command] = &[
     group("member", "Manages cluster membership", &[], MEMBER),
     Command { details: snapshot::DETAILS, ..group("snapshot", "Manages snapshots in etcd's format", &[], SNAPSHOT) },
     leaf("hashkv", "Prints the hash of keys and values of a snapshot", "<filename>", hashkv::FLAGS, Action::HashKv),
-    leaf("migrate", "Says how to change the version of a data directory", "", migrate::FLAGS, Action::Migrate),
+    leaf("migrate", "Explains how to change the version of a data directory", "", migrate::FLAGS, Action::Migrate),
     leaf("move-leader", "Transfers leadership to another member", "<memberID>", &[], Action::MoveLeader),
     concurrency(
         leaf(

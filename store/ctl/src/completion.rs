@@ -1,4 +1,4 @@
-//! Completion on the command line: a script for each shell, which asks the program, and the program's answers.
+//! Shell completion: a script for each shell, which calls `quoratectl` for candidates, and the code that computes them.
 
 use bytes::Bytes;
 
@@ -7,7 +7,7 @@ use crate::flags::{Flag, Kind};
 use crate::program::{first_positional, locate};
 use crate::settings::GLOBAL;
 
-/// What the scripts call, with the words behind the program's name up to the one that is being typed.
+/// The hidden command that the scripts call, with the words after the binary's name up to the one being typed.
 pub const COMMAND: &[u8] = b"__complete";
 
 const SCRIPTS: [(&str, &str); 3] = [
@@ -16,7 +16,7 @@ const SCRIPTS: [(&str, &str); 3] = [
     ("zsh", include_str!("completion/quoratectl.zsh")),
 ];
 
-/// What flags with few values take.
+/// The allowed values of enumerated flags.
 const VALUES: [(&str, &[&str]); 5] = [
     ("consistency", &["l", "s"]),
     ("load", &["small", "medium", "large", "xLarge"]),
@@ -30,13 +30,13 @@ pub fn script(shell: &str) -> Option<&'static str> {
     SCRIPTS.iter().find(|(name, _)| *name == shell).map(|(_, script)| *script)
 }
 
-/// One candidate a line, with its description behind a tab.
+/// One candidate per line, followed by a tab and its description.
 pub fn answer(words: &[Bytes]) -> String {
     let line = |(name, about): &(String, &str)| format!("{name}\t{about}\n");
     candidates(words).iter().map(line).collect()
 }
 
-/// What the last of `words` may become. Where it is free there are none, and the shell offers files.
+/// The completions of the last of `words`. A free-form argument has none, and the shell then offers files.
 fn candidates(words: &[Bytes]) -> Vec<(String, &'static str)> {
     let Some((typed, before)) = words.split_last() else { return Vec::new() };
     let typed = String::from_utf8_lossy(typed);
@@ -63,7 +63,7 @@ fn candidates(words: &[Bytes]) -> Vec<(String, &'static str)> {
 fn waiting<'a>(word: &[u8], flags: &[&'a Flag]) -> Option<&'a Flag> {
     let word = std::str::from_utf8(word).ok()?;
     let is_meant = |flag: &&&Flag| match word.strip_prefix("--") {
-        Some(name) => flag.name == name,
+        Some(name) => flag.is_named(name),
         None => flag.short.is_some() && word.strip_prefix('-').is_some_and(|letters| letters.chars().eq(flag.short)),
     };
     flags.iter().find(is_meant).copied().filter(|flag| !matches!(flag.kind, Kind::Bool(_)))
@@ -79,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn commands_flags_and_values_are_offered_where_they_may_stand() {
+    fn commands_flags_and_values_are_offered_where_they_are_valid() {
         for (line, expected) in [
             ("comp", &["compaction", "completion"][..]),
             ("lease ", &["grant", "keep-alive", "list", "revoke", "timetolive"]),
@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn every_command_is_offered_with_what_it_is_for() {
+    fn every_command_is_offered_with_its_description() {
         let answer = answer(&[Bytes::new()]);
         assert_eq!(answer.lines().count(), ALL.len());
         assert!(answer.contains("get\tGets a key"), "{answer}");

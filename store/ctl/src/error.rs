@@ -1,4 +1,4 @@
-//! Why a command ends without success: the text after `Error: ` and the exit code, both etcdctl's.
+//! The errors of all commands: the text after `Error: ` and the exit code, both as in etcdctl.
 
 use quorate_api::error::innermost;
 use quorate_backup::Error as Backup;
@@ -17,21 +17,21 @@ pub enum Error {
     BadId { what: &'static str, source: NumberError },
     #[error("bad TTL ({0})")]
     BadTtl(NumberError),
-    /// The member that is to lead.
+    /// The id of the new leader is invalid.
     #[error("{0}")]
     TargetMember(NumberError),
     #[error("invalid permission type: {0}")]
     PermissionType(String),
-    /// None of the endpoints, which stand here with spaces between them, is the leader's.
+    /// None of the endpoints is the leader. The text lists them, separated by spaces.
     #[error("no leader endpoint given at [{0}]")]
     NoLeaderAmong(String),
     #[error("{name} is empty but got {end_name}={end:?}")]
     RangeEndWithoutKey { name: String, end_name: String, end: String },
 
-    /// A flag is wrong; `usage` is what the command takes.
+    /// A flag is invalid; `usage` is the command's usage text.
     #[error("{source}\n{usage}")]
     Flag { source: flags::Error, usage: String },
-    /// A flag is wrong in a line that was read, where usage helps nobody.
+    /// A flag is invalid in a line of input, where the usage text would not help.
     #[error("{0}")]
     FlagInLine(flags::Error),
     #[error("unknown command {name:?} for {parent:?}\n{hint}Run '{parent} --help' for usage.")]
@@ -66,7 +66,7 @@ pub enum Error {
 
     #[error("unknown load option {0}")]
     Load(String),
-    /// A check deletes in the end what begins with its prefix.
+    /// A check finally deletes all keys with its prefix, so the prefix must be empty.
     #[error("prefix {0:?} has keys. Delete with 'quoratectl del --prefix {0}' first")]
     PrefixInUse(String),
 
@@ -97,16 +97,16 @@ pub enum Error {
     #[error("cannot read or write: {0}")]
     Io(#[from] std::io::Error),
 
-    /// The lease ended that a lock or a candidate hung on; in the words of the command.
+    /// The lease of a lock or a candidate expired. The text depends on the command.
     #[error("{0}")]
     SessionExpired(&'static str),
-    /// A signal came while there was nothing to hold yet.
+    /// A signal arrived before the lock or the leadership was acquired.
     #[error("context canceled")]
     Canceled,
-    /// The command that was to run under a lock.
+    /// The command under a lock failed.
     #[error("{0}")]
     Command(#[from] process::Failure),
-    /// Whatever keeps a snapshot from being saved.
+    /// Any error while saving a snapshot.
     #[error("{0}")]
     Save(Box<Error>),
     #[error("snapshot must be requested to one selected node, not multiple [{0}]")]
@@ -117,19 +117,21 @@ pub enum Error {
     SaveFile { path: String, source: std::io::Error },
     #[error("stat {path}: {}", client::tls::reason(.source))]
     SnapshotFile { path: String, source: std::io::Error },
-    #[error("{path} is in use: stop the etcd that runs on it, or save a snapshot of it")]
+    #[error("{path} is in use: stop the etcd that uses it, or save a snapshot from that etcd")]
     SnapshotInUse { path: String },
-    /// It begins as no database does.
+    /// The file has no valid bbolt header.
     #[error("{0}")]
     Database(quorate_bolt::Error),
     #[error("snapshot file integrity check failed. 1 errors found.\n{0}")]
     Snapshot(#[from] quorate_bolt::Error),
     #[error(
-        "snapshot file integrity check failed. 1 errors found.\na row of the bucket \"key\" is no version of a key"
+        "snapshot file integrity check failed. 1 errors found.\na row of the bucket \"key\" is not a valid key \
+         revision"
     )]
     NoRevision,
     #[error(
-        "the program {0:?} makes data directories, and is neither beside this one nor in the PATH: run `{0} snapshot restore` where it is"
+        "the server binary {0:?}, which creates data directories, is neither next to this one nor in the PATH: \
+         run `{0} snapshot restore` where it is installed"
     )]
     NoServer(&'static str),
     /// A revision that a snapshot does not hold.
@@ -137,41 +139,47 @@ pub enum Error {
     Revision(&'static str),
     #[error(transparent)]
     Backup(#[from] quorate_backup::Error),
-    #[error("{name} is no good backup: {damage}\nMake another one; it writes anew what is damaged in this one")]
+    #[error("backup {name} is corrupt: {damage}\nCreate a new backup: it rewrites the corrupt parts of this one")]
     BackupDamaged { name: String, damage: String },
-    #[error("the backup could not be restored, which says nothing about it: {0}")]
+    #[error("the test restore failed for a reason that does not indicate a corrupt backup: {0}")]
     NotVerified(String),
-    /// What the server's program said, where nobody else shows it.
+    /// The server binary's error message, if it was captured instead of shown.
     #[error("{0}")]
     NotRestored(String),
-    #[error("cannot work in {path}: {source}; --scratch-dir names a folder with room for the whole database")]
+    #[error(
+        "cannot use {path} as scratch space: {source}; set --scratch-dir to a directory with free space for the \
+        whole database"
+    )]
     Scratch { path: String, source: std::io::Error },
     #[error(
-        "the log behind {name} is damaged:\n  {}\nUntil there is another backup, a restore may lack what followed: run `quoratectl backup create` now",
+        "the log after {name} is corrupt:\n  {}\nUntil there is a new backup, a restore may lack later changes: \
+         run `quoratectl backup create` now",
         .faults.join("\n  ")
     )]
     LogDamaged { name: String, faults: Vec<String> },
-    #[error("the program that restores was ended by {0}: was there enough memory?")]
+    #[error("the restore process was killed by {0}: check whether it ran out of memory")]
     ServerKilled(std::process::ExitStatus),
-    #[error("not all changes were shipped before the end: `quoratectl backup follow` goes on from there")]
+    #[error("not all changes were shipped before exiting: the next `quoratectl backup follow` resumes from there")]
     NotShipped,
-    #[error("this server sends no state for backups: `quoratectl snapshot save` makes a file of it, as of any etcd")]
+    #[error("this server does not support `backup`: use `quoratectl snapshot save`, which works with any etcd")]
     NoBackups,
-    /// What the cluster said to a user who may not read everything, or to nobody.
+    /// The cluster's response to a user without the root role, or to an unauthenticated client.
     #[error(
-        "{0}. The cluster has authentication on, and backups need a user with the role root: give it with --user=NAME:PASSWORD, or in QUORATECTL_USER"
+        "{0}. The cluster has authentication enabled, and backups need a user with the role root: give it with \
+         --user=NAME:PASSWORD, or in QUORATECTL_USER"
     )]
     NotRoot(String),
-    /// No member has sent all of its state for a backup.
+    /// No member has sent its whole state for a backup.
     #[error(
-        "{source}\nNo endpoint has sent everything (attempts: {attempts}). Run it again when the members serve: what is stored is not written again"
+        "{source}\nNo endpoint sent its whole state (attempts: {attempts}). Run the command again when the \
+         members are serving: stored parts are not uploaded again"
     )]
     CutOff { attempts: usize, source: Box<Error> },
-    #[error("another cluster answers at the endpoints now")]
+    #[error("the endpoints now belong to another cluster")]
     OtherCluster,
     #[error("the cluster at the endpoints is on a new timeline")]
     TimelineEnded,
-    /// What etcdutl does with a data directory, and what to do instead.
+    /// An offline operation of etcdutl that Quorate does not have. The text says what to do instead.
     #[error("{0}")]
     NotOffline(&'static str),
     #[error("cannot run {program}: {source}")]
@@ -180,15 +188,15 @@ pub enum Error {
     /// The failure was already printed.
     #[error("failed")]
     Reported,
-    /// SIGINT ended the command.
+    /// SIGINT interrupted the command.
     #[error("interrupted")]
     Interrupted,
 }
 
 impl Error {
-    /// The process's exit code: 1 in general, 2 no connection, 3 wrong input on stdin, 4 a value or format that the
-    /// command cannot do, 5 a watch that the server ended, 6 input and output, 65 a backup that is damaged or must not be made
-    /// there, 128 wrong arguments, 130 interrupted.
+    /// The process's exit code: 1 in general, 2 no connection, 3 invalid input on stdin, 4 an unsupported value or
+    /// format, 5 a watch that the server canceled, 6 an I/O error, 65 a backup that is corrupt or must not be written
+    /// to that destination, 128 invalid arguments, 130 interrupted.
     pub fn exit_code(&self) -> u8 {
         use Error as E;
         match self {
@@ -213,7 +221,7 @@ impl Error {
             | E::RevisionBounds { .. } => 4,
             E::WatchCanceled | E::Save(_) => 5,
             E::Io(_) => 6,
-            // Another try finds the same.
+            // A retry would fail in the same way.
             E::BackupDamaged { .. }
             | E::LogDamaged { .. }
             | E::Backup(
@@ -267,16 +275,16 @@ impl Error {
         }
     }
 
-    /// Whether the reader still has to be told.
+    /// Whether the error should not be printed.
     pub fn is_silent(&self) -> bool {
         matches!(self, Error::Reported | Error::Interrupted)
     }
 }
 
-/// What is said of a connection whose member died, with TLS and without.
+/// The error texts of a connection whose member died, with and without TLS.
 const CUT_OFF: [&str; 2] = [client::CUT_OFF, "closed because of a broken pipe"];
 
-/// The server's text; for a request that failed on the way, the reason at the bottom of it as well.
+/// The server's message. For a transport failure, the root cause is appended.
 fn explain(status: &Status) -> String {
     let message = status.message();
     let reason = std::error::Error::source(status).map(innermost);
@@ -286,10 +294,10 @@ fn explain(status: &Status) -> String {
     match reason.filter(|reason| reason != message) {
         // HTTP/2 mistakes a TLS alert for this.
         Some(reason) if reason.contains("frame with invalid size") => {
-            format!("{message}: {reason}; if the endpoint speaks TLS, write it with https://")
+            format!("{message}: {reason}; if the endpoint uses TLS, write it with https://")
         }
         Some(reason) if reason.contains("CertificateRequired") => {
-            format!("{message}: {reason}; the endpoint wants a client certificate: give --cert and --key")
+            format!("{message}: {reason}; the endpoint requires a client certificate: pass --cert and --key")
         }
         Some(reason) => format!("{message}: {reason}"),
         None => message.to_owned(),
@@ -318,7 +326,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn member_that_dies_is_told_as_etcdctl_does_and_the_words_of_a_server_stay() {
+    fn a_dead_member_is_reported_as_in_etcdctl_and_server_messages_are_unchanged() {
         let broken = |kind, text: &str| Status::from_error(Box::new(io::Error::new(kind, text)));
         for (status, said) in [
             (broken(io::ErrorKind::UnexpectedEof, client::CUT_OFF), client::CUT_OFF),
@@ -331,10 +339,10 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_client_certificate_is_told_with_the_flags_for_one() {
+    fn a_missing_client_certificate_is_reported_with_its_flags() {
         let mut status = Status::unknown("transport error");
         status.set_source(std::sync::Arc::new(io::Error::other("received fatal alert: CertificateRequired")));
         let said = Error::from(status).to_string();
-        assert!(said.ends_with("give --cert and --key"), "{said}");
+        assert!(said.ends_with("pass --cert and --key"), "{said}");
     }
 }

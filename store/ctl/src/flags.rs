@@ -1,6 +1,6 @@
-//! Command-line flags as etcdctl takes them (pflag's rules): anywhere among the arguments, `--name value`,
-//! `--name=value`, `-n value`, `-nvalue`, booleans without a value, and `--` that ends them. The same parser reads the
-//! command line, the lines of a transaction and those of an interactive watch.
+//! Parses command-line flags as etcdctl does (pflag's rules): anywhere among the arguments, `--name value`,
+//! `--name=value`, `-n value`, `-nvalue`, booleans without a value, and `--` to end the flags. The same parser reads
+//! the command line, the lines of a transaction and those of an interactive watch.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,15 +9,15 @@ use bytes::Bytes;
 
 use crate::go::{duration, number};
 
-/// What a flag takes and what it is without one.
+/// The type of a flag's value, with its default.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     Bool(bool),
     Int(i64),
     Text(&'static str),
-    /// Comma-separated texts.
+    /// Comma-separated strings.
     List(&'static str),
-    /// Whole seconds.
+    /// The default is in whole seconds.
     Duration(u64),
 }
 
@@ -29,12 +29,29 @@ pub struct Flag {
     pub help: &'static str,
 }
 
+/// Renamed flags: the current name, and the former name that is still accepted. The operator's pods use the former names,
+/// which every version understands.
+const ALIASES: [(&str, &str); 3] =
+    [("retry-timeout", "patience"), ("fail-if-in-use", "unless-taken"), ("idempotent", "once")];
+
+impl Flag {
+    /// The flag's former name, if it has one.
+    pub fn alias(&self) -> Option<&'static str> {
+        ALIASES.iter().find(|(name, _)| *name == self.name).map(|(_, alias)| *alias)
+    }
+
+    /// Whether `--name` selects this flag.
+    pub(crate) fn is_named(&self, name: &str) -> bool {
+        self.name == name || self.alias() == Some(name)
+    }
+}
+
 /// A flag without a short form.
 pub const fn flag(name: &'static str, kind: Kind, help: &'static str) -> Flag {
     Flag { name, short: None, kind, help }
 }
 
-/// Why an argument is no flag, in pflag's words.
+/// An invalid flag, with pflag's error texts.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     #[error("unknown flag: --{0}")]
@@ -49,13 +66,13 @@ pub enum Error {
     Value { value: String, flag: String, reason: String },
 }
 
-/// What the arguments of a command say.
+/// The parsed arguments of a command.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Parsed {
     values: BTreeMap<&'static str, String>,
-    /// Arguments that are no flags.
+    /// The positional arguments.
     pub args: Vec<Bytes>,
-    /// How many of `args` stand before `--`, if there is one.
+    /// How many of `args` precede `--`, if there is one.
     pub before_dashes: Option<usize>,
     /// `-h` or `--help` was given.
     pub help: bool,
@@ -93,7 +110,7 @@ fn long(known: &[&[Flag]], arg: &str, rest: &mut Rest<'_>, parsed: &mut Parsed) 
     if name.is_empty() || name.starts_with('-') {
         return Err(Error::Syntax(format!("--{arg}")));
     }
-    let Some(flag) = all(known).find(|flag| flag.name == name) else {
+    let Some(flag) = all(known).find(|flag| flag.is_named(name)) else {
         return if name == "help" { help(parsed) } else { Err(Error::Unknown(name.to_owned())) };
     };
     let value = match (value, flag.kind) {
@@ -191,7 +208,7 @@ impl Parsed {
     }
 }
 
-/// The lines of a help text for `flags`, sorted by name, with `-h` among them when `help_of` names the command.
+/// The help lines for `flags`, sorted by name. They include `-h` if `help_of` names the command.
 pub fn usage(flags: &[Flag], help_of: Option<&str>) -> String {
     let mut rows: Vec<(String, String, String)> = flags.iter().map(row).collect();
     if let Some(command) = help_of {

@@ -1,4 +1,4 @@
-//! How Go reads and prints values: etcdctl's texts are Go's, and scripts depend on them to the byte.
+//! Parses and prints values as Go does: etcdctl's output is Go's, and scripts depend on it byte for byte.
 
 pub mod duration;
 pub mod json;

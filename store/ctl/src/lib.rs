@@ -1,9 +1,9 @@
-//! quoratectl: etcdctl's commands, flags, texts and exit codes, so that what drives etcd drives Quorate. The program is
-//! this library and nothing else; [`client`] is for other crates as well.
+//! quoratectl: etcdctl's commands, flags, texts and exit codes, so that scripts written for etcd work with Quorate. The
+//! binary is a thin wrapper around this library; other crates also use [`client`].
 //!
-//! Reading order: `flags` (how arguments are read), `settings` (the global flags and their environment), `commands` (the
-//! table of commands), `command` (what each does), `render` (what each prints), `snapshot` (what a saved one holds), `go`
-//! (Go's way of writing values).
+//! Reading order: `flags` (argument parsing), `settings` (the global flags and their environment variables), `commands`
+//! (the table of commands), `command` (their implementations), `render` (their output), `snapshot` (reading saved
+//! snapshots), `go` (Go's formatting of values).
 
 pub mod client;
 pub mod command;

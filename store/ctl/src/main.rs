@@ -1,4 +1,4 @@
-//! The program `quoratectl`.
+//! The `quoratectl` binary.
 
 use std::os::unix::ffi::OsStringExt;
 use std::process::ExitCode;

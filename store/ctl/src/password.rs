@@ -1,4 +1,4 @@
-//! Passwords that are typed, not given: without echo where standard input is a terminal, else from a line of it.
+//! Reads passwords from standard input, without echo if it is a terminal.
 
 use std::io::{self, BufRead, Read};
 
@@ -13,23 +13,23 @@ const INTERRUPT: u8 = 3;
 /// Prints `prompt` and reads a password, without the spaces around it.
 pub fn ask(prompt: &str) -> Result<String, Error> {
     let typed = {
-        // Before the question, because some answer fast.
+        // Disable echo before printing the prompt, because the input may follow immediately.
         let quiet = Quiet::begin();
         write(prompt.as_bytes())?;
         read(&mut io::stdin().lock(), quiet.is_some())
     };
-    // The terminal did not show the one that ended the line.
+    // The terminal did not echo the newline.
     write(b"\n")?;
     Ok(typed?.trim().to_owned())
 }
 
-/// The first word of standard input, without a question.
+/// The first word of standard input, without a prompt.
 pub fn from_input() -> Result<String, Error> {
     let line = read(&mut io::stdin().lock(), false)?;
     Ok(line.split_whitespace().next().unwrap_or_default().to_owned())
 }
 
-/// Asks twice, so that nobody is locked out by a slip of the fingers.
+/// Prompts twice, so that a typo does not lock the user out.
 pub fn choose(user: &str) -> Result<String, Error> {
     let password = ask(&format!("Password of {user}: "))?;
     if password.is_empty() {
@@ -53,17 +53,17 @@ fn read(input: &mut impl BufRead, is_terminal: bool) -> Result<String, Error> {
     String::from_utf8(line).map_err(|_| Error::Arguments("the password is not UTF-8"))
 }
 
-/// A terminal that shows nothing of what is typed, until this is dropped.
+/// Disables the terminal's echo until dropped.
 struct Quiet {
     before: Termios,
 }
 
 impl Quiet {
-    /// `None` if standard input is no terminal.
+    /// `None` if standard input is not a terminal.
     fn begin() -> Option<Quiet> {
         let before = termios::tcgetattr(io::stdin()).ok()?;
         let mut quiet = before.clone();
-        // Ctrl-C ends the line instead of the process, which would leave the terminal as it is now.
+        // Make Ctrl-C end the line instead of killing the process, which would leave echo disabled.
         quiet.local_flags.remove(LocalFlags::ECHO | LocalFlags::ISIG);
         quiet.control_chars[SpecialCharacterIndices::VEOL as usize] = INTERRUPT;
         termios::tcsetattr(io::stdin(), SetArg::TCSANOW, &quiet).ok()?;
@@ -73,7 +73,7 @@ impl Quiet {
 
 impl Drop for Quiet {
     fn drop(&mut self) {
-        // A terminal that went away needs no echo.
+        // If the terminal is gone, there is nothing to restore.
         let _ = termios::tcsetattr(io::stdin(), SetArg::TCSANOW, &self.before);
     }
 }

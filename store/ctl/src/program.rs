@@ -12,12 +12,12 @@ use crate::flags::{self, Flag, Kind, Parsed};
 use crate::settings::{self, Environment, GLOBAL, Settings};
 
 const NAME: &str = "quoratectl";
-/// How long background work may take at the end.
-const END_PATIENCE: Duration = Duration::from_secs(1);
-/// A name within so many edits of a command's is taken for a slip of the fingers.
+/// How long background tasks may delay the exit.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
+/// An unknown name within this edit distance of a command is treated as a typo.
 const SUGGESTION_EDITS_MAX: usize = 2;
 
-/// Runs the command that `args` (without the program's name) ask for. An error is not printed yet.
+/// Runs the command in `args`, which exclude the binary's name. The caller prints the error.
 pub fn run(args: &[Bytes], environment: Environment) -> Result<(), Error> {
     if let Some(words) = args.split_first().and_then(|(name, words)| (*name == completion::COMMAND).then_some(words)) {
         return Ok(command::write(completion::answer(words).as_bytes())?);
@@ -51,17 +51,17 @@ pub fn run(args: &[Bytes], environment: Environment) -> Result<(), Error> {
         }
         command::run(action, &Context::new(settings, parsed, environment)).await
     });
-    // A thread that reads from a hanging disk must not keep the program from ending.
-    runtime.shutdown_timeout(END_PATIENCE);
+    // A thread that is blocked on a hanging disk must not keep the process from exiting.
+    runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
     ended
 }
 
-/// etcd's version that the API is that of, beside our own.
+/// Quorate's version, and the version of etcd's API that it implements.
 fn version() -> String {
     format!("{NAME} version: {}\nAPI version: 3.7\n", env!("CARGO_PKG_VERSION"))
 }
 
-/// With the errors of cobra, etcdctl's library for commands.
+/// Fails with the errors of cobra, etcdctl's command-line library.
 fn completion_script(args: &[Bytes]) -> Result<&'static str, Error> {
     let [shell] = args else { return Err(Error::Completion(format!("accepts 1 arg(s), received {}", args.len()))) };
     let shell = command::text(shell);
@@ -92,7 +92,7 @@ pub fn locate(args: &[Bytes]) -> (Vec<&'static Command>, Vec<Bytes>) {
     (path, rest)
 }
 
-/// The command of that name, or the only one that begins with it.
+/// The command with that name, or the only one with that prefix.
 fn find(commands: &'static [Command], name: &str) -> Option<&'static Command> {
     if let Some(exact) = commands.iter().find(|command| command.name == name) {
         return Some(exact);
@@ -101,7 +101,7 @@ fn find(commands: &'static [Command], name: &str) -> Option<&'static Command> {
     begin.next().filter(|_| begin.next().is_none())
 }
 
-/// Where the first argument stands that is neither a flag nor a flag's value.
+/// The index of the first argument that is neither a flag nor a flag's value.
 pub fn first_positional(args: &[Bytes], path: &[&Command]) -> Option<usize> {
     let flags: Vec<&Flag> = GLOBAL.iter().chain(path.iter().flat_map(|command| command.flags)).collect();
     let mut position = 0;
@@ -113,7 +113,7 @@ pub fn first_positional(args: &[Bytes], path: &[&Command]) -> Option<usize> {
             None | Some("") => return Some(position),
             Some(_) if arg.contains('=') => 1,
             Some(long) if long.starts_with('-') => {
-                1 + usize::from(takes_next(flags.iter().find(|flag| flag.name == &long[1..])))
+                1 + usize::from(takes_next(flags.iter().find(|flag| flag.is_named(&long[1..]))))
             }
             Some(short) => {
                 let last = short.chars().last();
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn commands_are_found_behind_flags_and_by_a_unique_beginning() {
+    fn commands_are_found_after_flags_and_by_a_unique_prefix() {
         for (line, name, rest) in [
             ("get k", "quoratectl get", &["k"][..]),
             ("-w json --hex get k", "quoratectl get", &["-w", "json", "--hex", "k"]),
@@ -256,7 +256,30 @@ mod tests {
     }
 
     #[test]
-    fn a_slip_in_a_name_is_answered_with_the_nearest_command() {
+    fn renamed_backup_flags_are_also_accepted_by_their_former_names() {
+        let parse_line = |line: &str| {
+            let args: Vec<Bytes> = line.split_whitespace().map(|arg| Bytes::copy_from_slice(arg.as_bytes())).collect();
+            let (path, rest) = locate(&args);
+            let known: Vec<&[Flag]> = path.iter().map(|command| command.flags).collect();
+            flags::parse(&known, &rest).map(|parsed| (full_name(&path), parsed))
+        };
+        for (current, former, neither) in [
+            ("backup --retry-timeout 7s list url", "backup --patience 7s list url", "backup list url"),
+            ("backup follow url --retry-timeout=7s", "backup follow url --patience=7s", "backup follow url"),
+            ("backup create url --fail-if-in-use", "backup create url --unless-taken", "backup create url"),
+            ("backup restore url --idempotent", "backup restore url --once", "backup restore url"),
+        ] {
+            let parsed = parse_line(current).unwrap();
+            assert_eq!(parse_line(former).unwrap(), parsed, "{former}");
+            assert_ne!(parse_line(neither).unwrap(), parsed, "{current}");
+        }
+        // etcdctl's `--once` is a different flag.
+        assert!(parse_line("lease keep-alive 1 --once").is_ok());
+        assert!(parse_line("lease keep-alive 1 --idempotent").is_err());
+    }
+
+    #[test]
+    fn a_typo_in_a_name_suggests_the_nearest_command() {
         let error = |line: &str| {
             let args: Vec<Bytes> = line.split_whitespace().map(|arg| Bytes::copy_from_slice(arg.as_bytes())).collect();
             run(&args, Environment::new()).unwrap_err()

@@ -1,4 +1,4 @@
-//! How answers look. An answer implements [`Render`]; what a format cannot show is refused with etcdctl's text.
+//! Output formats. A response implements [`Render`]; a format that cannot show it fails with etcdctl's error text.
 
 pub mod alarm;
 pub mod auth;
@@ -39,17 +39,17 @@ impl Format {
         }
     }
 
-    /// For commands that have no table: says so before anything is sent.
+    /// For commands without a table format: fails before any request is sent.
     pub fn refuse_table(self) -> Result<(), Error> {
         if self == Format::Table { Err(Error::FormatUnsupported("table")) } else { Ok(()) }
     }
 
-    /// For commands whose answer etcdctl has no fields for.
+    /// For commands that have no fields format in etcdctl.
     pub fn refuse_fields(self) -> Result<(), Error> {
         if self == Format::Fields { Err(Error::FormatUnsupported("fields")) } else { Ok(()) }
     }
 
-    /// For commands whose answer is not one message.
+    /// For commands whose response is not a single message.
     pub fn refuse_protobuf(self) -> Result<(), Error> {
         if self == Format::Protobuf { Err(Error::FormatUnsupported("protobuf")) } else { Ok(()) }
     }
@@ -64,13 +64,13 @@ pub struct Style {
     pub values_only: bool,
 }
 
-/// An answer in every format.
+/// A response that can be printed in each format.
 pub trait Render {
     fn simple(&self, style: Style, out: &mut Vec<u8>);
     fn json(&self, style: Style) -> String;
     /// Leaves `out` empty if there are none.
     fn fields(&self, _style: Style, _out: &mut String) {}
-    /// The message as it came; `None` if the answer is not one message.
+    /// The encoded message; `None` if the response is not a single message.
     fn protobuf(&self) -> Option<Vec<u8>> {
         None
     }
@@ -80,27 +80,27 @@ pub trait Render {
 }
 
 /// The bytes to print.
-pub fn render(answer: &impl Render, format: Format, style: Style) -> Result<Vec<u8>, Error> {
+pub fn render(response: &impl Render, format: Format, style: Style) -> Result<Vec<u8>, Error> {
     match format {
         Format::Simple => {
             let mut out = Vec::new();
-            answer.simple(style, &mut out);
+            response.simple(style, &mut out);
             Ok(out)
         }
-        Format::Json => Ok(format!("{}\n", answer.json(style)).into_bytes()),
+        Format::Json => Ok(format!("{}\n", response.json(style)).into_bytes()),
         Format::Fields => {
             let mut out = String::new();
-            answer.fields(style, &mut out);
+            response.fields(style, &mut out);
             if out.is_empty() { Err(Error::FormatUnsupported("fields")) } else { Ok(out.into_bytes()) }
         }
-        Format::Protobuf => answer.protobuf().ok_or(Error::FormatUnsupported("protobuf")),
+        Format::Protobuf => response.protobuf().ok_or(Error::FormatUnsupported("protobuf")),
         Format::Table => {
-            answer.table().map(|table| table.to_string().into_bytes()).ok_or(Error::FormatUnsupported("table"))
+            response.table().map(|table| table.to_string().into_bytes()).ok_or(Error::FormatUnsupported("table"))
         }
     }
 }
 
-/// The header's members, in an object of their own or beside others (as lease answers have them).
+/// Adds the header's members to an object: a separate one, or the response's own, as in lease responses.
 fn header_members(object: Object, header: &Option<ResponseHeader>) -> Object {
     let ResponseHeader { cluster_id, member_id, revision, raft_term } = header.unwrap_or_default();
     object

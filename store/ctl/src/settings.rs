@@ -1,4 +1,4 @@
-//! The flags that every command takes, with their environment: `QUORATECTL_X`, and `ETCDCTL_X` where that is not set.
+//! The global flags and their environment variables: `QUORATECTL_X`, or `ETCDCTL_X` if that is not set.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,9 +12,9 @@ use crate::{Error, go, password};
 /// The process's environment, as a value.
 pub type Environment = BTreeMap<String, String>;
 
-/// Ours first: it is the more specific.
+/// In order of precedence: the more specific prefix comes first.
 pub const PREFIXES: [&str; 2] = ["QUORATECTL_", "ETCDCTL_"];
-/// Variables that are no flags.
+/// Known variables that do not correspond to a flag.
 const OTHER_VARIABLES: [&str; 3] = ["API", "WATCH_KEY", "WATCH_RANGE_END"];
 
 const ENDPOINTS: Flag = flag("endpoints", Kind::List("127.0.0.1:2379"), "gRPC endpoints");
@@ -26,21 +26,24 @@ const WRITE_OUT: Flag = Flag {
     help: "set the output format (fields, json, protobuf, simple, table)",
 };
 const HEX: Flag = flag("hex", Kind::Bool(false), "print byte strings as hex encoded strings");
-const DIAL_TIMEOUT: Flag = flag("dial-timeout", Kind::Duration(2), "time for connecting to one endpoint");
+const DIAL_TIMEOUT: Flag = flag("dial-timeout", Kind::Duration(2), "timeout for connecting to one endpoint");
 pub const COMMAND_TIMEOUT: Flag =
-    flag("command-timeout", Kind::Duration(5), "time for a short running command, with connecting");
+    flag("command-timeout", Kind::Duration(5), "timeout for a short-running command, including connecting");
 const KEEPALIVE_TIME: Flag = flag("keepalive-time", Kind::Duration(2), "idle time before a connection is probed");
-const KEEPALIVE_TIMEOUT: Flag =
-    flag("keepalive-timeout", Kind::Duration(6), "silence after a probe that ends a connection");
+const KEEPALIVE_TIMEOUT: Flag = flag(
+    "keepalive-timeout",
+    Kind::Duration(6),
+    "time to wait for the response to a probe before closing the connection",
+);
 const MAX_REQUEST_BYTES: Flag =
     flag("max-request-bytes", Kind::Int(0), "client-side request send limit in bytes (0 = 2 MiB)");
 const MAX_RECV_BYTES: Flag =
     flag("max-recv-bytes", Kind::Int(0), "client-side response receive limit in bytes (0 = no limit)");
-/// etcdutl's.
+/// A flag of etcdutl.
 pub const LOCK_TIMEOUT: Flag =
-    flag("timeout", Kind::Duration(10), "time to wait for the lock of a database file (0 = for ever)");
+    flag("timeout", Kind::Duration(10), "time to wait for the lock on a database file (0 = no limit)");
 const INSECURE_TRANSPORT: Flag =
-    flag("insecure-transport", Kind::Bool(true), "no TLS unless certificates or https endpoints are given");
+    flag("insecure-transport", Kind::Bool(true), "disable TLS unless certificates or https endpoints are given");
 const INSECURE_DISCOVERY: Flag =
     flag("insecure-discovery", Kind::Bool(true), "accept insecure SRV records describing cluster endpoints");
 const SKIP_VERIFY: Flag = flag(
@@ -52,8 +55,9 @@ const CERT: Flag = flag("cert", Kind::Text(""), "identify this client using this
 const KEY: Flag = flag("key", Kind::Text(""), "identify this client using this TLS key file");
 const CACERT: Flag = flag("cacert", Kind::Text(""), "verify the servers' certificates using this CA bundle");
 const USER: Flag =
-    flag("user", Kind::Text(""), "username[:password] for authentication (without a password it is asked for)");
-const PASSWORD: Flag = flag("password", Kind::Text(""), "password for authentication (--user then has none)");
+    flag("user", Kind::Text(""), "username[:password] for authentication (prompts if no password is given)");
+const PASSWORD: Flag =
+    flag("password", Kind::Text(""), "password for authentication (--user must then not include one)");
 const AUTH_JWT_TOKEN: Flag =
     flag("auth-jwt-token", Kind::Text(""), "JWT token used for authentication (excludes --user and --password)");
 const DISCOVERY_SRV: Flag = Flag {
@@ -91,14 +95,14 @@ pub const GLOBAL: &[Flag] = &[
     DISCOVERY_SRV_NAME,
 ];
 
-/// What the global flags say.
+/// The parsed global flags.
 #[derive(Debug, Clone)]
 pub struct Settings {
     /// With the endpoints to connect to.
     pub client: client::Options,
-    /// What `--endpoints` names, which the commands about each endpoint ask, as etcdctl's do.
+    /// The value of `--endpoints`. As in etcdctl, per-endpoint commands use it even with DNS discovery.
     pub endpoints: Vec<String>,
-    /// Where to look for endpoints to connect to first.
+    /// The DNS discovery to run before connecting.
     pub discovery: Option<Discovery>,
     pub format: Format,
     pub hex: bool,
@@ -106,8 +110,8 @@ pub struct Settings {
     pub command_timeout: Duration,
 }
 
-/// Fills flags that were not given from the environment. Returns warnings about variables that mean nothing, among them those of
-/// etcdctl's with a wrong value: it goes on without them.
+/// Fills flags that were not given from the environment. Returns warnings about unknown variables, and about `ETCDCTL_`
+/// variables with an invalid value, which are ignored.
 pub fn apply_environment(parsed: &mut Parsed, environment: &Environment) -> Result<Vec<String>, Error> {
     let mut warnings = Vec::new();
     for flag in GLOBAL {
@@ -186,7 +190,7 @@ impl Settings {
         })
     }
 
-    /// Looks for endpoints in DNS, if a domain is given; those of the flag stand where none is found. Returns warnings.
+    /// Discovers endpoints in DNS if a domain is given, and keeps those of the flag if none is found. Returns warnings.
     pub async fn discover(&mut self) -> Result<Vec<String>, Error> {
         let Some(discovery) = &self.discovery else { return Ok(Vec::new()) };
         let found = discovery.find().await.map_err(client::Error::from)?;
@@ -197,7 +201,7 @@ impl Settings {
     }
 }
 
-/// Asks for the password of a user that was given without one.
+/// Prompts for the password of a user that was given without one.
 pub fn ask_for_password(parsed: &mut Parsed) -> Result<(), Error> {
     if !parsed.text(&AUTH_JWT_TOKEN).is_empty() || !lacks_password(parsed.text(&USER), parsed.text(&PASSWORD)) {
         return Ok(());
@@ -206,7 +210,7 @@ pub fn ask_for_password(parsed: &mut Parsed) -> Result<(), Error> {
     parsed.set(&PASSWORD, password).map_err(Error::FlagInLine)
 }
 
-/// Whether there is a user, but a password neither beside it nor behind its colon.
+/// Whether there is a user, but no password either separately or after a colon.
 pub fn lacks_password(user: &str, password: &str) -> bool {
     !user.is_empty() && !user.contains(':') && password.is_empty()
 }
@@ -224,8 +228,8 @@ fn discovery(parsed: &Parsed) -> Option<Discovery> {
 fn tls_options(parsed: &Parsed, discovery: Option<&Discovery>) -> Result<Option<tls::Options>, Error> {
     let files = tls_files(parsed.text(&CERT), parsed.text(&KEY), parsed.text(&CACERT))?;
     let options = tls::Options { skip_verify: parsed.bool(&SKIP_VERIFY), ..files };
-    // A domain whose plain members do not count asks for TLS. Certificates name the endpoints and not the domain, as for etcdctl:
-    // it sets the domain as their name, which gRPC then replaces.
+    // Secure discovery implies TLS. Certificates must name the endpoints and not the domain, as with etcdctl: it sets
+    // the domain as the server name, which gRPC then replaces.
     let secure_discovery = discovery.is_some_and(|discovery| !discovery.insecure);
     let wanted = options != tls::Options::default() || secure_discovery || !parsed.bool(&INSECURE_TRANSPORT);
     Ok(wanted.then_some(options))
@@ -235,7 +239,9 @@ fn credentials(parsed: &Parsed) -> Result<Option<Credentials>, Error> {
     let (user, password, token) = (parsed.text(&USER), parsed.text(&PASSWORD), parsed.text(&AUTH_JWT_TOKEN));
     match (user.is_empty(), token.is_empty()) {
         (true, true) => Ok(None),
-        (false, false) => Err(Error::Arguments("--auth-jwt-token excludes --user and --password: give one of them")),
+        (false, false) => {
+            Err(Error::Arguments("--auth-jwt-token excludes --user and --password: pass only one of them"))
+        }
         (true, false) => Ok(Some(Credentials::Token(token.to_owned()))),
         (false, true) => named(user, password).map(Some),
     }
@@ -253,12 +259,12 @@ pub fn tls_files(cert: &str, key: &str, ca: &str) -> Result<tls::Options, Error>
     })
 }
 
-/// `user` may have its password behind a colon.
+/// `user` may include its password after a colon.
 pub fn named(user: &str, password: &str) -> Result<Credentials, Error> {
     let (user, password) = match user.split_once(':') {
         Some((user, password)) => (user, password),
         None if !password.is_empty() => (user, password),
-        None => return Err(Error::Arguments("no password: give --user name:password or --password")),
+        None => return Err(Error::Arguments("no password: pass --user name:password or --password")),
     };
     Ok(Credentials::Password { user: user.to_owned(), password: password.to_owned() })
 }
@@ -277,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn the_environment_fills_in_and_ours_goes_before_etcds() {
+    fn the_environment_fills_in_flags_and_quoratectl_variables_take_precedence() {
         let (settings, warnings) = read(
             &["--endpoints", "a:1,b:2"],
             &[("ETCDCTL_WRITE_OUT", "json"), ("QUORATECTL_WRITE_OUT", "fields"), ("ETCDCTL_COMMAND_TIMEOUT", "300ms")],
@@ -291,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn a_variable_beside_its_flag_and_a_wrong_value_are_refused_by_name() {
+    fn a_variable_that_conflicts_with_its_flag_or_is_invalid_is_rejected_by_name() {
         for (args, variable, error) in [
             (
                 &["-w", "json"][..],
@@ -310,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn unknown_variables_are_warned_of() {
+    fn unknown_variables_cause_warnings() {
         let (_, warnings) =
             read(&[], &[("ETCDCTL_API", "3"), ("ETCDCTL_WATCH_KEY", "k"), ("QUORATECTL_BOGUS", "1"), ("HOME", "/")])
                 .unwrap();
@@ -331,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn tls_is_asked_for_by_any_of_its_flags() {
+    fn any_tls_flag_enables_tls() {
         let tls = |args: &[&str]| read(args, &[]).unwrap().0.client.tls;
         assert_eq!(tls(&[]), None);
         assert_eq!(tls(&["--insecure-transport=false"]), Some(tls::Options::default()));
@@ -340,7 +346,7 @@ mod tests {
     }
 
     #[test]
-    fn a_domain_whose_plain_members_do_not_count_asks_for_tls() {
+    fn secure_discovery_enables_tls() {
         let flags = ["-d", "example.org", "--discovery-srv-name", "blue", "--endpoints", "a:1"];
         let (settings, _) = read(&flags, &[("ETCDCTL_INSECURE_DISCOVERY", "true")]).unwrap();
         let blue = Discovery { domain: "example.org".into(), service_suffix: "blue".into(), insecure: true };

@@ -1,4 +1,4 @@
-//! What a saved snapshot holds, read from the file alone: the numbers of `etcdutl snapshot status`.
+//! The status of a saved snapshot, read from the file alone, as `etcdutl snapshot status` prints it.
 
 mod hash;
 
@@ -14,21 +14,22 @@ use quorate_bolt::{Database, ReadAt};
 
 use crate::Error;
 
-/// Between two looks whether the lock is free; bbolt's.
+/// Interval between attempts to take the file lock, as in bbolt.
 const LOCK_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Opens a file that nobody writes. An etcd that runs on it holds its lock, and is waited for: so long, or for ever if that is zero.
+/// Opens a file with a shared lock. An etcd that is using the file holds an exclusive lock; this waits for it up to
+/// `timeout`, or indefinitely if that is zero.
 ///
 /// # Errors
-/// No such file, or still in use.
-pub fn open(path: String, patience: Duration) -> Result<File, Error> {
+/// The file does not exist, or is still in use.
+pub fn open(path: String, timeout: Duration) -> Result<File, Error> {
     let file = match File::open(&path) {
         Ok(file) => file,
         Err(source) => return Err(Error::SnapshotFile { path, source }),
     };
     let began = Instant::now();
     while let Err(TryLockError::WouldBlock) = file.try_lock_shared() {
-        if !patience.is_zero() && began.elapsed() >= patience {
+        if !timeout.is_zero() && began.elapsed() >= timeout {
             return Err(Error::SnapshotInUse { path });
         }
         std::thread::sleep(LOCK_INTERVAL);
@@ -37,18 +38,18 @@ pub fn open(path: String, patience: Duration) -> Result<File, Error> {
     Ok(file)
 }
 
-/// See the module.
+/// The hash, revision, size and version of a snapshot.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Status {
-    /// Of every row of every bucket.
+    /// The hash of every row of every bucket.
     pub hash: u32,
-    /// Of the newest row.
+    /// The revision of the newest row.
     pub revision: i64,
-    /// Keys that live.
+    /// The number of live keys.
     pub total_keys: usize,
-    /// Bytes of the database, without the checksum behind it.
+    /// The size of the database, without the trailing checksum.
     pub total_bytes: u64,
-    /// The version that it was written for; empty before etcd 3.6.
+    /// The storage version; empty before etcd 3.6.
     pub version: String,
 }
 
@@ -59,7 +60,7 @@ impl Status {
     /// Reads the whole file.
     ///
     /// # Errors
-    /// A file that is damaged, or no snapshot.
+    /// The file is corrupt, or is not a snapshot.
     pub fn read(file: impl ReadAt) -> Result<Status, Error> {
         let database = Database::open(file).map_err(Error::Database)?;
         let mut status = Status { total_bytes: database.bytes(), ..Status::default() };

@@ -4,10 +4,10 @@
 pub mod compare;
 pub mod operation;
 
-/// Why a line is no part of a transaction.
+/// An invalid line in a transaction.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// Input ended before the empty line behind each of the three blocks.
+    /// The input ended before the empty line after each of the three blocks.
     #[error("EOF")]
     InputEnded,
     #[error("malformed comparison: {0}")]

@@ -8,17 +8,17 @@ use std::path::{Path, PathBuf};
 use quoratectl::commands::{self, Body, Command};
 use quoratectl::settings;
 
-/// Where the product's texts stand, from the top of the repository.
+/// The source directories with user-facing text, relative to the repository root.
 const SOURCES: [&str; 5] = ["store/core/src", "store/server/src", "store/ctl/src", "store/backup/src", "operator/src"];
-/// Flags that are in no table, those of `kubectl`, and the one that stands for any.
-const BESIDE_TABLES: [&str; 9] =
+/// Flags that are in no table: built-in ones, those of `kubectl`, and a placeholder.
+const NOT_IN_TABLES: [&str; 9] =
     ["help", "version", "print-flags-doc", "cascade", "clusterrole", "selector", "type", "wait", "x"];
 
 fn top() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
 }
 
-/// What is compiled of a file and of those below a folder, each string on one line.
+/// Collects the non-test code of a file or a directory tree, with each string joined onto one line.
 fn texts(path: &Path, found: &mut Vec<(PathBuf, String)>) {
     if path.is_dir() {
         for entry in fs::read_dir(path).unwrap() {
@@ -46,7 +46,8 @@ fn word(text: &str) -> &str {
 
 fn flags_below(commands: &[Command], found: &mut BTreeSet<String>) {
     for command in commands {
-        found.extend(command.flags.iter().map(|flag| flag.name.to_owned()));
+        found
+            .extend(command.flags.iter().flat_map(|flag| [Some(flag.name), flag.alias()]).flatten().map(str::to_owned));
         if let Body::Commands(below) = command.body {
             flags_below(below, found);
         }
@@ -65,7 +66,7 @@ fn is_command(mut words: std::str::SplitWhitespace, commands: &[Command]) -> boo
 
 #[test]
 fn every_text_names_commands_and_flags_that_exist() {
-    let mut flags: BTreeSet<String> = BESIDE_TABLES.iter().map(|name| (*name).to_owned()).collect();
+    let mut flags: BTreeSet<String> = NOT_IN_TABLES.iter().map(|name| (*name).to_owned()).collect();
     flags.extend(settings::GLOBAL.iter().map(|flag| flag.name.to_owned()));
     flags_below(commands::ALL, &mut flags);
     let page = fs::read_to_string(top().join("docs/flags.md")).unwrap();
@@ -73,7 +74,7 @@ fn every_text_names_commands_and_flags_that_exist() {
     assert!(flags.contains("data-dir") && flags.contains("peer-urls"), "the tables were not understood: {flags:?}");
 
     let mut found = Vec::new();
-    SOURCES.iter().for_each(|folder| texts(&top().join(folder), &mut found));
+    SOURCES.iter().for_each(|dir| texts(&top().join(dir), &mut found));
     let mut wrong = Vec::new();
     let (mut named_flags, mut named_commands) = (0, 0);
     for (path, text) in &found {

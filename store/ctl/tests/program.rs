@@ -1,4 +1,4 @@
-//! The program itself, where no server is needed: exit codes, what goes to which stream, and the environment.
+//! Tests of the binary that need no server: exit codes, output streams, and the environment.
 #![allow(clippy::unwrap_used)]
 
 use std::fs::File;
@@ -41,7 +41,7 @@ fn dead_endpoint() -> (TcpSocket, String) {
 }
 
 #[test]
-fn mistakes_exit_with_etcdctls_codes_and_say_so_on_standard_error() {
+fn errors_exit_with_etcdctls_codes_and_go_to_standard_error() {
     for (args, code, message) in [
         (&["put"][..], 128, "Error: put command needs 1 argument and input from stdin or 2 arguments\n"),
         (&["put", "a"], 128, "Error: put command needs 1 argument and input from stdin or 2 arguments\n"),
@@ -62,7 +62,7 @@ fn mistakes_exit_with_etcdctls_codes_and_say_so_on_standard_error() {
 }
 
 #[test]
-fn an_endpoint_that_refuses_is_named_before_the_time_is_up() {
+fn an_unreachable_endpoint_is_named_in_the_timeout_error() {
     let (_nobody, endpoint) = dead_endpoint();
     for (args, code, out, err) in [
         (&["get", "a"][..], 1, "", "Error: context deadline exceeded\n"),
@@ -87,7 +87,7 @@ fn help_and_version_need_no_server_and_go_to_standard_output() {
     assert!(options.out.contains("  -w, --write-out string "), "{}", options.out);
 }
 
-/// Reads what a terminal shows until `end` stands there.
+/// Reads a terminal's output until it ends with `end`.
 fn shown_until(terminal: &mut File, end: &str) -> String {
     let mut shown = Vec::new();
     while !shown.ends_with(end.as_bytes()) {
@@ -126,7 +126,7 @@ fn a_terminal_does_not_show_the_password_that_is_typed() {
 #[test]
 fn completion_in_each_shell_offers_what_may_come_next() {
     let bash = r#"source <("$0" completion bash); COMP_WORDS=("$0" lease g); COMP_CWORD=2; _quoratectl; echo "${COMPREPLY[@]}""#;
-    // Without a person at a terminal, zsh shows what its own function would be given.
+    // Without a terminal, stub zsh's function so that it prints its arguments.
     let zsh = r#"compdef() {}; _describe() { print -rl -- "${(@P)2}" }
         source <("$0" completion zsh); words=("$0" lease g); CURRENT=3; _quoratectl"#;
     let fish = r#"quoratectl completion fish | source; complete -C "quoratectl lease g""#;

@@ -1,4 +1,4 @@
-//! How answers look in each format. The expected texts are those that etcdctl 3.7 printed for the same answers.
+//! Tests of each output format. The expected texts are those that etcdctl 3.7 printed for the same responses.
 #![allow(clippy::unwrap_used)]
 
 use bytes::Bytes;
@@ -65,7 +65,7 @@ fn keys_are_bytes_and_base64_in_json_and_have_no_table() {
 }
 
 #[test]
-fn put_and_del_show_what_was_there_before() {
+fn put_and_del_show_the_previous_values() {
     let put = PutResponse { header: header(), prev_kv: Some(kv(b"a", b"\x01\xff")) };
     assert_eq!(render(&put, Format::Simple, PLAIN).unwrap(), b"OK\na\n\x01\xff\n");
     check(&PutResponse { header: header(), prev_kv: None }, Format::Simple, PLAIN, "OK\n");
@@ -127,7 +127,7 @@ fn watch_has_gos_names_in_json() {
 }
 
 #[test]
-fn leases_have_the_header_beside_their_own_members() {
+fn lease_responses_inline_the_header() {
     let grant = LeaseGrantResponse { header: header(), id: 0x12c8a1fc8a10456a, ttl: 100, error: String::new() };
     check(&grant, Format::Simple, PLAIN, "lease 12c8a1fc8a10456a granted with TTL(100s)\n");
     check(&grant, Format::Json, PLAIN, "{HEADER,\"ID\":1353509794044986730,\"TTL\":100,\"Error\":\"\"}\n");
@@ -150,7 +150,7 @@ fn leases_have_the_header_beside_their_own_members() {
 }
 
 #[test]
-fn time_to_live_tells_a_lease_that_is_gone_from_one_that_is_not() {
+fn time_to_live_distinguishes_an_expired_lease_from_a_live_one() {
     let keys = vec![Bytes::from("leased"), Bytes::from("leased2")];
     let live = LeaseTimeToLiveResponse { header: header(), id: 18, ttl: 99, granted_ttl: 100, keys };
     let text = "lease 0000000000000012 granted with TTL(100s), remaining(99s)";
@@ -264,7 +264,7 @@ fn the_status_of_an_endpoint_names_every_alarm_and_has_no_protobuf() {
 }
 
 #[test]
-fn an_unhealthy_endpoint_is_told_apart_from_the_others_but_in_json() {
+fn an_unhealthy_endpoint_is_printed_separately_except_in_json() {
     let good = Health { endpoint: "a:1".into(), took: std::time::Duration::from_micros(2105), error: None };
     let bad = Health { endpoint: "b:2".into(), took: std::time::Duration::from_secs(5), error: Some("gone".into()) };
     let healths = Healths(vec![good, bad]);
@@ -276,7 +276,7 @@ fn an_unhealthy_endpoint_is_told_apart_from_the_others_but_in_json() {
 }
 
 #[test]
-fn the_hash_of_an_endpoint_stands_with_the_revision_that_it_is_of() {
+fn the_hash_of_an_endpoint_is_printed_with_its_revision() {
     let response = HashKvResponse { header: header(), hash: 1820402389, compact_revision: 7, hash_revision: 33 };
     let hashes = Hashes(vec![Hash { endpoint: "a:1".into(), response }]);
     check(&hashes, Format::Simple, PLAIN, "a:1, 1820402389, 33\n");

@@ -1,4 +1,4 @@
-//! Opens connections for the channel: to one endpoint after the other until one answers.
+//! Opens connections for the channel, trying the endpoints one at a time until one responds.
 
 use std::io;
 use std::pin::Pin;
@@ -17,13 +17,13 @@ use tonic::transport::Endpoint;
 use super::secured::Secured;
 use super::{Error, Options, greeting, tls};
 
-/// A connection: TCP or a socket file, with or without TLS.
+/// A connection over TCP or a Unix socket, with or without TLS.
 pub trait Duplex: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Duplex for T {}
 pub type Stream = Box<dyn Duplex>;
 
-/// The host name for a server at a socket file.
-const HERE: &str = "localhost";
+/// The host name for a server on a Unix socket.
+const LOCALHOST: &str = "localhost";
 
 /// One endpoint, parsed.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -31,7 +31,7 @@ struct Target {
     host: String,
     /// `host:port` as given.
     authority: String,
-    /// The path of a socket file, if the server listens on one.
+    /// The path of the Unix socket, if the server listens on one.
     file: Option<String>,
     tls: bool,
 }
@@ -39,19 +39,20 @@ struct Target {
 /// A connection that is being opened.
 type Connecting = Pin<Box<dyn Future<Output = io::Result<TokioIo<Stream>>> + Send>>;
 
-/// Knows every endpoint and which of them to try next.
+/// Holds the endpoints, and tracks which one to try next.
 #[derive(Clone)]
 pub struct Connector {
     targets: Arc<[Target]>,
-    /// Index of the endpoint that answered last; the next attempt after a failure begins behind it.
+    /// Index of the endpoint that responded last. The next attempt starts after it.
     last: Arc<AtomicUsize>,
     tls: Option<TlsConnector>,
-    /// Whether there is another endpoint to pass on to, and HTTP/2 is spoken, in which a server answers before it is asked for anything.
-    is_greeted: bool,
+    /// Whether to wait for the server's HTTP/2 preface before using a connection. This needs HTTP/2 and another
+    /// endpoint to fail over to.
+    awaits_preface: bool,
     dial_timeout: Duration,
 }
 
-/// Knows which endpoint a channel speaks to.
+/// A handle that reports which endpoint a channel is connected to.
 #[derive(Debug, Clone)]
 pub struct Answering {
     targets: Arc<[Target]>,
@@ -59,7 +60,7 @@ pub struct Answering {
 }
 
 impl Answering {
-    /// The index of the endpoint that answered last, and its name.
+    /// The index and the name of the endpoint that responded last.
     pub fn endpoint(&self) -> (usize, &str) {
         let last = self.last.load(Ordering::Relaxed);
         (last, self.targets[last].name())
@@ -67,7 +68,7 @@ impl Answering {
 }
 
 impl Connector {
-    /// Parses the endpoints and reads the TLS files. `protocol` is what is spoken inside TLS, by its ALPN name.
+    /// Parses the endpoints and reads the TLS files. `protocol` is the ALPN name of the application protocol.
     pub fn new(options: &Options, protocol: &[u8]) -> Result<Connector, Error> {
         let targets = options
             .endpoints
@@ -88,27 +89,27 @@ impl Connector {
             }
             None => None,
         };
-        // The first attempt begins at endpoint 0, which is behind the last one.
+        // Start at the last index, so that the first attempt uses endpoint 0.
         let last = Arc::new(AtomicUsize::new(targets.len() - 1));
-        let is_greeted = protocol == b"h2" && targets.len() > 1;
-        Ok(Connector { targets, last, tls, is_greeted, dial_timeout: options.dial_timeout })
+        let awaits_preface = protocol == b"h2" && targets.len() > 1;
+        Ok(Connector { targets, last, tls, awaits_preface, dial_timeout: options.dial_timeout })
     }
 
-    /// What tonic names in requests: the first endpoint, whichever one answers.
+    /// The endpoint that tonic names in requests: always the first one, whichever one is connected.
     pub fn endpoint(&self) -> Result<Endpoint, Error> {
         let Target { authority, tls, .. } = &self.targets[0];
         let error = |_| Error::Endpoint { endpoint: authority.clone() };
         let uri = |scheme| format!("{scheme}://{authority}").parse::<Uri>().map_err(error);
-        // TLS is the connector's business; tonic would refuse an https address that it is not to encrypt itself.
+        // The connector handles TLS. tonic would reject an https address without its own TLS configuration.
         Ok(Endpoint::from(uri("http")?).origin(uri(if *tls { "https" } else { "http" })?))
     }
 
-    /// Tells which endpoint answers, also while the connector belongs to a channel.
+    /// A handle to the current endpoint that stays valid after the connector is moved into a channel.
     pub fn answering(&self) -> Answering {
         Answering { targets: self.targets.clone(), last: self.last.clone() }
     }
 
-    /// The connector as the service that tonic wants.
+    /// The connector as the service that tonic requires.
     pub fn service(
         self,
     ) -> impl tower::Service<Uri, Response = TokioIo<Stream>, Error = io::Error, Future = Connecting> + Send + 'static
@@ -119,7 +120,7 @@ impl Connector {
         })
     }
 
-    /// To the first endpoint that answers, beginning behind the last one.
+    /// Connects to the first endpoint that responds, starting after the last one used.
     pub async fn connect(&self) -> io::Result<Stream> {
         let first = self.last.load(Ordering::Relaxed) + 1;
         let mut reasons = Vec::new();
@@ -139,7 +140,7 @@ impl Connector {
 
     async fn dial(&self, target: &Target) -> io::Result<Stream> {
         let stream = self.open(target).await?;
-        if self.is_greeted { greeting::exchange(stream).await } else { Ok(stream) }
+        if self.awaits_preface { greeting::exchange(stream).await } else { Ok(stream) }
     }
 
     async fn open(&self, target: &Target) -> io::Result<Stream> {
@@ -153,7 +154,7 @@ impl Connector {
         };
         match &self.tls {
             Some(tls) if target.tls => {
-                // DNS may end a name with the root's dot; certificates do not.
+                // A DNS name may have a trailing dot; names in certificates do not.
                 let name = target.host.strip_suffix('.').unwrap_or(&target.host).to_owned();
                 let name = ServerName::try_from(name).map_err(io::Error::other)?;
                 let secured = tls.connect(name, plain).await;
@@ -166,7 +167,8 @@ impl Connector {
 }
 
 impl Target {
-    /// Spaces around an endpoint are ignored, because people write `a, b`. The path of a URL is ignored, too, as in etcd's client.
+    /// Spaces around an endpoint are ignored, because users write `a, b`. The path of a URL is ignored too, as in
+    /// etcd's client.
     fn parse(endpoint: &str, tls_by_default: bool) -> Result<Target, Error> {
         let error = || Error::Endpoint { endpoint: endpoint.to_owned() };
         let text = endpoint.trim().trim_matches('"');
@@ -184,14 +186,14 @@ impl Target {
         };
         if scheme.starts_with("unix") {
             let file = Some(authority.to_owned()).filter(|file| !file.is_empty()).ok_or_else(error)?;
-            return Ok(Target { host: HERE.to_owned(), authority: HERE.to_owned(), file: Some(file), tls });
+            return Ok(Target { host: LOCALHOST.to_owned(), authority: LOCALHOST.to_owned(), file: Some(file), tls });
         }
         let authority = match authority.split_once('/') {
             Some((authority, _)) if !scheme.is_empty() => authority,
             _ => authority,
         };
         let authority = if authority.starts_with(':') && !authority.starts_with("::") {
-            format!("{HERE}{authority}")
+            format!("{LOCALHOST}{authority}")
         } else {
             authority.to_owned()
         };
@@ -203,7 +205,7 @@ impl Target {
         Ok(Target { host: host.to_owned(), authority, file: None, tls })
     }
 
-    /// The endpoint as it is shown to people.
+    /// The endpoint's display name.
     fn name(&self) -> &str {
         self.file.as_ref().unwrap_or(&self.authority)
     }
@@ -234,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn https_without_tls_files_is_refused_before_anything_is_sent() {
+    fn https_without_tls_files_is_rejected_before_anything_is_sent() {
         let options = Options::new(["a:1", "https://b:2"]);
         assert!(matches!(Connector::new(&options, b"h2"), Err(Error::TlsMissing { endpoint }) if endpoint == "b:2"));
         assert!(matches!(Connector::new(&Options::new([""; 0]), b"h2"), Err(Error::NoEndpoints)));
@@ -242,8 +244,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_socket_file_is_an_endpoint() {
-        let folder = tempfile::tempdir().unwrap();
-        let file = folder.path().join("socket");
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("socket");
         let _listener = tokio::net::UnixListener::bind(&file).unwrap();
         let connector = Connector::new(&Options::new([format!("unix://{}", file.display())]), b"h2").unwrap();
         assert!(connector.connect().await.is_ok());
@@ -254,13 +256,13 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_endpoint_that_takes_connections_and_does_not_answer_is_passed_over() {
+    async fn an_endpoint_that_accepts_connections_but_does_not_respond_is_skipped() {
         use tokio::io::{AsyncReadExt, AsyncWriteExt};
         let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let absent = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let good = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let endpoints = [&silent, &absent, &good].map(|listener| listener.local_addr().unwrap().to_string());
-        // Also the one that answers has to do so in this time.
+        // The good endpoint must also respond within this time.
         let options = Options { dial_timeout: Duration::from_secs(3), ..Options::new(endpoints) };
         let connector = Connector::new(&options, b"h2").unwrap();
         let serves = async {
@@ -276,8 +278,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_dead_endpoint_is_passed_over_and_the_good_one_found() {
-        // Nobody listens there, and nobody else gets the port.
+    async fn a_dead_endpoint_is_skipped_and_the_good_one_found() {
+        // Bound but not listening, so connections are refused and no other process gets the port.
         let dead = tokio::net::TcpSocket::new_v4().unwrap();
         dead.bind("127.0.0.1:0".parse().unwrap()).unwrap();
         let dead_address = dead.local_addr().unwrap().to_string();

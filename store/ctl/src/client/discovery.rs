@@ -1,22 +1,22 @@
-//! Endpoints from DNS, as etcd's tools find them: the targets of `_etcd-client-ssl._tcp.DOMAIN` speak TLS, those of
-//! `_etcd-client._tcp.DOMAIN` do not.
+//! DNS SRV discovery of endpoints, as in etcd's tools: the targets of `_etcd-client-ssl._tcp.DOMAIN` use TLS, and those
+//! of `_etcd-client._tcp.DOMAIN` do not.
 
 use quorate_dns::{LookupError, Resolver, Service};
 
 const SERVICE: &str = "etcd-client";
 
-/// Whom to ask for.
+/// The parameters of the SRV lookup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Discovery {
     /// The domain that holds the records.
     pub domain: String,
-    /// What follows the service's name, for several clusters in one domain; empty = nothing.
+    /// A suffix of the service name, for several clusters in one domain; empty for none.
     pub service_suffix: String,
-    /// Whether endpoints without TLS count.
+    /// Whether endpoints without TLS are accepted.
     pub insecure: bool,
 }
 
-/// Why no endpoint was found: neither service has records.
+/// The error when neither service has records.
 #[derive(Debug, thiserror::Error)]
 #[error("dns lookup errors: {tls} and {plain}")]
 pub struct Error {
@@ -24,17 +24,17 @@ pub struct Error {
     plain: Box<LookupError>,
 }
 
-/// What was found.
+/// The result of a discovery.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Found {
     /// `https://host:port`, then `http://host:port`, each in the order in which they are to be tried.
     pub endpoints: Vec<String>,
-    /// Endpoints that do not count, because they are without TLS.
+    /// Endpoints that were ignored because they do not use TLS.
     pub ignored: Vec<String>,
 }
 
 impl Discovery {
-    /// Asks for both services. One of them is enough.
+    /// Looks up both services. One of them is enough.
     pub async fn find(&self) -> Result<Found, Error> {
         let resolver = Resolver::of_this_machine();
         let (tls, plain) = (self.service("-ssl"), self.service(""));
@@ -55,16 +55,16 @@ impl Discovery {
     }
 }
 
-/// With the dot at the end of the host, as etcd's tools print it.
+/// The URLs keep the host's trailing dot, as etcd's tools print it.
 fn urls(scheme: &str, services: Vec<Service>) -> Vec<String> {
     let services = ordered(services, |below| rand::random_range(0..below));
     services.iter().map(|service| format!("{scheme}://{}:{}", service.target, service.port)).collect()
 }
 
-/// The order of RFC 2782: by priority, and among equals drawn by weight, so that clients spread over them. `draw` gives a
-/// number below the one that it is given.
+/// Orders as in RFC 2782: by priority, and randomly by weight within a priority, so that clients spread over the
+/// targets. `draw` returns a number below its argument.
 fn ordered(mut services: Vec<Service>, mut draw: impl FnMut(u32) -> u32) -> Vec<Service> {
-    // Those without weight first: they are only drawn when nothing of weight is left.
+    // Records with weight 0 are selected only when no weighted record is left.
     services.sort_by_key(|service| (service.priority, service.weight));
     for group in services.chunk_by_mut(|a, b| a.priority == b.priority) {
         for first in 0..group.len() {
@@ -79,7 +79,7 @@ fn ordered(mut services: Vec<Service>, mut draw: impl FnMut(u32) -> u32) -> Vec<
                 left = left.saturating_sub(service.weight.into());
                 below
             });
-            rest.swap(0, drawn.expect("what was drawn is below the sum of the weights"));
+            rest.swap(0, drawn.expect("the drawn number is below the sum of the weights"));
         }
     }
     services
@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn a_suffix_stands_behind_the_service() {
+    fn a_suffix_follows_the_service_name() {
         assert_eq!(discovery("").service("-ssl"), "etcd-client-ssl");
         assert_eq!(discovery("blue").service("-ssl"), "etcd-client-ssl-blue");
         assert_eq!(discovery("blue").service(""), "etcd-client-blue");

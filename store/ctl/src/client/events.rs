@@ -1,4 +1,4 @@
-//! What happens to keys from a revision on, over as many streams as that takes: nothing is missed, and nothing seen twice.
+//! A watch from a revision that survives broken streams, without missing or repeating an event.
 
 use std::time::Duration;
 
@@ -12,17 +12,18 @@ use tonic::{Code, Request, Status, Streaming};
 
 use super::{Client, Options, may_pass, reconnect};
 
-/// Pause before a broken stream is opened anew. It is, until the user has enough: a watch outlives any outage.
+/// Delay before a broken stream is reopened. Retries continue until the user interrupts them: a watch outlives any
+/// outage.
 const REOPEN_PAUSE: Duration = Duration::from_millis(200);
 
-/// Asks a member that loses its leader to end the stream, instead of going quiet.
+/// Asks the member to close the stream if it loses its leader, instead of going silent.
 pub fn require_leader<T>(message: T) -> Request<T> {
     let mut request = Request::new(message);
     request.metadata_mut().insert("hasleader", MetadataValue::from_static("true"));
     request
 }
 
-/// Why the server ended a watch.
+/// The reason why the server canceled a watch.
 pub fn end_reason(response: &WatchResponse) -> &str {
     match (response.compact_revision, response.cancel_reason.as_str()) {
         (1.., _) => Api::Compacted.message(),
@@ -37,24 +38,24 @@ pub struct Events {
     options: Options,
     key: Bytes,
     range_end: Bytes,
-    /// Where a new stream begins.
+    /// The start revision of the next stream.
     next_revision: i64,
-    /// The store's revision when the stream began.
+    /// The store's revision when the stream started.
     began_at: i64,
-    /// The number of streams that there were.
+    /// The number of streams opened so far.
     streams: u64,
     stream: Option<Streaming<WatchResponse>>,
 }
 
 impl Events {
-    /// `first_revision` is 1 at least; nothing is asked before [`Events::next`].
+    /// `first_revision` is at least 1. No request is sent before [`Events::next`].
     pub fn new(client: &Client, options: &Options, key: Bytes, range_end: Bytes, first_revision: i64) -> Events {
         let (client, options) = (client.clone(), options.clone());
         Events { client, options, key, range_end, next_revision: first_revision, began_at: 0, streams: 0, stream: None }
     }
 
-    /// The next answer that has events, as long as it takes. Fails when the server ends the watch, with OUT_OF_RANGE if its
-    /// revision was compacted.
+    /// Waits indefinitely for the next response with events. Fails when the server cancels the watch, with OUT_OF_RANGE
+    /// if its revision was compacted.
     pub async fn next(&mut self) -> Result<WatchResponse, Status> {
         loop {
             match self.receive().await {
@@ -78,18 +79,19 @@ impl Events {
         }
     }
 
-    /// Whether something in this answer was done before the stream began, perhaps long before.
+    /// Whether this response has an event that was committed before the stream started, possibly long before.
     pub fn is_late(&self, response: &WatchResponse) -> bool {
         let mut revisions = response.events.iter().filter_map(|event| Some(event.kv.as_ref()?.mod_revision));
         revisions.any(|revision| revision <= self.began_at)
     }
 
-    /// The number of the stream that the last answer came from.
+    /// The number of the stream that the last response came from.
     pub fn stream(&self) -> u64 {
         self.streams
     }
 
-    /// Begins the next stream where this one is, for a caller who has not read it for a while. What has happened meanwhile counts as late then.
+    /// Reopens the stream at the current revision, for a caller that has not read it for a while. Events since then
+    /// count as late.
     pub fn reopen(&mut self) {
         self.stream = None;
     }
@@ -98,7 +100,7 @@ impl Events {
         let stream = match &mut self.stream {
             Some(stream) => stream,
             None => {
-                // The stream lives as long as its requests do, so they never end.
+                // The watch lasts only as long as its request stream, so that stream never ends.
                 let requests = tokio_stream::once(self.create()).chain(tokio_stream::pending());
                 let response = self.client.watch().watch(require_leader(requests)).await?;
                 self.stream.insert(response.into_inner())
@@ -112,7 +114,8 @@ impl Events {
             key: self.key.clone(),
             range_end: self.range_end.clone(),
             start_revision: self.next_revision,
-            // While nothing happens the revision goes on, so that it is not compacted away under the next stream.
+            // Progress notifications advance the revision while idle, so that the next stream does not start at a
+            // compacted one.
             progress_notify: true,
             ..WatchCreateRequest::default()
         };
@@ -125,7 +128,7 @@ impl Events {
             self.streams += 1;
         }
         let last_event = response.events.iter().filter_map(|event| Some(event.kv.as_ref()?.mod_revision)).max();
-        // The answer to the creation has the store's revision, which lies ahead of the events to come.
+        // The creation response carries the store's revision, which is ahead of the events still to come.
         let progress = response.header.as_ref().map(|header| header.revision).filter(|_| !response.created);
         if let Some(seen) = last_event.or(progress) {
             self.next_revision = self.next_revision.max(seen + 1);

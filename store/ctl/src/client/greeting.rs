@@ -1,5 +1,5 @@
-//! The first words of a connection of HTTP/2. A system takes connections for a member that is still starting, or that hangs; only one that
-//! answers the client's first words serves.
+//! Probes a connection with the HTTP/2 preface. The kernel accepts connections for a member that is still starting or
+//! hangs; only a member that responds to the preface is serving.
 
 use std::io::{self, ErrorKind, IoSlice};
 use std::pin::Pin;
@@ -10,48 +10,49 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 
 use super::connector::Stream;
 
-/// What a client says first (RFC 9113, 3.4).
+/// The client connection preface (RFC 9113, 3.4).
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-/// More than the settings with which a server answers.
-const HEARD_BYTES: usize = 1024;
-/// How a connection fails whose other side hung up.
+/// Larger than the SETTINGS frame with which a server responds.
+const RECEIVED_BYTES: usize = 1024;
+/// The errors of a connection that the peer has closed.
 const HUNG_UP: [ErrorKind; 3] = [ErrorKind::UnexpectedEof, ErrorKind::ConnectionReset, ErrorKind::BrokenPipe];
 
-/// A connection whose client has said its first words, and whose server has answered.
+/// A connection on which the preface was sent and the server has responded.
 struct Greeted {
     stream: Stream,
-    /// What the server has said and nobody has read yet.
-    heard: Bytes,
-    /// Bytes of the first words that the client is about to say once more.
-    said: usize,
+    /// Bytes received from the server that have not been read yet.
+    received: Bytes,
+    /// Number of bytes to discard when the client writes the preface again.
+    preface_left: usize,
 }
 
-/// Returns when the server has answered. A refusal, such as that of a certificate, is an answer, too: whoever uses the connection finds out why.
+/// Returns once the server has responded. A rejection, such as that of a certificate, also counts as a response: the
+/// connection's user then gets the reason.
 ///
 /// # Errors
-/// It hung up without a word, as a proxy does whose member is down.
+/// The server closed the connection without sending anything, as a proxy does when its member is down.
 pub async fn exchange(mut stream: Stream) -> io::Result<Stream> {
-    let mut heard = BytesMut::with_capacity(HEARD_BYTES);
+    let mut received = BytesMut::with_capacity(RECEIVED_BYTES);
     let exchanged = async {
         stream.write_all(PREFACE).await?;
         stream.flush().await?;
-        stream.read_buf(&mut heard).await
+        stream.read_buf(&mut received).await
     };
     match exchanged.await {
         Ok(0) => Err(ErrorKind::UnexpectedEof.into()),
         Err(error) if HUNG_UP.contains(&error.kind()) => Err(error),
-        _ => Ok(Box::new(Greeted { stream, heard: heard.freeze(), said: PREFACE.len() })),
+        _ => Ok(Box::new(Greeted { stream, received: received.freeze(), preface_left: PREFACE.len() })),
     }
 }
 
 impl AsyncRead for Greeted {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
-        if this.heard.is_empty() {
+        if this.received.is_empty() {
             return Pin::new(&mut this.stream).poll_read(cx, buf);
         }
-        let bytes = this.heard.len().min(buf.remaining());
-        buf.put_slice(&this.heard.split_to(bytes));
+        let bytes = this.received.len().min(buf.remaining());
+        buf.put_slice(&this.received.split_to(bytes));
         Poll::Ready(Ok(()))
     }
 }
@@ -59,11 +60,11 @@ impl AsyncRead for Greeted {
 impl AsyncWrite for Greeted {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
-        if this.said == 0 {
+        if this.preface_left == 0 {
             return Pin::new(&mut this.stream).poll_write(cx, bytes);
         }
-        let repeated = this.said.min(bytes.len());
-        this.said -= repeated;
+        let repeated = this.preface_left.min(bytes.len());
+        this.preface_left -= repeated;
         Poll::Ready(Ok(repeated))
     }
 
@@ -73,7 +74,7 @@ impl AsyncWrite for Greeted {
         parts: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
-        if this.said == 0 {
+        if this.preface_left == 0 {
             return Pin::new(&mut this.stream).poll_write_vectored(cx, parts);
         }
         let first = parts.iter().find(|part| !part.is_empty()).map_or(&[][..], |part| &**part);
@@ -98,7 +99,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_first_words_are_said_once_and_their_answer_is_not_lost() {
+    async fn the_preface_is_sent_once_and_its_response_is_not_lost() {
         let (client, mut server) = tokio::io::duplex(64);
         let served = tokio::spawn(async move {
             let mut words = [0; PREFACE.len()];
@@ -120,7 +121,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_server_that_hangs_up_has_not_answered() {
+    async fn a_server_that_closes_the_connection_has_not_responded() {
         let (client, mut server) = tokio::io::duplex(64);
         let hangs_up = async move { server.read_exact(&mut [0; PREFACE.len()]).await };
         let (exchanged, _) = tokio::join!(exchange(Box::new(client)), hangs_up);

@@ -1,4 +1,4 @@
-//! What members serve over plain HTTP/1.1 beside gRPC, such as their metrics.
+//! Fetches the HTTP/1.1 endpoints that members serve next to gRPC, such as their metrics.
 
 use std::io;
 
@@ -11,7 +11,7 @@ use hyper_util::rt::TokioIo;
 use super::Options;
 use super::connector::Connector;
 
-/// The text at `path` of the first endpoint that takes a connection.
+/// The text at `path` on the first endpoint that accepts a connection.
 pub async fn get(options: &Options, path: &str) -> io::Result<String> {
     let connector = Connector::new(options, b"http/1.1").map_err(io::Error::other)?;
     let endpoint = connector.endpoint().map_err(io::Error::other)?;

@@ -1,4 +1,4 @@
-//! Renewing a lease for as long as it is wanted, over as many streams as that takes.
+//! Keeps a lease alive, reopening the stream as often as necessary.
 
 use std::time::Duration;
 
@@ -10,13 +10,13 @@ use tonic::Status;
 
 use super::{Client, Options, reconnect};
 
-/// How long a lease that was never renewed here is tried for; etcd's client takes the same.
+/// How long the first renewal is retried, as in etcd's client.
 const FIRST_RENEWAL_MAX: Duration = Duration::from_secs(5);
-/// Pause before a broken stream of renewals is opened anew.
+/// Delay before a broken keep-alive stream is reopened.
 const REOPEN_PAUSE: Duration = Duration::from_millis(100);
 
-/// Renews a lease until it is gone: refused by the server, or expired while no member could be reached. `renewed` hears of each
-/// renewal; its error ends them.
+/// Renews a lease until the server reports that it is gone, or it expires while no member is reachable. `renewed` is
+/// called after each renewal, and stops the renewals by returning an error.
 pub async fn keep_alive<E>(
     options: &Options,
     client: &Client,
@@ -31,14 +31,14 @@ pub async fn keep_alive<E>(
             return done;
         }
         tokio::time::sleep(REOPEN_PAUSE).await;
-        // An attempt that takes too long has nothing left to renew.
+        // Once the lease has expired, there is no point in reconnecting.
         let _ = timeout_at(expires, reconnect(&mut client, &mut options)).await;
     }
     Ok(())
 }
 
-/// Renews at every third of the TTL until the server says that the lease is gone, or `renewed` has enough. An error is the
-/// stream's, and may pass.
+/// Renews at every third of the TTL until the server reports that the lease is gone, or `renewed` fails. The outer
+/// error is the stream's, and may be transient.
 async fn on_one_stream<E>(
     client: &Client,
     id: i64,
@@ -47,7 +47,8 @@ async fn on_one_stream<E>(
 ) -> Result<Result<(), E>, Status> {
     let ended = || Status::unavailable("the stream of renewals ended");
     let late = |_| Status::deadline_exceeded("no renewal before the lease expired");
-    // The server answers a stream's opening only together with its first renewal, so that must be on its way before.
+    // The server sends its response headers only with the first renewal, so that request must be queued before the
+    // stream is opened.
     let (requests, queue) = mpsc::channel(1);
     requests.send(LeaseKeepAliveRequest { id }).await.map_err(|_| ended())?;
     let mut lease = client.lease();

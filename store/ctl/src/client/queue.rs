@@ -1,5 +1,6 @@
-//! A queue of sessions, which is what etcd's locks and elections are: the oldest key under a name holds the lock, or leads. Keys and
-//! order are those of the package `concurrency` of etcd's Go client, so that its users and ours wait for each other.
+//! A queue of sessions, which underlies etcd's locks and elections: the oldest key under a name holds the lock, or
+//! leads. Keys and order match the `concurrency` package of etcd's Go client, so that the two clients exclude each
+//! other.
 
 use bytes::Bytes;
 use quorate_api::etcdserverpb::range_request::{SortOrder, SortTarget};
@@ -10,7 +11,7 @@ use tonic::{Code, Status};
 use super::events::Events;
 use super::{Client, Options, prefix_end, repeat_read};
 
-/// What all keys of a queue begin with.
+/// The common prefix of all keys of a queue.
 pub fn prefix(name: &[u8]) -> Bytes {
     [name, b"/"].concat().into()
 }
@@ -20,7 +21,7 @@ pub async fn first(client: &Client, prefix: &Bytes) -> Result<RangeResponse, Sta
     one_by_age(client, prefix, SortOrder::Ascend, 0).await
 }
 
-/// A session's place in a queue.
+/// A session's entry in a queue.
 pub struct Place {
     prefix: Bytes,
     key: Bytes,
@@ -28,7 +29,7 @@ pub struct Place {
 }
 
 impl Place {
-    /// Queues up behind everybody else with a session's lease, which must have no place in this queue yet.
+    /// Joins the end of the queue with a session's lease, which must not be in this queue yet.
     pub async fn take(client: &Client, lease: i64, name: &[u8], value: Bytes) -> Result<Place, Status> {
         let prefix = prefix(name);
         let key = Bytes::from([&prefix[..], format!("{lease:x}").as_bytes()].concat());
@@ -37,14 +38,15 @@ impl Place {
         Ok(Place { prefix, key, created: header.unwrap_or_default().revision })
     }
 
-    /// Waits until every older key is gone, and returns the own one, which is missing if the session ended meanwhile.
+    /// Waits until every older key is deleted, and returns this entry's key, which is missing if the session expired
+    /// during the wait.
     pub async fn reached(&self, client: &Client, options: &Options) -> Result<RangeResponse, Status> {
-        // One round for each of those before us at most: nobody can queue up there.
+        // At most one iteration for each older key: no new key can be older than ours.
         loop {
             let before = one_by_age(client, &self.prefix, SortOrder::Descend, self.created - 1).await?;
             let Some(next) = before.kvs.into_iter().next() else { break };
             let revision = before.header.unwrap_or_default().revision;
-            // Only the one just before us is watched, so that a key's end wakes one waiter and not all.
+            // Watch only the direct predecessor, so that a deletion wakes one waiter and not all.
             deleted(Events::new(client, options, next.key, Bytes::new(), revision + 1)).await?;
         }
         let request = RangeRequest { key: self.key.clone(), ..RangeRequest::default() };
@@ -52,7 +54,7 @@ impl Place {
     }
 }
 
-/// The oldest or newest key of a queue, created at `created_max` at the latest (0 = whenever).
+/// The oldest or newest key of a queue with a create revision of at most `created_max` (0 for no limit).
 async fn one_by_age(
     client: &Client,
     prefix: &Bytes,
@@ -71,7 +73,8 @@ async fn one_by_age(
     Ok(repeat_read(async || client.kv().range(request.clone()).await).await?.into_inner())
 }
 
-/// Waits for the key's end. Also returns when its past was compacted: then only a new look can tell.
+/// Waits until the key is deleted. Also returns if its history was compacted: the caller must then read the queue
+/// again.
 async fn deleted(mut events: Events) -> Result<(), Status> {
     loop {
         match events.next().await {

@@ -1,5 +1,5 @@
-//! Repeating reads while no member can answer, as etcd's client does, and connecting anew when a stream broke. Writes are repeated only
-//! when a member says that it has not begun them: others may have happened.
+//! Retries reads while no member can respond, as etcd's client does, and reconnects after a stream breaks. A write is
+//! retried only if the member reports that it has not started it; otherwise it may have been applied.
 
 use std::time::Duration;
 
@@ -8,17 +8,17 @@ use tonic::{Code, Status};
 
 use super::{Client, Options};
 
-/// etcd's client gives up after so many attempts; with the pause they last 2.5 s, longer than an election.
+/// The attempt limit of etcd's client. With the pause, the attempts last 2.5 s, which is longer than an election.
 const ATTEMPTS_MAX: u32 = 100;
 const PAUSE: Duration = Duration::from_millis(25);
 
-/// Runs `read` until it answers anything but Unavailable, at most 100 times.
+/// Runs `read` until it returns anything but Unavailable, at most 100 times.
 pub async fn repeat_read<T>(read: impl AsyncFnMut() -> Result<T, Status>) -> Result<T, Status> {
     repeat(read, PAUSE).await
 }
 
-/// Makes a call, and asks the next endpoint when a member has refused it unbegun because it is cut off from the others, as one with a full
-/// disk is. Each endpoint is asked once.
+/// Makes a call, and fails over to the next endpoint if a member rejects it without starting it because it is cut off
+/// from the others, for example by a full disk. Each endpoint is tried once.
 pub async fn call_any<T>(
     mut client: Client,
     options: &Options,
@@ -36,7 +36,7 @@ pub async fn call_any<T>(
     call(client).await
 }
 
-/// As [`repeat_read`], at the next endpoint when a member may be cut off from the others.
+/// Like [`repeat_read`], but fails over to the next endpoint when a member may be cut off from the others.
 pub async fn read_any<T>(
     mut client: Client,
     options: &Options,
@@ -53,10 +53,11 @@ pub async fn read_any<T>(
     repeat(read, PAUSE).await
 }
 
-/// Whether another member may answer what this one could not. One that is fenced, or whose data are wrong, says so in words of its own.
+/// Whether another member may be able to serve a request that this one could not. A member that is fenced or corrupt
+/// says so in a Quorate-specific message.
 pub fn may_be_cut_off(status: &Status) -> bool {
-    let is_sent_on = status.code() == Code::Unavailable && status.message().contains("use another endpoint");
-    is_sent_on || [Api::NoConnection, Api::Timeout].iter().any(|error| error.message() == status.message())
+    let is_redirected = status.code() == Code::Unavailable && status.message().contains("use another endpoint");
+    is_redirected || [Api::NoConnection, Api::Timeout].iter().any(|error| error.message() == status.message())
 }
 
 async fn repeat<T>(mut read: impl AsyncFnMut() -> Result<T, Status>, pause: Duration) -> Result<T, Status> {
@@ -72,14 +73,14 @@ async fn repeat<T>(mut read: impl AsyncFnMut() -> Result<T, Status>, pause: Dura
     }
 }
 
-/// Whether another attempt may succeed: the connection broke, or the member cannot serve just now.
+/// Whether the error is transient: the connection broke, or the member cannot serve at the moment.
 pub fn may_pass(status: &Status) -> bool {
     let broke_here = std::error::Error::source(status).is_some();
     broke_here || matches!(status.code(), Code::Unavailable | Code::Internal)
 }
 
-/// Replaces a client whose stream broke by one of the next endpoint: the member may be up and yet cut off from the others. The
-/// client stays if nobody answers.
+/// Replaces a client whose stream broke with one for the next endpoint, because the member may be up but cut off from
+/// the others. The client is kept if no endpoint responds.
 pub async fn reconnect(client: &mut Client, options: &mut Options) {
     options.endpoints.rotate_left(1);
     if let Ok(other) = Client::connect(options).await {
@@ -94,7 +95,7 @@ mod tests {
 
     use super::*;
 
-    /// An endpoint that takes connections of HTTP/2, and says no more.
+    /// An endpoint that accepts HTTP/2 connections and then stays silent.
     async fn endpoint() -> String {
         const SETTINGS: [u8; 9] = [0, 0, 0, 4, 0, 0, 0, 0, 0];
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -111,10 +112,10 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_a_member_that_is_cut_off_refuses_the_next_one_is_asked_for() {
+    async fn a_request_rejected_by_a_partitioned_member_fails_over_to_the_next() {
         let options = Options::new([endpoint().await, endpoint().await]);
         let (first, second) = (&options.endpoints[0], &options.endpoints[1]);
-        // After a time-out a write may have happened.
+        // After a timeout, a write may have been applied.
         let fenced = Api::Unmapped("this member is fenced; use another endpoint".to_owned());
         for (error, repeats_write) in [(Api::NoConnection, true), (Api::Timeout, false), (fenced, false)] {
             let answer = |client: &Client| match client.endpoint().1 {
@@ -130,7 +131,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_unavailable_is_repeated_and_not_for_ever() {
+    async fn only_unavailable_is_retried_and_not_indefinitely() {
         for (code, expected) in [(Code::Unavailable, ATTEMPTS_MAX), (Code::NotFound, 1)] {
             let mut calls = 0;
             let refuse = async || -> Result<(), Status> {

@@ -1,4 +1,5 @@
-//! A connection with TLS. A member that dies ends it without saying so in TLS, which rustls explains to programmers and not to people.
+//! A TLS stream with a readable EOF error. A member that dies closes the connection without `close_notify`, and
+//! rustls's message for that is aimed at programmers.
 
 use std::io::{self, ErrorKind, IoSlice};
 use std::pin::Pin;
@@ -6,10 +7,10 @@ use std::task::{Context, Poll};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// What etcd's client says of a connection that ended before the answer.
+/// The message of etcd's client for a connection that closed before the response.
 pub const CUT_OFF: &str = "error reading from server: EOF";
 
-/// The stream of rustls.
+/// Wraps a rustls stream.
 pub struct Secured<S>(pub S);
 
 impl<S: AsyncRead + Unpin> AsyncRead for Secured<S> {
@@ -53,7 +54,7 @@ mod tests {
 
     use super::*;
 
-    /// A stream that ends so.
+    /// A stream that fails with this error.
     struct Ends(ErrorKind);
 
     impl AsyncRead for Ends {
@@ -63,7 +64,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn end_without_a_word_is_told_as_etcds_client_does() {
+    async fn an_unexpected_eof_is_reported_as_in_etcds_client() {
         for (kind, said) in
             [(ErrorKind::UnexpectedEof, CUT_OFF), (ErrorKind::InvalidData, "see https://docs.rs/rustls")]
         {

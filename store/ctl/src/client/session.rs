@@ -1,4 +1,4 @@
-//! A lease that is renewed for as long as its holder lives: locks and elections hang on one.
+//! A session: a lease that is kept alive for as long as its holder runs. Locks and elections are attached to one.
 
 use std::convert::Infallible;
 
@@ -9,7 +9,7 @@ use tonic::Status;
 
 use super::{Client, Options, keep_alive, repeat_read};
 
-/// Dropped without [`Session::close`], its keys stay until the lease expires.
+/// If a session is dropped without [`Session::close`], its keys remain until the lease expires.
 pub struct Session {
     client: Client,
     lease: i64,
@@ -33,9 +33,9 @@ impl Session {
         self.lease
     }
 
-    /// Returns when the lease is gone, and at once when it was gone before.
+    /// Returns when the lease is gone; immediately if it already is.
     pub async fn expired(&mut self) {
-        // A task's end can be awaited only once.
+        // A finished task can be awaited only once.
         if !self.renewals.is_finished() {
             let _ = (&mut self.renewals).await;
         }
@@ -45,7 +45,7 @@ impl Session {
     pub async fn close(self) -> Result<(), Status> {
         self.renewals.abort();
         let request = LeaseRevokeRequest { id: self.lease };
-        // Revoking may be repeated: what is gone stays gone.
+        // Revoking is idempotent, so it is safe to retry.
         match repeat_read(async || self.client.lease().lease_revoke(request).await).await {
             Err(status) if status.message() != Api::LeaseNotFound.message() => Err(status),
             _ => Ok(()),

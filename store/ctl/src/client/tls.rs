@@ -1,4 +1,4 @@
-//! TLS for clients: the CA that vouches for servers, and the certificate the client shows.
+//! Client TLS: the CA that verifies servers, and the client's own certificate.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -9,14 +9,14 @@ use rustls::sign::SingleCertAndKey;
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 
-/// Files of PEM. Without a CA only `skip_verify` can reach anyone: there is no fallback to the system's roots, because a
-/// cluster's servers are signed by its own CA.
+/// Paths of PEM files. Without a CA, connections need `skip_verify`: there is no fallback to the system's roots,
+/// because a cluster's servers are signed by its own CA.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Options {
     pub ca: Option<PathBuf>,
     /// The certificate and its key.
     pub identity: Option<(PathBuf, PathBuf)>,
-    /// Takes any server certificate; for tests only.
+    /// Accepts any server certificate; for tests only.
     pub skip_verify: bool,
 }
 
@@ -32,13 +32,13 @@ pub enum Error {
     Certificate { path: PathBuf, source: rustls::Error },
     #[error("{} cannot be used: {short}", .path.display())]
     ShortKey { path: PathBuf, short: ShortKey },
-    #[error("no CA to verify servers with: give --cacert, or --insecure-skip-tls-verify for tests")]
+    #[error("no CA to verify servers with: pass --cacert, or --insecure-skip-tls-verify for tests")]
     NoCa,
     #[error("TLS cannot be set up: {0}")]
     Setup(#[from] rustls::Error),
 }
 
-/// The system's reason without Rust's number behind it, as other tools print it.
+/// The OS error text without Rust's `(os error N)` suffix, as other tools print it.
 pub(crate) fn reason(error: &std::io::Error) -> String {
     match error.kind() {
         std::io::ErrorKind::NotFound => "no such file or directory".into(),
@@ -47,7 +47,7 @@ pub(crate) fn reason(error: &std::io::Error) -> String {
     }
 }
 
-/// Reads the files and makes rustls' configuration for HTTP/2.
+/// Reads the files and builds the rustls configuration for HTTP/2.
 pub fn config(options: &Options) -> Result<ClientConfig, Error> {
     let provider = Arc::new(quorate_tls::provider());
     let builder = ClientConfig::builder_with_provider(provider.clone()).with_safe_default_protocol_versions()?;

@@ -1,4 +1,4 @@
-//! The token that says who the client is. The one for a password is renewed, because servers forget tokens.
+//! The client's auth token. A token obtained with a password is renewed periodically, because tokens expire.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use tonic::{Request, Status};
 
 use super::{Credentials, Error};
 
-/// Less than half of the five minutes for which etcd knows a token by default.
+/// Less than half of etcd's default token TTL of five minutes.
 const RENEWAL: Duration = Duration::from_secs(120);
 
 type Value = Option<MetadataValue<Ascii>>;
@@ -40,7 +40,7 @@ impl Interceptor for Token {
 }
 
 impl Token {
-    /// The token for `credentials`, from the cluster at the other end of `channel` if they are a password.
+    /// The token for `credentials`. A password is exchanged for one over `channel`.
     pub async fn new(credentials: &Credentials, channel: &Channel) -> Result<Token, Error> {
         match credentials {
             Credentials::Token(token) => Ok(Token(watch::channel(Some(header(token)?)).1)),
@@ -54,17 +54,17 @@ impl Token {
     }
 }
 
-/// Renews the token until no client has it any more.
+/// Renews the token until all clients that use it are dropped.
 async fn renew(channel: Channel, request: AuthenticateRequest, token: watch::Sender<Value>) {
     while timeout(RENEWAL, token.closed()).await.is_err() {
-        // While nobody can say who we are the old one may still do.
+        // If authentication fails, the old token may still be valid.
         if let Ok(new) = authenticate(&channel, &request).await {
             token.send_replace(new);
         }
     }
 }
 
-/// `None` from a cluster without authentication, which takes everyone, as with etcd's client.
+/// `None` if the cluster has authentication disabled. As in etcd's client, that is not an error.
 async fn authenticate(channel: &Channel, request: &AuthenticateRequest) -> Result<Value, Error> {
     match AuthClient::new(channel.clone()).authenticate(request.clone()).await {
         Ok(response) => header(&response.get_ref().token).map(Some),

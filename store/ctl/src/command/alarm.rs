@@ -17,7 +17,7 @@ pub async fn list(context: &Context) -> Result<(), Error> {
     context.print(&response)
 }
 
-/// Ends each alarm that there is; prints which.
+/// Deactivates every active alarm, and prints them.
 pub async fn disarm(context: &Context) -> Result<(), Error> {
     if !context.args().is_empty() {
         return Err(Error::Arguments("alarm disarm command accepts no arguments"));
@@ -26,7 +26,7 @@ pub async fn disarm(context: &Context) -> Result<(), Error> {
     let response = context
         .call(async |client| {
             let active = get(&client).await?;
-            // Several answers make this one, so it has no header.
+            // This response is assembled from several, so it has no header.
             let mut disarmed = AlarmResponse::default();
             for alarm in active.alarms {
                 let action = AlarmAction::Deactivate.into();

@@ -10,10 +10,10 @@ use super::{Context, write};
 use crate::Error;
 use crate::client::Client;
 
-/// The user and the role that may do everything.
+/// The user and the role with all permissions.
 const ROOT: &str = "root";
 
-/// Gives the user root its role first, where it lacks it.
+/// Enables authentication, first granting the root role to the root user if necessary.
 pub async fn enable(context: &Context) -> Result<(), Error> {
     if !context.args().is_empty() {
         return Err(Error::Arguments("auth enable command does not accept any arguments"));

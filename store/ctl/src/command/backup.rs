@@ -1,5 +1,6 @@
-//! The command `backup`: backups in a bucket or a folder, without Kubernetes. `quorate-backup` defines what a backup is and what may be
-//! deleted. The files here connect it with the cluster, with the server's program that restores, and with the user.
+//! The `backup` command: backups in a bucket or a directory, without Kubernetes. `quorate-backup` defines the backup
+//! format and retention. These files connect it to the cluster, to the server binary that performs restores, and to the
+//! user.
 
 mod changes;
 mod create;
@@ -34,13 +35,17 @@ const INSTANCE_CREDENTIALS: Flag = flag(
     Kind::Bool(false),
     "use the workload identity of this machine or pod if the environment has no credentials",
 );
-const PATIENCE: Flag = flag("patience", Kind::Duration(180), "how long to retry a failing request to the destination");
+const RETRY_TIMEOUT: Flag = flag(
+    "retry-timeout",
+    Kind::Duration(180),
+    "how long to retry a failing request to the destination (alias: --patience)",
+);
 
 const TIMELINES: Flag =
     flag("timelines", Kind::Bool(false), "list the timelines and their recoverable windows instead");
 
-/// Flags of all these commands.
-pub const FLAGS: &[Flag] = &[ENCRYPTION_KEY_FILE, INSTANCE_CREDENTIALS, PATIENCE, report::REPORT];
+/// Flags shared by all `backup` commands.
+pub const FLAGS: &[Flag] = &[ENCRYPTION_KEY_FILE, INSTANCE_CREDENTIALS, RETRY_TIMEOUT, report::REPORT];
 
 pub const DETAILS: &str = "\
 <url> is the destination: s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, az://CONTAINER/PREFIX or file:///DIRECTORY.
@@ -50,7 +55,7 @@ Google Cloud Storage: GOOGLE_SERVICE_ACCOUNT_KEY; GOOGLE_BASE_URL for a custom e
 Azure: AZURE_STORAGE_ACCOUNT and AZURE_STORAGE_ACCOUNT_KEY; AZURE_STORAGE_ENDPOINT for a custom endpoint.
 For all three, AWS_CA_BUNDLE names a PEM file with additional CA certificates.";
 
-/// The commands.
+/// The `backup` subcommands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Action {
     Create,
@@ -102,15 +107,19 @@ prints up to which revision and time a restore is possible.",
 pub async fn run(action: Action, context: &Context) -> Result<(), Error> {
     let is_named = matches!(action, Action::Restore | Action::Verify);
     match context.args().len() {
-        0 => return Err(Error::Arguments("say where the backups are, such as s3://BUCKET/PREFIX or file:///FOLDER")),
+        0 => {
+            return Err(Error::Arguments(
+                "missing the backup destination, such as s3://BUCKET/PREFIX or file:///DIRECTORY",
+            ));
+        }
         1 => {}
         2 if is_named => {}
         _ if is_named => {
-            return Err(Error::Arguments("this command takes the URL of a place and the name of one backup"));
+            return Err(Error::Arguments("this command takes a destination URL and at most one backup name"));
         }
-        _ => return Err(Error::Arguments("this command takes the URL of one place, and nothing else")),
+        _ => return Err(Error::Arguments("this command takes exactly one argument: a destination URL")),
     }
-    // Files in a folder contain all keys, so only the user may read them.
+    // Backup files contain all keys, so only the owner may read them.
     nix::sys::stat::umask(nix::sys::stat::Mode::from_bits_truncate(0o077));
     let nothing = |()| "{}".to_owned();
     let done = match action {
@@ -121,11 +130,11 @@ pub async fn run(action: Action, context: &Context) -> Result<(), Error> {
         Action::Restore => restore::run(context).await,
         Action::Verify => verify::run(context).await,
     };
-    report::write(context, done.map_err(asking_for_a_user))
+    report::write(context, done.map_err(with_auth_advice))
 }
 
-/// Says what to do where the cluster refuses whoever makes backups.
-fn asking_for_a_user(error: Error) -> Error {
+/// Adds advice to the error if the cluster denies the backup user.
+fn with_auth_advice(error: Error) -> Error {
     match error {
         Error::Rpc(status)
             if status.code() == Code::PermissionDenied || status.message() == Api::UserEmpty.message() =>
@@ -136,18 +145,18 @@ fn asking_for_a_user(error: Error) -> Error {
     }
 }
 
-/// Opens the place in the first argument, and reads the key.
+/// Opens the destination in the first argument, and reads the key.
 fn opened(context: &Context) -> Result<(Arc<Place>, Option<Key>), Error> {
     opened_at(context, &text(context.args().first().expect("the number of arguments was checked")))
 }
 
-/// The same for the place of this URL.
+/// Like `opened`, for the destination at this URL.
 fn opened_at(context: &Context, url: &str) -> Result<(Arc<Place>, Option<Key>), Error> {
     let parsed = &context.parsed;
     let access = Access {
         environment: context.environment.clone(),
         instance_credentials: parsed.bool(&INSTANCE_CREDENTIALS),
-        patience: parsed.duration(&PATIENCE),
+        patience: parsed.duration(&RETRY_TIMEOUT),
         tell: |text| eprintln!("{text}"),
     };
     let key = match parsed.text(&ENCRYPTION_KEY_FILE) {
@@ -168,7 +177,7 @@ async fn list(context: &Context) -> Result<(), Error> {
     for archive in Archive::all(&place, key.as_ref()).await? {
         backups.extend(archive.backups().await?.into_iter().map(|backup| (archive.cluster().to_owned(), backup)));
     }
-    // Their names begin with the time.
+    // Backup names start with the time.
     backups.sort_by(|(_, one), (_, other)| one.name.cmp(&other.name));
     context.print(&Listing(backups))?;
     eprint!("{}", timelines.summary());

@@ -1,4 +1,4 @@
-//! `check perf|datascale`: loads the cluster for a while and judges what came of it.
+//! `check perf|datascale`: puts load on the cluster for a while and evaluates the result.
 
 mod load;
 mod memory;
@@ -20,7 +20,7 @@ use crate::flags::{Flag, Kind, flag};
 use crate::go::quote::quote;
 use load::{Load, Puts};
 
-const LOAD: Flag = flag("load", Kind::Text("s"), "how much: s(mall), m(edium), l(arge) or xl(arge)");
+const LOAD: Flag = flag("load", Kind::Text("s"), "workload size: s(mall), m(edium), l(arge) or xl(arge)");
 const PERF_PREFIX: Flag = flag("prefix", Kind::Text("/etcdctl-check-perf/"), "prefix of the temporary test keys");
 const DATASCALE_PREFIX: Flag =
     flag("prefix", Kind::Text("/etcdctl-check-datascale/"), "prefix of the temporary test keys");
@@ -32,23 +32,23 @@ pub const PERF: &[Flag] = &[LOAD, PERF_PREFIX, AUTO_COMPACT, AUTO_DEFRAG];
 pub const DATASCALE: &[Flag] = &[LOAD, DATASCALE_PREFIX, AUTO_COMPACT, AUTO_DEFRAG];
 
 const PERF_DURATION: Duration = Duration::from_secs(60);
-/// For each step of cleaning up; etcdctl's.
+/// Timeout of each cleanup step, as in etcdctl.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(30);
-/// Connections that are opened at once.
+/// Number of connections that are opened concurrently.
 const CONNECTS_MAX: usize = 50;
 
-/// Writes at a steady rate for a minute. SIGINT ends it early, and what was measured until then is judged.
+/// Writes at a steady rate for a minute. SIGINT stops it early, and the measurements so far are evaluated.
 pub async fn perf(context: &Context) -> Result<(), Error> {
     let load = Load::perf(context.parsed.text(&LOAD))?;
     let prefix = context.parsed.text(&PERF_PREFIX);
     let clients = clients(context, &load).await?;
-    refuse_used(&clients[0], prefix).await?;
+    require_empty(&clients[0], prefix).await?;
 
     let end = Cell::new(Instant::now() + PERF_DURATION);
     let next = Cell::new(Instant::now());
     let interval = Duration::from_secs(1) / load.amount;
     let puts = Puts { clients: &clients, prefix, key_bytes: 256, value_bytes: 1024 };
-    // Turns that nobody took in time are lost, so that a pause is not followed by a rush.
+    // Missed send slots are dropped, so that a pause is not followed by a burst.
     let measuring = puts.run(async || {
         let turn = next.get().max(Instant::now());
         next.set(turn + interval);
@@ -76,12 +76,12 @@ pub async fn perf(context: &Context) -> Result<(), Error> {
     if passed { Ok(()) } else { Err(Error::Reported) }
 }
 
-/// Writes many keys and tells how much memory the first endpoint takes for them.
+/// Writes many keys and reports how much memory the first endpoint uses for them.
 pub async fn datascale(context: &Context) -> Result<(), Error> {
     let load = Load::datascale(context.parsed.text(&LOAD))?;
     let prefix = context.parsed.text(&DATASCALE_PREFIX);
     let clients = clients(context, &load).await?;
-    refuse_used(&clients[0], prefix).await?;
+    require_empty(&clients[0], prefix).await?;
     let puts = Puts { clients: &clients, prefix, key_bytes: 512, value_bytes: 512 };
 
     let before = memory::resident(&context.settings.client, "before").await?;
@@ -107,15 +107,15 @@ pub async fn datascale(context: &Context) -> Result<(), Error> {
     Ok(write(format!("PASS: Approximate system memory used : {megabytes:.2} MB.\n").as_bytes())?)
 }
 
-/// Each with a connection of its own.
+/// Opens the clients, each with a separate connection.
 async fn clients(context: &Context, load: &Load) -> Result<Vec<Client>, Error> {
     let deadline = Instant::now() + context.settings.command_timeout;
     let opening = (0..load.clients).map(|_| connect(&context.settings.client, deadline));
     futures::stream::iter(opening).buffer_unordered(CONNECTS_MAX).try_collect().await
 }
 
-/// Everything under the prefix is deleted in the end, so nothing may be there before.
-async fn refuse_used(client: &Client, prefix: &str) -> Result<(), Error> {
+/// Everything under the prefix is deleted at the end, so the prefix must be empty at the start.
+async fn require_empty(client: &Client, prefix: &str) -> Result<(), Error> {
     let (key, range_end) = range(prefix);
     let request = RangeRequest { key, range_end, limit: 1, ..RangeRequest::default() };
     let response = repeat_read(async || client.kv().range(request.clone()).await).await?;
@@ -135,7 +135,7 @@ async fn delete(client: &Client, prefix: &str) -> Result<i64, Status> {
     Ok(response.header.unwrap_or_default().revision)
 }
 
-/// Compacts and defragments, as far as that was asked for.
+/// Compacts and defragments, if requested.
 async fn tidy(context: &Context, client: &Client, revision: i64) -> Result<(), Error> {
     let late = |_| Error::DeadlineExceeded;
     if context.parsed.bool(&AUTO_COMPACT) {

@@ -1,4 +1,4 @@
-//! `compaction`: forget what keys were before a revision.
+//! `compaction`: discards the history of keys before a revision.
 
 use quorate_api::etcdserverpb::CompactionRequest;
 
@@ -7,7 +7,8 @@ use crate::Error;
 use crate::flags::{Flag, Kind, flag};
 use crate::go::number;
 
-const PHYSICAL: Flag = flag("physical", Kind::Bool(false), "wait until the old revisions are gone from the backend");
+const PHYSICAL: Flag =
+    flag("physical", Kind::Bool(false), "wait until the old revisions are physically removed from the backend");
 
 pub const FLAGS: &[Flag] = &[PHYSICAL];
 

@@ -1,4 +1,4 @@
-//! `defrag`: each endpoint by itself, one after the other, because a member may not answer meanwhile.
+//! `defrag`: defragments the endpoints one at a time, because a member may not respond while it is being defragmented.
 
 use quorate_api::etcdserverpb::DefragmentRequest;
 use tokio::time::Instant;
@@ -10,13 +10,12 @@ use crate::go::duration;
 
 const CLUSTER: Flag = flag("cluster", Kind::Bool(false), "defragment every member of the cluster");
 
-/// etcdutl's, for a member that is stopped.
+/// etcdutl's flag for a stopped member.
 const DATA_DIR: Flag = flag("data-dir", Kind::Text(""), "not supported: members are defragmented online");
 
 pub const FLAGS: &[Flag] = &[CLUSTER, DATA_DIR];
 
-const REFUSAL: &str =
-    "a member of Quorate is defragmented while it runs, and goes on serving: start it, and leave --data-dir out";
+const REFUSAL: &str = "a Quorate member is defragmented online and keeps serving: start it, and omit --data-dir";
 
 pub async fn run(context: &Context) -> Result<(), Error> {
     if context.parsed.given(&DATA_DIR) {
@@ -31,7 +30,7 @@ pub async fn run(context: &Context) -> Result<(), Error> {
         let took = duration::format(start.elapsed());
         match result {
             Ok(_) => write(format!("Finished defragmenting etcd member[{name}]. took {took}\n").as_bytes())?,
-            // If this endpoint has refused something, such as a password, no other one will accept it.
+            // If this endpoint has rejected the client, for example its password, the others will too.
             Err(error @ Error::Client(_)) => return Err(error),
             Err(error) => {
                 failed = true;

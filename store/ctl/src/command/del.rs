@@ -9,14 +9,14 @@ use crate::Error;
 use crate::flags::{Flag, Kind, Parsed, flag};
 use crate::go::quote::quote;
 
-const PREFIX: Flag = flag("prefix", Kind::Bool(false), "delete every key that begins with the given one");
-const FROM_KEY: Flag = flag("from-key", Kind::Bool(false), "delete every key from the given one on");
-const RANGE: Flag = flag("range", Kind::Bool(false), "delete the keys in [key, range_end) without a pause");
+const PREFIX: Flag = flag("prefix", Kind::Bool(false), "delete all keys with the given prefix");
+const FROM_KEY: Flag = flag("from-key", Kind::Bool(false), "delete all keys greater than or equal to the given key");
+const RANGE: Flag = flag("range", Kind::Bool(false), "delete the keys in [key, range_end) without the safety delay");
 const PREV_KV: Flag = flag("prev-kv", Kind::Bool(false), "return the deleted keys and values");
 
 pub const FLAGS: &[Flag] = &[PREFIX, FROM_KEY, RANGE, PREV_KV];
 
-/// Time to think again after a range was named without `--range`.
+/// Time to cancel after a range was given without `--range`.
 const PAUSE: Duration = Duration::from_secs(2);
 
 pub async fn run(context: &Context) -> Result<(), Error> {
@@ -27,7 +27,7 @@ pub async fn run(context: &Context) -> Result<(), Error> {
     context.print(response.get_ref())
 }
 
-/// The request that the arguments describe; for `del` lines of a transaction as well.
+/// The request that the arguments describe. Also used for the `del` lines of a transaction.
 pub fn request(parsed: &Parsed) -> Result<DeleteRangeRequest, Error> {
     let (key, end) = match parsed.args.as_slice() {
         [key] => (key, None),
@@ -42,7 +42,7 @@ pub fn request(parsed: &Parsed) -> Result<DeleteRangeRequest, Error> {
     Ok(DeleteRangeRequest { key, range_end, prev_kv: parsed.bool(&PREV_KV) })
 }
 
-/// Two names in a row are often meant as two keys: says what would happen and waits, as etcdctl does.
+/// Two arguments are often meant as two keys, so this warns and waits, as etcdctl does.
 pub async fn warn(parsed: &Parsed) {
     if let ([key, end], false) = (parsed.args.as_slice(), parsed.bool(&RANGE)) {
         eprintln!(

@@ -1,4 +1,4 @@
-//! `downgrade validate|enable|cancel`: the way back to an older version.
+//! `downgrade validate|enable|cancel`: downgrades the cluster to an older version.
 
 use quorate_api::etcdserverpb::DowngradeRequest;
 use quorate_api::etcdserverpb::downgrade_request::DowngradeAction;

@@ -1,4 +1,4 @@
-//! `elect`: stands for election and leads until it is asked to end, or tells who leads.
+//! `elect`: campaigns in an election and leads until interrupted, or observes the leader.
 
 use bytes::Bytes;
 use quorate_api::etcdserverpb::{RangeResponse, ResponseHeader};
@@ -16,14 +16,12 @@ use crate::client::events::Events;
 use crate::client::{Client, prefix_end, queue};
 use crate::flags::{Flag, Kind, flag};
 
-const LISTEN: Flag = Flag {
-    short: Some('l'),
-    ..flag("listen", Kind::Bool(false), "print each leader instead of standing for election")
-};
+const LISTEN: Flag =
+    Flag { short: Some('l'), ..flag("listen", Kind::Bool(false), "print each leader instead of campaigning") };
 
 pub const FLAGS: &[Flag] = &[LISTEN];
 
-/// Seconds until another leads after this client died; etcdctl's.
+/// Seconds until another candidate leads after this client dies, as in etcdctl.
 const TTL: i64 = 60;
 
 pub async fn run(context: &Context) -> Result<(), Error> {
@@ -59,35 +57,35 @@ async fn observe(context: &Context, name: &Bytes) -> Result<(), Error> {
 
 async fn every_leader(context: &Context, prefix: &Bytes) -> Result<(), Error> {
     let client = connect(&context.settings.client, Instant::now() + context.settings.command_timeout).await?;
-    // One round a leader, until the user has enough.
+    // One iteration for each leader, until interrupted.
     loop {
         let leader = leader(context, &client, prefix).await?;
         follow(context, &client, leader).await?;
     }
 }
 
-/// The present leader, or the first one that there will be.
+/// The current leader, or the next one if there is none.
 async fn leader(context: &Context, client: &Client, prefix: &Bytes) -> Result<RangeResponse, Status> {
-    // Looks again only when the wait for a candidate was cut off by a compaction.
+    // Repeats only if a compaction interrupted the wait for a candidate.
     loop {
         let response = queue::first(client, prefix).await?;
         if !response.kvs.is_empty() {
-            return Ok(answer(response.header, response.kvs.into_iter().next()));
+            return Ok(range_response_of(response.header, response.kvs.into_iter().next()));
         }
         let next = response.header.unwrap_or_default().revision + 1;
         let mut events = Events::new(client, &context.settings.client, prefix.clone(), prefix_end(prefix), next);
         while let Some(response) = unless_compacted(events.next().await)? {
             let put = response.events.into_iter().find(|event| event.r#type() == EventType::Put);
             if let Some(kv) = put.and_then(|event| event.kv) {
-                // What follows of this key may stand in the same answer, so the watch goes on right behind the put.
+                // Later events of this key may be in the same response, so the next watch starts right after the put.
                 let header = response.header.map(|header| ResponseHeader { revision: kv.mod_revision, ..header });
-                return Ok(answer(header, Some(kv)));
+                return Ok(range_response_of(header, Some(kv)));
             }
         }
     }
 }
 
-/// Prints a leader and each of its proposals until it is gone.
+/// Prints a leader and each of its proposals until its key is deleted.
 async fn follow(context: &Context, client: &Client, leader: RangeResponse) -> Result<(), Error> {
     context.print(&leader)?;
     let next = leader.header.unwrap_or_default().revision + 1;
@@ -98,13 +96,13 @@ async fn follow(context: &Context, client: &Client, leader: RangeResponse) -> Re
             if event.r#type() == EventType::Delete {
                 return Ok(());
             }
-            context.print(&answer(response.header, event.kv))?;
+            context.print(&range_response_of(response.header, event.kv))?;
         }
     }
     Ok(())
 }
 
-/// `None` when the past that was watched is gone, so that only a new look can tell.
+/// `None` if the watched revision was compacted, so that the caller must read the election again.
 fn unless_compacted<T>(result: Result<T, Status>) -> Result<Option<T>, Status> {
     match result {
         Err(status) if status.code() == Code::OutOfRange => Ok(None),
@@ -112,6 +110,6 @@ fn unless_compacted<T>(result: Result<T, Status>) -> Result<Option<T>, Status> {
     }
 }
 
-fn answer(header: Option<ResponseHeader>, kv: Option<KeyValue>) -> RangeResponse {
+fn range_response_of(header: Option<ResponseHeader>, kv: Option<KeyValue>) -> RangeResponse {
     RangeResponse { header, kvs: kv.into_iter().collect(), ..RangeResponse::default() }
 }

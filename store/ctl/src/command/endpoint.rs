@@ -1,4 +1,4 @@
-//! `endpoint status|health|hashkv`: asks each endpoint by itself.
+//! `endpoint status|health|hashkv`: queries each endpoint separately.
 
 use quorate_api::etcdserverpb::alarm_request::AlarmAction;
 use quorate_api::etcdserverpb::{
@@ -13,7 +13,7 @@ use crate::client::{self, Client, Options};
 use crate::flags::{Flag, Kind, flag};
 use crate::render::endpoint::{Hash, Hashes, Health, Healths, Statuses};
 
-const CLUSTER: Flag = flag("cluster", Kind::Bool(false), "ask every member of the cluster");
+const CLUSTER: Flag = flag("cluster", Kind::Bool(false), "use all endpoints from the cluster member list");
 const REV: Flag = flag("rev", Kind::Int(0), "hash up to this revision (0 = the newest)");
 
 pub const FLAGS: &[Flag] = &[CLUSTER];
@@ -26,7 +26,7 @@ pub async fn status(context: &Context) -> Result<(), Error> {
     for (endpoint, options) in endpoints(context, &CLUSTER).await? {
         match context.call_with(&options, async |client| client.maintenance().status(StatusRequest {}).await).await {
             Ok(response) => statuses.push((endpoint, response.into_inner())),
-            // If this endpoint has refused something, such as a password, no other one will accept it.
+            // If this endpoint has rejected the client, for example its password, the others will too.
             Err(error @ Error::Client(_)) => return Err(error),
             Err(error) => {
                 failed = true;
@@ -61,7 +61,8 @@ pub async fn hash_kv(context: &Context) -> Result<(), Error> {
     failure.map_or(Ok(()), Err)
 }
 
-/// All at once: a dead endpoint must not keep the others waiting. Printed in the order that was asked for.
+/// Checks all endpoints concurrently, so that a dead one does not delay the others. Results are printed in the given
+/// order.
 pub async fn health(context: &Context) -> Result<(), Error> {
     context.settings.format.refuse_protobuf()?;
     let timeout = context.settings.command_timeout;
@@ -83,7 +84,7 @@ pub async fn health(context: &Context) -> Result<(), Error> {
     if healths.0.iter().any(|health| health.error.is_some()) { Err(Error::Unhealthy) } else { Ok(()) }
 }
 
-/// Healthy is who answers a linearizable read (or refuses it to this user) and has no alarm.
+/// An endpoint is healthy if it serves a linearizable read (or denies it to this user) and has no alarm.
 async fn check(options: &Options, deadline: Instant) -> Result<(), Error> {
     let ask = async {
         let client = Client::connect_until(options, deadline, |_| ()).await?;

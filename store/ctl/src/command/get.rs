@@ -14,19 +14,19 @@ use crate::render::{Format, Style, render};
 const CONSISTENCY: Flag = flag("consistency", Kind::Text("l"), "Linearizable(l) or Serializable(s)");
 const ORDER: Flag = flag("order", Kind::Text(""), "order of results; ASCEND or DESCEND (ASCEND by default)");
 const SORT_BY: Flag = flag("sort-by", Kind::Text(""), "sort target; CREATE, KEY, MODIFY, VALUE, or VERSION");
-const LIMIT: Flag = flag("limit", Kind::Int(0), "results at most (0 = no limit)");
-const PREFIX: Flag = flag("prefix", Kind::Bool(false), "get every key that begins with the given one");
-const FROM_KEY: Flag = flag("from-key", Kind::Bool(false), "get every key from the given one on");
+const LIMIT: Flag = flag("limit", Kind::Int(0), "maximum number of results (0 = no limit)");
+const PREFIX: Flag = flag("prefix", Kind::Bool(false), "get all keys with the given prefix");
+const FROM_KEY: Flag = flag("from-key", Kind::Bool(false), "get all keys greater than or equal to the given key");
 const REV: Flag = flag("rev", Kind::Int(0), "read at this revision (0 = the newest)");
 const KEYS_ONLY: Flag = flag("keys-only", Kind::Bool(false), "get only the keys");
 const COUNT_ONLY: Flag = flag("count-only", Kind::Bool(false), "get only the count");
 const PRINT_VALUE_ONLY: Flag =
     flag("print-value-only", Kind::Bool(false), "write only values when using the \"simple\" output format");
-const MIN_CREATE_REV: Flag = flag("min-create-rev", Kind::Int(0), "least create revision");
-const MAX_CREATE_REV: Flag = flag("max-create-rev", Kind::Int(0), "greatest create revision");
-const MIN_MOD_REV: Flag = flag("min-mod-rev", Kind::Int(0), "least modification revision");
-const MAX_MOD_REV: Flag = flag("max-mod-rev", Kind::Int(0), "greatest modification revision");
-const STREAM: Flag = flag("stream", Kind::Bool(false), "use the RPC RangeStream");
+const MIN_CREATE_REV: Flag = flag("min-create-rev", Kind::Int(0), "minimum create revision");
+const MAX_CREATE_REV: Flag = flag("max-create-rev", Kind::Int(0), "maximum create revision");
+const MIN_MOD_REV: Flag = flag("min-mod-rev", Kind::Int(0), "minimum modification revision");
+const MAX_MOD_REV: Flag = flag("max-mod-rev", Kind::Int(0), "maximum modification revision");
+const STREAM: Flag = flag("stream", Kind::Bool(false), "use the RangeStream RPC");
 
 pub const FLAGS: &[Flag] = &[
     CONSISTENCY,
@@ -67,7 +67,7 @@ pub async fn run(context: &Context) -> Result<(), Error> {
     Ok(write(&render(&response, settings.format, Style { values_only, ..context.style() })?)?)
 }
 
-/// Puts the pieces of a streamed answer together, as protobuf merges messages: lists are joined, numbers replaced.
+/// Assembles a streamed response as protobuf merges messages: lists are concatenated, and numbers replaced.
 async fn streamed(client: &Client, request: RangeRequest) -> Result<RangeResponse, Status> {
     let mut stream = client.kv().range_stream(request).await?.into_inner();
     let mut whole = RangeResponse::default();
@@ -81,7 +81,7 @@ async fn streamed(client: &Client, request: RangeRequest) -> Result<RangeRespons
     Ok(whole)
 }
 
-/// The request that the arguments describe; for `get` lines of a transaction as well.
+/// The request that the arguments describe. Also used for the `get` lines of a transaction.
 pub fn request(parsed: &Parsed) -> Result<RangeRequest, Error> {
     let Some(key) = parsed.args.first() else {
         return Err(Error::Arguments("get command needs one argument as key and an optional argument as range_end"));
@@ -142,9 +142,9 @@ fn sort_target(text: &str) -> Result<SortTarget, Error> {
     }
 }
 
-/// The range that key, range end and the two flags mean.
+/// The range that the key, the range end and the two flags select.
 pub fn range(key: &Bytes, end: Option<&Bytes>, prefix: bool, from_key: bool) -> Result<(Bytes, Bytes), Error> {
-    /// As a key the first one there can be, as an end no end.
+    /// As a key, the smallest possible one; as a range end, unbounded.
     const ZERO: Bytes = Bytes::from_static(&[0]);
     match (prefix, from_key, end) {
         (true, true, _) => {
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn ranges_are_what_etcdctl_makes_of_them() {
+    fn ranges_match_etcdctl() {
         for (line, key, end) in [
             ("a", "a", ""),
             ("a zz", "a", "zz"),
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn contradictions_are_refused_with_etcdctls_texts_and_codes() {
+    fn conflicting_arguments_are_rejected_with_etcdctls_texts_and_codes() {
         for (line, text, code) in [
             ("--limit 1", "get command needs one argument as key and an optional argument as range_end", 128),
             ("a --prefix --from-key", "`--prefix` and `--from-key` cannot be set at the same time, choose one", 128),

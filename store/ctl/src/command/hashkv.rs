@@ -1,4 +1,4 @@
-//! `hashkv`: the hash of a saved snapshot, as `endpoint hashkv` tells that of a member.
+//! `hashkv`: prints the hash of a saved snapshot, as `endpoint hashkv` does for a member.
 
 use super::{Context, text};
 use crate::Error;

@@ -16,7 +16,7 @@ use crate::go::number;
 use crate::render::Format;
 use crate::render::lease::{KeptAlive, Revoked};
 
-const KEYS: Flag = flag("keys", Kind::Bool(false), "name the keys that are attached to the lease");
+const KEYS: Flag = flag("keys", Kind::Bool(false), "list the keys that are attached to the lease");
 const ONCE: Flag = flag("once", Kind::Bool(false), "renew the lease once and exit");
 
 pub const TIME_TO_LIVE: &[Flag] = &[KEYS];
@@ -70,22 +70,22 @@ pub async fn keep_alive(context: &Context) -> Result<(), Error> {
         let response = context.call(async |client| renew(&client, id).await).await?;
         return if response.ttl > 0 { context.print(&KeptAlive(response)) } else { Err(Error::LeaseNotKept) };
     }
-    renew_for_ever(context, id).await
+    renew_indefinitely(context, id).await
 }
 
 async fn renew(client: &Client, id: i64) -> Result<LeaseKeepAliveResponse, Status> {
     let requests = tokio_stream::once(LeaseKeepAliveRequest { id });
     let mut responses = client.lease().lease_keep_alive(requests).await?.into_inner();
-    responses.message().await?.ok_or_else(|| Status::unavailable("the server ended the stream without an answer"))
+    responses.message().await?.ok_or_else(|| Status::unavailable("the server closed the stream without a response"))
 }
 
-async fn renew_for_ever(context: &Context, id: i64) -> Result<(), Error> {
+async fn renew_indefinitely(context: &Context, id: i64) -> Result<(), Error> {
     let options = &context.settings.client;
     let client = connect(options, Instant::now() + context.settings.command_timeout).await?;
     client::keep_alive(options, &client, id, |response| context.print(&KeptAlive(response))).await?;
     match context.settings.format {
         Format::Simple => Ok(write(format!("lease {id:016x} expired or revoked.\n").as_bytes())?),
-        // Programs read on until the end.
+        // Machine-readable formats get no final message: their readers see the end of the output.
         _ => Ok(()),
     }
 }

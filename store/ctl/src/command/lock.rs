@@ -1,4 +1,4 @@
-//! `lock`: holds a named lock until it is asked to end, or while a command runs.
+//! `lock`: holds a named lock until interrupted, or while a command runs.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
@@ -14,17 +14,17 @@ use crate::Error;
 use crate::flags::{Flag, Kind, flag};
 use crate::go::process;
 
-const TTL: Flag = flag("ttl", Kind::Int(10), "seconds until the lock is free after this client died");
+const TTL: Flag = flag("ttl", Kind::Int(10), "seconds until the lock is released if this client dies");
 
 pub const FLAGS: &[Flag] = &[TTL];
 
 pub const DETAILS: &str = "\
 Without a command the lock's key is printed once it is held, and SIGINT or SIGTERM releases it. A command runs while it
 is held, with ETCD_LOCK_KEY and ETCD_LOCK_REV in its environment, and its exit code is passed on. Flags of the command
-stand behind '--':
+go after '--':
   $ quoratectl lock backup -- tar -czf backup.tgz data";
 
-/// What etcd's client takes instead of a TTL that is none.
+/// The TTL that etcd's client uses if the given one is not positive.
 const TTL_DEFAULT: i64 = 60;
 
 pub async fn run(context: &Context) -> Result<(), Error> {
@@ -47,7 +47,7 @@ async fn hold(context: &Context, turn: &mut Turn<'_>, name: &Bytes, command: &[B
     turn.hold("session expired").await
 }
 
-/// Runs the command to its end, also after a signal: the lock is held for as long as it works.
+/// Runs the command to completion, even after a signal: the lock is held for as long as the command runs.
 async fn execute(program: &Bytes, arguments: &[Bytes], held: &RangeResponse) -> Result<(), Error> {
     let key = held.kvs.first().map(|kv| kv.key.clone()).unwrap_or_default();
     let revision = held.header.unwrap_or_default().revision;

@@ -1,4 +1,4 @@
-//! `make-mirror`: copies keys to another cluster, and then each change.
+//! `make-mirror`: copies keys to another cluster, and then replicates every change.
 
 use std::cell::Cell;
 use std::future::ready;
@@ -19,20 +19,26 @@ use crate::client::{Client, Options, prefix_end, repeat_read};
 use crate::flags::{Flag, Kind, Parsed, flag};
 use crate::{Error, password, settings};
 
-const PREFIX: Flag = flag("prefix", Kind::Text(""), "copy only keys that begin with this");
-const REV: Flag = flag("rev", Kind::Int(0), "copy only changes from this revision on (0 = what is there, and changes)");
+const PREFIX: Flag = flag("prefix", Kind::Text(""), "copy only keys with this prefix");
+const REV: Flag =
+    flag("rev", Kind::Int(0), "copy only changes from this revision on (0 = the current keys, then all changes)");
 const MAX_TXN_OPS: Flag =
-    flag("max-txn-ops", Kind::Int(128), "changes that go into one transaction at most (0 = no limit)");
-const DEST_PREFIX: Flag = flag("dest-prefix", Kind::Text(""), "what --prefix becomes in the other cluster");
-const NO_DEST_PREFIX: Flag = flag("no-dest-prefix", Kind::Bool(false), "leave --prefix away in the other cluster");
-const DEST_CERT: Flag = flag("dest-cert", Kind::Text(""), "TLS certificate file to show to the other cluster");
-const DEST_KEY: Flag = flag("dest-key", Kind::Text(""), "TLS key file of that certificate");
+    flag("max-txn-ops", Kind::Int(128), "maximum number of changes in one transaction (0 = no limit)");
+const DEST_PREFIX: Flag =
+    flag("dest-prefix", Kind::Text(""), "prefix that replaces --prefix in the destination cluster");
+const NO_DEST_PREFIX: Flag =
+    flag("no-dest-prefix", Kind::Bool(false), "remove --prefix from the keys in the destination cluster");
+const DEST_CERT: Flag = flag("dest-cert", Kind::Text(""), "TLS client certificate file for the destination cluster");
+const DEST_KEY: Flag = flag("dest-key", Kind::Text(""), "TLS key file for --dest-cert");
 const DEST_CACERT: Flag =
-    flag("dest-cacert", Kind::Text(""), "verify the other cluster's servers using this CA bundle");
-const DEST_INSECURE_TRANSPORT: Flag =
-    flag("dest-insecure-transport", Kind::Bool(true), "no TLS to the other cluster unless certificates are given");
-const DEST_USER: Flag = flag("dest-user", Kind::Text(""), "username[:password] in the other cluster");
-const DEST_PASSWORD: Flag = flag("dest-password", Kind::Text(""), "password in the other cluster");
+    flag("dest-cacert", Kind::Text(""), "verify the destination cluster's servers using this CA bundle");
+const DEST_INSECURE_TRANSPORT: Flag = flag(
+    "dest-insecure-transport",
+    Kind::Bool(true),
+    "disable TLS to the destination cluster unless certificates are given",
+);
+const DEST_USER: Flag = flag("dest-user", Kind::Text(""), "username[:password] for the destination cluster");
+const DEST_PASSWORD: Flag = flag("dest-password", Kind::Text(""), "password for the destination cluster");
 
 pub const FLAGS: &[Flag] = &[
     PREFIX,
@@ -50,11 +56,11 @@ pub const FLAGS: &[Flag] = &[
 
 pub const DETAILS: &str = "\
 Runs until it is interrupted, and prints every 30 seconds how much was copied. Each transaction is copied as one, unless
-it has more than --max-txn-ops changes. What the other cluster has besides is left alone.";
+it has more than --max-txn-ops changes. Other keys in the destination cluster are not touched.";
 
-/// Keys that are read at once; etcdctl's.
+/// Number of keys read in one request, as in etcdctl.
 const PAGE: i64 = 1000;
-/// Keys of a page on their way at once: enough that the other cluster's log writes them together.
+/// Number of concurrent puts for a page: enough for the destination cluster to batch its log writes.
 const PUTS_MAX: usize = 64;
 const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -90,7 +96,7 @@ pub async fn run(context: &Context) -> Result<(), Error> {
     }
 }
 
-/// How to reach the other cluster: as this one, but for who we are there.
+/// The options for the destination cluster: those of the source, except for the endpoint, TLS and credentials.
 fn options(parsed: &Parsed, source: &Options, endpoint: String) -> Result<Options, Error> {
     let files = settings::tls_files(parsed.text(&DEST_CERT), parsed.text(&DEST_KEY), parsed.text(&DEST_CACERT))?;
     let tls = files != Default::default() || !parsed.bool(&DEST_INSECURE_TRANSPORT);
@@ -117,11 +123,11 @@ struct Mirror {
 
 impl Mirror {
     async fn run(&self, source: &Options, first_revision: i64, ops_max: usize) -> Result<(), Error> {
-        // No change was made by revision 1.
+        // Revision 1 contains no changes.
         let next = if first_revision > 1 { first_revision } else { self.copy().await? + 1 };
         let (key, range_end) = self.range();
         let mut events = Events::new(&self.source, source, key, range_end, next);
-        // Until the user has enough, or the other cluster refuses.
+        // Runs until interrupted, or until the destination cluster rejects a write.
         loop {
             let response = events.next().await?;
             let revision = |event: &Event| event.kv.as_ref().map(|kv| kv.mod_revision);
@@ -133,7 +139,7 @@ impl Mirror {
         }
     }
 
-    /// Prints from time to time how much was copied.
+    /// Periodically prints the number of copied keys.
     async fn report(&self) -> Result<(), Error> {
         loop {
             tokio::time::sleep(REPORT_INTERVAL).await;
@@ -146,11 +152,11 @@ impl Mirror {
         (key, prefix_end(&self.prefix))
     }
 
-    /// Copies what there is now, and returns the revision of now.
+    /// Copies the current keys, and returns the revision at which they were read.
     async fn copy(&self) -> Result<i64, Status> {
         let (key, range_end) = self.range();
         let mut request = RangeRequest { key, range_end, limit: PAGE, ..RangeRequest::default() };
-        // One round a page.
+        // One iteration for each page.
         loop {
             let page = repeat_read(async || self.source.kv().range(request.clone()).await).await?.into_inner();
             if request.revision == 0 {
@@ -170,7 +176,7 @@ impl Mirror {
         }
     }
 
-    /// Never repeated: a change that arrives late would undo the one behind it.
+    /// Never retried: a delayed duplicate would undo the change after it.
     async fn replay(&self, events: &[Event]) -> Result<(), Status> {
         let success = events.iter().filter_map(|event| {
             let kv = event.kv.clone()?;

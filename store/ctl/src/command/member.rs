@@ -14,8 +14,8 @@ use crate::go::number;
 use crate::go::quote::quote;
 use crate::render::member::{Added, Changed, Rebuilt};
 
-const PEER_URLS: Flag = flag("peer-urls", Kind::Text(""), "comma separated peer URLs of the member");
-const LEARNER: Flag = flag("learner", Kind::Bool(false), "add the member as a learner, without a vote");
+const PEER_URLS: Flag = flag("peer-urls", Kind::Text(""), "comma-separated peer URLs of the member");
+const LEARNER: Flag = flag("learner", Kind::Bool(false), "add the member as a non-voting learner");
 const CONSISTENCY: Flag = flag("consistency", Kind::Text("l"), "Linearizable(l) or Serializable(s)");
 
 pub const ADD: &[Flag] = &[PEER_URLS, LEARNER];
@@ -62,13 +62,14 @@ pub async fn promote(context: &Context) -> Result<(), Error> {
     context.print(&Changed { id, what: "promoted in", response })
 }
 
-/// Not etcd's: waits until the member serves from another state, as long as it takes, because what was begun goes on anyhow.
+/// Quorate only. Waits without a timeout until the member serves from its new state, because a started rebuild
+/// continues anyway.
 pub async fn rebuild(context: &Context) -> Result<(), Error> {
     if !context.args().is_empty() {
         return Err(Error::Arguments("too many arguments"));
     }
     let [_] = context.settings.client.endpoints[..] else {
-        return Err(Error::Arguments("give --endpoints one member, the one to rebuild"));
+        return Err(Error::Arguments("pass exactly one member in --endpoints: the one to rebuild"));
     };
     let client = connect(&context.settings.client, Instant::now() + context.settings.command_timeout).await?;
     let response = client.recovery().rebuild(RebuildRequest {}).await?.into_inner();
@@ -86,7 +87,7 @@ fn parse_id(args: &[Bytes]) -> Result<u64, Error> {
     number::parse_uint(&text(id), 16).map_err(|source| Error::BadId { what: "member ID arg", source })
 }
 
-/// Checks the URLs as etcd does: a scheme, host and port, and nothing behind them.
+/// Checks the URLs as etcd does: a scheme, host and port, and no path.
 fn peer_urls(given: &str) -> Result<Vec<String>, Error> {
     if given.is_empty() {
         return Err(Error::Arguments("member peer urls not provided"));
@@ -95,22 +96,22 @@ fn peer_urls(given: &str) -> Result<Vec<String>, Error> {
 }
 
 fn peer_url(url: &str) -> Result<String, Error> {
-    let refused = |text: String| Err(Error::PeerUrl(text));
+    let invalid = |text: String| Err(Error::PeerUrl(text));
     let (scheme, rest) = url.split_once("://").unwrap_or(("", url));
     match scheme {
         "unix" | "unixs" => return Ok(url.to_owned()),
         "http" | "https" => {}
-        _ => return refused(format!("URL scheme must be http, https, unix, or unixs: {url}")),
+        _ => return invalid(format!("URL scheme must be http, https, unix, or unixs: {url}")),
     }
     let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
     let port = authority.rsplit_once(':').map(|(_, port)| port).filter(|port| !port.ends_with(']'));
     match port {
-        None => refused(format!("URL address does not have the form \"host:port\": {url}")),
+        None => invalid(format!("URL address does not have the form \"host:port\": {url}")),
         Some(port) if !port.bytes().all(|byte| byte.is_ascii_digit()) => {
             let port = format!(":{port}");
-            refused(format!("parse {}: invalid port {} after host", quote(url.as_bytes()), quote(port.as_bytes())))
+            invalid(format!("parse {}: invalid port {} after host", quote(url.as_bytes()), quote(port.as_bytes())))
         }
-        Some(_) if !path.is_empty() => refused(format!("URL must not contain a path: {url}")),
+        Some(_) if !path.is_empty() => invalid(format!("URL must not contain a path: {url}")),
         Some(_) => Ok(url.to_owned()),
     }
 }

@@ -1,5 +1,5 @@
-//! `migrate`: etcdutl's command for a data directory of another version. Directories of Quorate are read by every later version, and a running
-//! cluster goes back.
+//! `migrate`: etcdutl's command for a data directory of another version. Quorate does not need it: every later version
+//! reads its data directories, and a downgrade is done on the running cluster.
 
 use super::Context;
 use crate::Error;
@@ -11,8 +11,8 @@ pub const FLAGS: &[Flag] = &[
     flag("force", Kind::Bool(false), "has no effect: nothing is migrated"),
 ];
 
-const REFUSAL: &str = "data directories of Quorate are not migrated: a later version reads them as they are, and back to the version before goes \
-                       a running cluster (quoratectl downgrade enable)";
+const REFUSAL: &str = "Quorate's data directories are not migrated: a later version reads them as they are, and a downgrade is done on \
+    the running cluster (quoratectl downgrade enable)";
 
 pub fn run(_: &Context) -> Result<(), Error> {
     Err(Error::NotOffline(REFUSAL))

@@ -1,4 +1,4 @@
-//! `move-leader`: another member takes over leadership.
+//! `move-leader`: transfers leadership to another member.
 
 use quorate_api::etcdserverpb::{MoveLeaderRequest, StatusRequest};
 
@@ -19,8 +19,8 @@ pub async fn run(context: &Context) -> Result<(), Error> {
     context.print(&Moved { from: leader, to: target_id, response: response.into_inner() })
 }
 
-/// The leader among the endpoints, with options that reach only it: nobody else can hand its place over. An endpoint that does not
-/// answer counts only if the leader is not among the others.
+/// The leader among the endpoints, with options that reach only it: only the leader can transfer leadership. An
+/// endpoint's failure is reported only if the leader is not among the others.
 async fn leader(context: &Context) -> Result<(u64, Options), Error> {
     let all = &context.settings.client;
     let mut failure = None;

@@ -11,16 +11,16 @@ use crate::flags::{Flag, Kind, Parsed, flag};
 use crate::go::number;
 
 const LEASE: Flag = flag("lease", Kind::Text("0"), "lease ID (in hexadecimal) to attach to the key");
-const PREV_KV: Flag = flag("prev-kv", Kind::Bool(false), "return the key and value that were there before");
-const IGNORE_VALUE: Flag = flag("ignore-value", Kind::Bool(false), "keep the key's present value");
-const IGNORE_LEASE: Flag = flag("ignore-lease", Kind::Bool(false), "keep the key's present lease");
+const PREV_KV: Flag = flag("prev-kv", Kind::Bool(false), "return the previous key-value pair");
+const IGNORE_VALUE: Flag = flag("ignore-value", Kind::Bool(false), "keep the key's current value");
+const IGNORE_LEASE: Flag = flag("ignore-lease", Kind::Bool(false), "keep the key's current lease");
 
 pub const FLAGS: &[Flag] = &[LEASE, PREV_KV, IGNORE_VALUE, IGNORE_LEASE];
 
 pub const DETAILS: &str = "\
 Without <value> (and without --ignore-value) the value is read from standard input:
   $ cat file | quoratectl put <key>
-A value that begins with '-' is taken for a flag unless '--' stands before it:
+A value that begins with '-' is parsed as a flag unless '--' precedes it:
   $ quoratectl put <key> -- <value>";
 
 const NO_VALUE: Error = Error::Arguments("put command needs 1 argument and input from stdin or 2 arguments");
@@ -47,7 +47,7 @@ pub fn request(parsed: &Parsed, input: impl FnOnce() -> Result<Bytes, Error>) ->
         Some(value) => value.clone(),
         None if ignore_value => Bytes::new(),
         None => match input()? {
-            // An argument may be empty; input that is empty was most likely forgotten.
+            // An empty argument is valid, but empty input was most likely forgotten.
             value if value.is_empty() => return Err(NO_VALUE),
             value => value,
         },
@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn missing_and_contradictory_arguments_are_refused() {
+    fn missing_and_conflicting_arguments_are_rejected() {
         for (args, text) in [
             (&[][..], "put command needs 1 argument and input from stdin or 2 arguments"),
             (&["k"], "put command needs 1 argument and input from stdin or 2 arguments"),

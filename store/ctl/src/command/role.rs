@@ -14,12 +14,12 @@ use crate::client::prefix_end;
 use crate::flags::{Flag, Kind, Parsed, flag};
 use crate::render::auth::{Done, Role, revoked};
 
-const PREFIX: Flag = flag("prefix", Kind::Bool(false), "every key that begins with the given one");
-const FROM_KEY: Flag = flag("from-key", Kind::Bool(false), "every key from the given one on");
+const PREFIX: Flag = flag("prefix", Kind::Bool(false), "all keys with the given prefix");
+const FROM_KEY: Flag = flag("from-key", Kind::Bool(false), "all keys greater than or equal to the given key");
 
 pub const PERMISSION: &[Flag] = &[PREFIX, FROM_KEY];
 
-/// As a key the first one there can be, as an end no end.
+/// As a key, the smallest possible one; as a range end, unbounded.
 const ZERO: Bytes = Bytes::from_static(&[0]);
 
 pub async fn add(context: &Context) -> Result<(), Error> {
@@ -95,7 +95,8 @@ pub async fn revoke_permission(context: &Context) -> Result<(), Error> {
     context.print(&Done::new(revoked(&role, given, &range_end), response))
 }
 
-/// The keys that a permission is for. An empty key stands for the first there can be; what follows it is not looked at, as in etcdctl.
+/// The key range of a permission. An empty key means the smallest possible key, and any end key is then ignored, as in
+/// etcdctl.
 fn range(parsed: &Parsed, key: &Bytes, end: Option<&Bytes>) -> Result<(Bytes, Bytes), Error> {
     let (prefix, from_key) = (parsed.bool(&PREFIX), parsed.bool(&FROM_KEY));
     match (end.filter(|_| !key.is_empty()), prefix, from_key) {
@@ -117,7 +118,7 @@ mod tests {
     use crate::flags::parse;
 
     #[test]
-    fn permissions_are_for_the_keys_that_etcdctl_means() {
+    fn permission_ranges_match_etcdctl() {
         let range = |line: &[&'static str]| {
             let args: Vec<Bytes> = line.iter().map(|arg| Bytes::from(*arg)).collect();
             let parsed = parse(&[PERMISSION], &args).unwrap();

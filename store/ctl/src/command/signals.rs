@@ -1,4 +1,4 @@
-//! The signals that ask a command to end. From [`Signals::listen`] on they no longer end the process by themselves.
+//! Catches SIGINT and SIGTERM. After [`Signals::listen`], they no longer terminate the process automatically.
 
 use std::io;
 use std::time::Duration;
@@ -6,8 +6,9 @@ use std::time::Duration;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::Instant;
 
-/// Signals that come closer together count as one: `timeout`, for example, sends one to the process and then to its group.
-const APART: Duration = Duration::from_secs(1);
+/// Signals within this interval count as one: `timeout`, for example, sends one to the process and then one to its
+/// group.
+const DEBOUNCE: Duration = Duration::from_secs(1);
 
 pub struct Signals {
     interrupt: Signal,
@@ -21,7 +22,7 @@ impl Signals {
         Ok(Signals { interrupt, terminate, last: None })
     }
 
-    /// Returns at SIGINT or SIGTERM; one that came since the last call counts.
+    /// Returns on SIGINT or SIGTERM, including one that arrived since the last call.
     pub async fn received(&mut self) {
         loop {
             tokio::select! {
@@ -29,7 +30,7 @@ impl Signals {
                 _ = self.terminate.recv() => {}
             }
             let before = self.last.replace(Instant::now());
-            if before.is_none_or(|before| before.elapsed() >= APART) {
+            if before.is_none_or(|before| before.elapsed() >= DEBOUNCE) {
                 return;
             }
         }

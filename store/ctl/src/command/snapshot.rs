@@ -1,4 +1,5 @@
-//! `snapshot save|status|restore`: etcdctl's and etcdutl's commands about backups. A member sends its state as etcd's database file.
+//! `snapshot save|status|restore`: the snapshot commands of etcdctl and etcdutl. A member sends its state as an etcd
+//! database file.
 
 use std::fs::{File, OpenOptions};
 use std::io::Write;
@@ -39,13 +40,15 @@ pub const RESTORE: &[Flag] = &[
     flag("initial-memory-map-size", Kind::Int(0), "has no effect: nothing is mapped into memory"),
 ];
 
-/// The server's program, which knows how to make a data directory.
+/// The server binary, which creates data directories.
 pub(super) const SERVER: &str = "quorate";
 
-/// A file is written to the disk in steps of this size. One step for all of it would hold up the disk for a member on the same machine.
+/// The file is synced after this many bytes. A single sync at the end would stall the disk for a member on the same
+/// machine.
 const SYNC_BYTES: usize = 1 << 20;
-/// The member is told a later deadline than the one at which this command ends by itself, with its own error.
-const LATER: Duration = Duration::from_secs(1);
+/// The member's deadline is this much later than the command's, so that the command times out first, with its own
+/// error.
+const DEADLINE_MARGIN: Duration = Duration::from_secs(1);
 
 pub async fn save(context: &Context) -> Result<(), Error> {
     let [file] = context.args() else { return Err(Error::Arguments("snapshot save expects one argument <filename>")) };
@@ -56,7 +59,7 @@ pub async fn save(context: &Context) -> Result<(), Error> {
         Ok(version)
     });
     let version = saved.map_err(|error| {
-        // It may never have been made.
+        // The file may never have been created.
         let _ = std::fs::remove_file(&part);
         Error::Save(Box::new(error))
     })?;
@@ -64,7 +67,7 @@ pub async fn save(context: &Context) -> Result<(), Error> {
     Ok(write(format!("Snapshot saved at {path}\n{version}").as_bytes())?)
 }
 
-/// Writes the state of the endpoint to a file, durably, and returns the version that it is of.
+/// Writes the endpoint's state durably to a file, and returns its storage version.
 async fn fetch(context: &Context, part: &Path) -> Result<String, Error> {
     let settings = &context.settings;
     if settings.endpoints.len() != 1 {
@@ -74,10 +77,10 @@ async fn fetch(context: &Context, part: &Path) -> Result<String, Error> {
     let mut file = opened.map_err(|source| Error::SaveFile { path: part.display().to_string(), source })?;
     let until = Instant::now() + settings.command_timeout;
     let client = connect(&settings.client.clone().for_transfer(), until).await?;
-    // A database takes as long as it takes, unless somebody said how long it may.
+    // The transfer has no timeout unless the user set one.
     let is_limited = context.parsed.given(&COMMAND_TIMEOUT);
-    let patience = is_limited.then(|| until.saturating_duration_since(Instant::now()) + LATER);
-    let receive = receive(&client, &mut file, patience);
+    let timeout = is_limited.then(|| until.saturating_duration_since(Instant::now()) + DEADLINE_MARGIN);
+    let receive = receive(&client, &mut file, timeout);
     let (version, bytes) = match is_limited {
         true => timeout_at(until, receive).await.unwrap_or(Err(Error::DeadlineExceeded))?,
         false => receive.await?,
@@ -89,11 +92,12 @@ async fn fetch(context: &Context, part: &Path) -> Result<String, Error> {
     Ok(version)
 }
 
-/// Asks for the state and writes it as it comes; its version and length. The member sends it in time for `patience`.
-async fn receive(client: &Client, file: &mut File, patience: Option<Duration>) -> Result<(String, u64), Error> {
+/// Requests the state and writes it as it arrives. Returns its version and length. The member paces the transfer to
+/// finish within `timeout`.
+async fn receive(client: &Client, file: &mut File, timeout: Option<Duration>) -> Result<(String, u64), Error> {
     let mut request = Request::new(SnapshotRequest {});
-    if let Some(patience) = patience {
-        request.set_timeout(patience);
+    if let Some(timeout) = timeout {
+        request.set_timeout(timeout);
     }
     let mut pieces = client.maintenance().snapshot(request).await?.into_inner();
     let (mut version, mut bytes, mut unsynced) = (String::new(), 0, 0);
@@ -106,7 +110,7 @@ async fn receive(client: &Client, file: &mut File, patience: Option<Duration>) -
             file.sync_data()?;
             unsynced = 0;
         }
-        // The first piece says how much comes.
+        // The first piece announces the total size.
         progress.get_or_insert_with(|| Progress::new("saving", bytes + piece.remaining_bytes)).at(bytes);
         version = piece.version;
     }
@@ -119,7 +123,7 @@ pub fn status(context: &Context) -> Result<(), Error> {
     context.print(&snapshot::Status::read(file)?)
 }
 
-/// Goes on as the server's program.
+/// Replaces this process with the server binary.
 pub fn restore(context: &Context) -> Result<(), Error> {
     let program = server_program().ok_or(Error::NoServer(SERVER))?;
     let mut command = Command::new(&program);
@@ -133,17 +137,17 @@ pub fn restore(context: &Context) -> Result<(), Error> {
         command.arg(format!("--{}={value}", flag.name));
     }
     command.args(context.args().iter().map(text));
-    // Returns only when it could not.
+    // `exec` returns only on failure.
     Err(Error::Server { program: program.display().to_string(), source: command.exec() })
 }
 
 pub(super) fn server_program() -> Option<PathBuf> {
-    let beside = std::env::current_exe().ok().and_then(|this| Some(this.parent()?.to_owned()));
+    let own_dir = std::env::current_exe().ok().and_then(|this| Some(this.parent()?.to_owned()));
     let path = std::env::var_os("PATH").unwrap_or_default();
-    let mut folders = beside.into_iter().chain(std::env::split_paths(&path));
-    folders.find_map(|folder| Some(folder.join(SERVER)).filter(|program| is_program(program)))
+    let mut dirs = own_dir.into_iter().chain(std::env::split_paths(&path));
+    dirs.find_map(|dir| Some(dir.join(SERVER)).filter(|program| is_executable(program)))
 }
 
-fn is_program(path: &Path) -> bool {
+fn is_executable(path: &Path) -> bool {
     path.metadata().is_ok_and(|found| found.is_file() && found.permissions().mode() & 0o111 != 0)
 }

@@ -1,5 +1,4 @@
-//! What `lock` and `elect` have in common: a place in a queue that is waited for, held until somebody asks for its end, and given back
-//! whatever happens.
+//! Code shared by `lock` and `elect`: wait for the head of a queue, hold it until interrupted, and always release it.
 
 use bytes::Bytes;
 use quorate_api::etcdserverpb::RangeResponse;
@@ -20,7 +19,8 @@ pub struct Turn<'a> {
 }
 
 impl Turn<'_> {
-    /// Connects and opens a session of `ttl` seconds. From here on signals are waited for, so [`Turn::end`] must be reached.
+    /// Connects and opens a session of `ttl` seconds. Signals are caught from here on, so the caller must reach
+    /// [`Turn::end`].
     pub async fn begin(context: &Context, ttl: i64) -> Result<Turn<'_>, Error> {
         let mut signals = Signals::listen()?;
         let (client, session) = tokio::select! {
@@ -30,7 +30,8 @@ impl Turn<'_> {
         Ok(Turn { context, client, session, signals })
     }
 
-    /// Queues up under `name` and waits until nobody is before us. Returns our key as it stands then; a signal ends the wait.
+    /// Joins the queue `name` and waits until this session is first. Returns its key at that time. A signal cancels the
+    /// wait.
     pub async fn reach(&mut self, name: &[u8], value: Bytes, expired: &'static str) -> Result<RangeResponse, Error> {
         let Turn { context, client, session, signals } = self;
         let (lease, options) = (session.lease(), &context.settings.client);
@@ -43,7 +44,7 @@ impl Turn<'_> {
         if response.kvs.is_empty() { Err(Error::SessionExpired(expired)) } else { Ok(response) }
     }
 
-    /// Returns at a signal. Losing the session before is an error.
+    /// Returns on a signal. Losing the session before that is an error.
     pub async fn hold(&mut self, expired: &'static str) -> Result<(), Error> {
         tokio::select! {
             () = self.signals.received() => Ok(()),
@@ -51,7 +52,7 @@ impl Turn<'_> {
         }
     }
 
-    /// Leaves the queue. What went wrong before is what the user has to know; then whether leaving did.
+    /// Leaves the queue. An earlier error in `done` takes precedence over a failure to leave.
     pub async fn end(self, done: Result<(), Error>) -> Result<(), Error> {
         let closed = timeout(self.context.settings.command_timeout, self.session.close()).await;
         done?;

@@ -14,7 +14,7 @@ use crate::txn::operation::arguments;
 use crate::txn::{self, compare};
 
 const INTERACTIVE: Flag =
-    Flag { name: "interactive", short: Some('i'), kind: Kind::Bool(false), help: "ask for each block" };
+    Flag { name: "interactive", short: Some('i'), kind: Kind::Bool(false), help: "prompt for each block" };
 
 pub const FLAGS: &[Flag] = &[INTERACTIVE];
 
@@ -70,16 +70,16 @@ fn next_line(input: &mut impl BufRead) -> Result<Option<String>, Error> {
 
 /// One operation, from the command line of a command.
 async fn operation(line: &str) -> Result<RequestOp, Error> {
-    let refused = || Error::Txn(txn::Error::UnknownOperation(line.to_owned()));
+    let invalid = || Error::Txn(txn::Error::UnknownOperation(line.to_owned()));
     let arguments = arguments(line).map_err(Error::Txn)?;
-    let [name, arguments @ ..] = arguments.as_slice() else { return Err(refused()) };
+    let [name, arguments @ ..] = arguments.as_slice() else { return Err(invalid()) };
     if arguments.is_empty() {
         return Err(Error::Txn(txn::Error::Invalid(line.to_owned())));
     }
     let parse = |known: &[Flag]| -> Result<Parsed, Error> {
         flags::parse(&[known], arguments).map_err(|error| {
             eprintln!("{error}");
-            refused()
+            invalid()
         })
     };
     let matches = |command: &str| command.as_bytes().starts_with(name);
@@ -93,7 +93,7 @@ async fn operation(line: &str) -> Result<RequestOp, Error> {
         del::warn(&parsed).await;
         Request::RequestDeleteRange(request)
     } else {
-        return Err(refused());
+        return Err(invalid());
     };
     Ok(RequestOp { request: Some(request) })
 }
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn mistakes_have_etcdctls_texts_and_codes() {
+    async fn errors_have_etcdctls_texts_and_codes() {
         for (input, text, code) in [
             ("", "EOF", 3),
             ("\n\nput a 8\n", "EOF", 3),

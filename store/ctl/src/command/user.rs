@@ -12,10 +12,10 @@ use crate::render::auth::{Done, Role, User};
 use crate::{Error, password};
 
 const INTERACTIVE: Flag =
-    flag("interactive", Kind::Bool(true), "ask for the password; if false it is read from standard input");
+    flag("interactive", Kind::Bool(true), "prompt for the password; if false, read it from standard input");
 const NEW_USER_PASSWORD: Flag = flag("new-user-password", Kind::Text(""), "password of the new user");
 const NO_PASSWORD: Flag =
-    flag("no-password", Kind::Bool(false), "make a user without a password, known by a certificate only");
+    flag("no-password", Kind::Bool(false), "create a user without a password, who authenticates only by certificate");
 const DETAIL: Flag = flag("detail", Kind::Bool(false), "show the permissions of the user's roles");
 
 pub const ADD: &[Flag] = &[INTERACTIVE, NEW_USER_PASSWORD, NO_PASSWORD];
@@ -42,7 +42,7 @@ pub async fn add(context: &Context) -> Result<(), Error> {
     context.print(&Done::new(format!("User {name} created"), response))
 }
 
-/// The password comes from its flag, from behind the name's colon, or from whoever types.
+/// The password comes from its flag, from `name:password`, or from standard input.
 fn name_and_password(parsed: &Parsed, given: String) -> Result<(String, String), Error> {
     let from_flag = parsed.text(&NEW_USER_PASSWORD);
     if !from_flag.is_empty() {

@@ -1,5 +1,5 @@
-//! `watch`: prints changes as they happen, and runs a command for each. All watches of one invocation share one stream;
-//! when it breaks, a new one goes on behind the last revision that was seen, so that nothing is missed or seen twice.
+//! `watch`: prints changes as they happen, and runs a command for each. All watches of one invocation share one stream.
+//! If it breaks, a new stream resumes after the last revision seen, so that no event is missed or repeated.
 
 mod exec;
 mod target;
@@ -27,9 +27,10 @@ use crate::txn::operation::arguments;
 use target::Target;
 pub use target::{DETAILS, FLAGS};
 
-/// Pause before a broken stream is opened anew. It is, until the user has enough: a watch outlives any outage.
+/// Delay before a broken stream is reopened. Retries continue until the user interrupts them: a watch outlives any
+/// outage.
 const REOPEN_PAUSE: Duration = Duration::from_millis(200);
-/// Requests that wait for the stream; a person does not type ahead of it.
+/// Capacity of the request queue, which is ample for interactive input.
 const REQUESTS_MAX: usize = 16;
 
 pub async fn run(context: &Context) -> Result<(), Error> {
@@ -45,7 +46,7 @@ pub async fn run(context: &Context) -> Result<(), Error> {
     watch.follow(client).await
 }
 
-/// Lines come from a thread of their own, since reading them cannot be waited for together with a stream.
+/// Reads lines on a dedicated thread, because a blocking read cannot be awaited together with a stream.
 fn lines_of_stdin() -> mpsc::Receiver<String> {
     let (sender, lines) = mpsc::channel(1);
     std::thread::spawn(move || {
@@ -60,12 +61,12 @@ fn lines_of_stdin() -> mpsc::Receiver<String> {
 
 struct Watch<'a> {
     context: &'a Context,
-    /// By the id that the server knows them under.
+    /// By watch id.
     targets: BTreeMap<i64, Target>,
     next_id: i64,
     /// Commands of an interactive watch.
     lines: Option<mpsc::Receiver<String>>,
-    /// Nothing was heard since the stream broke.
+    /// No response has arrived since the stream broke.
     interrupted: bool,
 }
 
@@ -73,7 +74,7 @@ struct Watch<'a> {
 enum Line {
     Watch(Box<Target>),
     Progress,
-    /// Nothing that can be done; already said.
+    /// An invalid line, which has already been reported.
     Refused,
 }
 
@@ -98,7 +99,7 @@ impl Watch<'_> {
                 Err(Error::Rpc(status)) if may_pass(&status) => Error::Rpc(status),
                 done => return done,
             };
-            // Once an outage, which may be long.
+            // Report once for each outage, which may be long.
             if !std::mem::replace(&mut self.interrupted, true) {
                 eprintln!("Watch interrupted ({error}), trying again");
             }
@@ -109,7 +110,7 @@ impl Watch<'_> {
 
     async fn follow_stream(&mut self, client: &Client) -> Result<(), Error> {
         let ended = || Status::unavailable("the stream of events ended");
-        // The server may answer the opening only with the first watch, which therefore goes ahead.
+        // The server may send its response headers only after the first watch request, so queue that first.
         let first: Vec<WatchRequest> = self.targets.iter().map(|(id, target)| target.create(*id)).collect();
         let (requests, queue) = mpsc::channel(REQUESTS_MAX);
         let mut service = client.watch();
@@ -163,11 +164,11 @@ impl Watch<'_> {
         if self.lines.is_some() { Ok(()) } else { Err(Error::WatchCanceled) }
     }
 
-    /// The next line of standard input; never, without an interactive watch.
+    /// The next line of standard input. Never returns if the watch is not interactive.
     async fn next_line(&mut self) -> Result<Line, Error> {
         let Some(lines) = &mut self.lines else { return std::future::pending().await };
         let line = lines.recv().await.ok_or(Error::WatchInputEnded)?;
-        let refused = |reason: &str| {
+        let reject = |reason: &str| {
             eprintln!("Invalid command {line} ({reason})");
             Ok(Line::Refused)
         };
@@ -182,11 +183,11 @@ impl Watch<'_> {
                 let parsed = flags::parse(&[FLAGS], arguments).map_err(Error::FlagInLine)?;
                 match Target::new(&parsed, &self.context.environment) {
                     Ok(target) => Ok(Line::Watch(Box::new(target))),
-                    Err(_) if arguments.is_empty() => refused("command type or key is not provided"),
-                    Err(error) => refused(&error.to_string()),
+                    Err(_) if arguments.is_empty() => reject("command type or key is not provided"),
+                    Err(error) => reject(&error.to_string()),
                 }
             }
-            Some(_) => refused("only support watch"),
+            Some(_) => reject("only support watch"),
         }
     }
 }

@@ -1,10 +1,10 @@
 #compdef quoratectl
-# Completion for zsh: source it, or keep it as _quoratectl in a folder of $fpath.
+# Completion for zsh: source it, or keep it as _quoratectl in a directory of $fpath.
 _quoratectl() {
   local -a candidates
   candidates=("${(@f)$("${words[1]}" __complete "${(@)words[2,CURRENT]}" 2>/dev/null)}")
   candidates=("${(@)candidates:#}")
-  # A colon stands between a name and what it is for.
+  # A colon separates a name from its description.
   candidates=("${(@)candidates//:/\\:}")
   candidates=("${(@)candidates/$'\t'/:}")
   if (($#candidates)); then

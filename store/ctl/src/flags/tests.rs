@@ -15,7 +15,7 @@ fn read(line: &[&str]) -> Result<Parsed, String> {
 }
 
 #[test]
-fn flags_stand_anywhere_and_take_values_in_every_form() {
+fn flags_may_appear_anywhere_and_take_values_in_every_form() {
     for line in [
         &["a", "--prefix", "b", "--limit", "16", "-w", "json", "-i"][..],
         &["--prefix=true", "--limit=0x10", "a", "-wjson", "b", "--interactive"],
@@ -46,12 +46,12 @@ fn two_dashes_end_the_flags() {
 }
 
 #[test]
-fn help_is_recognised_beside_other_flags() {
+fn help_is_recognised_among_other_flags() {
     assert!(read(&["a", "-h"]).unwrap().help && read(&["--help"]).unwrap().help);
 }
 
 #[test]
-fn mistakes_are_named_as_pflag_names_them() {
+fn errors_have_pflags_texts() {
     for (line, error) in [
         (&["--bogus"][..], "unknown flag: --bogus"),
         (&["-z"], "unknown shorthand flag: 'z' in -z"),

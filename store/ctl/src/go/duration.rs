@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::quote::quote;
 
-/// Why a text is no duration, in Go's words.
+/// An invalid duration, with Go's error texts.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     #[error("time: invalid duration {}", quote(.0.as_bytes()))]
@@ -15,7 +15,7 @@ pub enum Error {
     UnknownUnit { unit: String, text: String },
 }
 
-/// Reads a duration of zero or more; a negative one is invalid here, because no timeout can be.
+/// Parses a non-negative duration. A negative one is invalid here, because no timeout can be negative.
 pub fn parse(text: &str) -> Result<Duration, Error> {
     let invalid = || Error::Invalid(text.to_owned());
     let mut rest = text.strip_prefix('+').unwrap_or(text);

@@ -1,6 +1,6 @@
 //! Integers and booleans as Go's `strconv` reads them, with its error texts; sizes as etcdctl shows them.
 
-/// What `strconv` says when a number does not parse.
+/// The error of `strconv` for a number that does not parse.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("strconv.{function}: parsing {}: {reason}", super::quote::quote(.text.as_bytes()))]
 pub struct NumberError {
@@ -30,7 +30,7 @@ pub fn parse_uint(text: &str, base: u32) -> Result<u64, NumberError> {
     magnitude(text, base).map_err(|reason| NumberError { function: "ParseUint", text: text.to_owned(), reason })
 }
 
-/// Reads what Go takes for a boolean.
+/// Parses the boolean spellings that Go accepts.
 pub fn parse_bool(text: &str) -> Result<bool, NumberError> {
     match text {
         "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(true),
@@ -47,7 +47,7 @@ fn magnitude(text: &str, base: u32) -> Result<u64, &'static str> {
     u64::from_str_radix(&digits, base).map_err(|_| RANGE)
 }
 
-/// Splits Go's base prefix off and removes underscores, which may stand only between digits.
+/// Splits off Go's base prefix and removes underscores, which are allowed only between digits.
 fn with_prefix(text: &str) -> Result<(String, u32), &'static str> {
     if text.starts_with('_') || text.ends_with('_') || text.contains("__") {
         return Err(SYNTAX);

@@ -1,4 +1,4 @@
-//! How a command ended, in the words of Go's `os/exec`, with the exit code that etcdctl passes on.
+//! Describes how a child process exited, with the texts of Go's `os/exec` and the exit code that etcdctl passes on.
 
 use std::io;
 use std::os::unix::process::ExitStatusExt;
@@ -11,11 +11,11 @@ use super::quote::quote;
 #[error("{reason}")]
 pub struct Failure {
     reason: String,
-    /// The command's own; 255 if a signal ended it, 1 if it did not start.
+    /// The command's exit code; 255 if a signal killed it, 1 if it did not start.
     pub exit_code: u8,
 }
 
-/// What became of `program`.
+/// Converts the exit status of `program` into a result.
 pub fn outcome(program: &[u8], status: io::Result<ExitStatus>) -> Result<(), Failure> {
     let failure = |reason, exit_code| Err(Failure { reason, exit_code });
     match status {
@@ -44,7 +44,7 @@ fn unstarted(program: &[u8], error: &io::Error) -> String {
     }
 }
 
-/// Names of the signals that end commands in practice; their numbers are the same on every Linux.
+/// Names of the signals that kill commands in practice; their numbers are the same on every Linux.
 fn signal_name(signal: i32) -> String {
     let name = match signal {
         1 => "hangup",
@@ -68,8 +68,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn endings_read_as_in_go() {
-        // What wait(2) says: the exit code in the second byte, or the signal in the first.
+    fn exit_statuses_are_described_as_in_go() {
+        // The status of wait(2): the exit code in the second byte, or the signal in the first.
         for (raw, reason, exit_code) in [
             (3 << 8, "exit status 3", 3),
             (9, "signal: killed", 255),
@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_start_is_named() {
+    fn a_command_that_does_not_start_is_named() {
         for (program, kind, reason) in [
             ("none", io::ErrorKind::NotFound, "exec: \"none\": executable file not found in $PATH"),
             ("/none", io::ErrorKind::NotFound, "fork/exec /none: no such file or directory"),

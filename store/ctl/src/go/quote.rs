@@ -41,8 +41,8 @@ fn printable(c: char) -> bool {
             || matches!(u32::from(c), 0xad | 0x200b..=0x200f | 0x202a..=0x202e | 0x2060..=0x206f | 0xe000..=0xf8ff | 0xfeff | 0xf0000..))
 }
 
-/// Reads the quoted string that `input` begins with (`"…"` with escapes, or a raw one in backquotes) and what follows
-/// it. `None` when there is none or an escape is wrong.
+/// Parses the quoted string at the start of `input` (`"…"` with escapes, or a raw one in backquotes), and returns it
+/// with the rest. `None` if there is none or an escape is invalid.
 pub fn unquote_prefix(input: &[u8]) -> Option<(Vec<u8>, &[u8])> {
     let (&delimiter, mut rest) = input.split_first()?;
     let mut value = Vec::new();
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn escapes_are_gos_and_wrong_ones_are_refused() {
+    fn escapes_are_gos_and_invalid_ones_are_rejected() {
         assert_eq!(unquote(br#""\x41\u00e9\101\n""#).unwrap(), "Aé\u{41}\n".as_bytes());
         assert_eq!(unquote(b"`raw\\n`").unwrap(), b"raw\\n");
         for wrong in [&br#""\q""#[..], br#""open"#, br#""a"b"#, b"bare", b"'single'", b"", br#""\x4""#] {

@@ -1,4 +1,4 @@
-//! Answers of the Auth service.
+//! Renders the responses of the Auth service.
 
 use std::borrow::Cow;
 
@@ -18,7 +18,7 @@ use crate::client::prefix_end;
 use crate::go::json::{Object, string};
 use crate::go::quote::quote;
 
-/// An answer that says no more than that it was done, with a line for people who want to know what.
+/// A response that only confirms success, with the line to print in the simple format.
 pub struct Done<R> {
     line: Vec<u8>,
     response: R,
@@ -76,13 +76,13 @@ impl<R: Headed> Render for Done<R> {
     }
 }
 
-/// The line about a permission that is gone; `key` as the user gave it.
+/// The line about a revoked permission; `key` is as the user gave it.
 pub fn revoked(role: &str, key: &[u8], range_end: &[u8]) -> Vec<u8> {
     let (what, keys) = if range_end.is_empty() { ("key", key.to_vec()) } else { ("range", interval(key, range_end)) };
     [format!("Permission of {what} ").as_bytes(), &keys, format!(" is revoked from role {role}").as_bytes()].concat()
 }
 
-/// `[a, b)`, or `[a, <open ended>` without a bracket behind it, as in etcdctl.
+/// `[a, b)`, or `[a, <open ended>` without a closing bracket, as in etcdctl.
 fn interval(key: &[u8], range_end: &[u8]) -> Vec<u8> {
     match range_end {
         [0] => [&b"["[..], key, b", <open ended>"].concat(),
@@ -172,14 +172,14 @@ impl Render for AuthRoleListResponse {
     }
 }
 
-/// A role with what it permits.
+/// A role with its permissions.
 pub struct Role {
     pub name: String,
     pub response: AuthRoleGetResponse,
 }
 
 impl Role {
-    /// The role root may everything, also where nobody has granted it that.
+    /// The root role has all permissions, even if none were granted to it.
     fn permissions(&self) -> Cow<'_, [Permission]> {
         if self.name != "root" || !self.response.perm.is_empty() {
             return Cow::Borrowed(&self.response.perm);

@@ -1,4 +1,4 @@
-//! Shows the backups in a place.
+//! Renders the backups and timelines in a destination.
 
 use quorate_backup::archive::Verification;
 use quorate_backup::changes::plan::{Stored, Window};
@@ -15,7 +15,7 @@ pub struct Listing(pub Vec<(String, Backup)>);
 
 const HEADINGS: [&str; 7] = ["backup", "cluster", "time", "revision", "keys", "size", "state"];
 
-/// The state of a backup, for people.
+/// The state of a backup, for display.
 fn state(backup: &Backup) -> String {
     match (&backup.manifest, &backup.verification) {
         (Err(error), _) => error.to_string(),
@@ -145,23 +145,23 @@ impl Render for Timelines {
     }
 }
 
-/// A backup that was just made.
+/// A newly created backup.
 pub struct Made {
     pub created: Created,
-    /// Where the place has the snapshot in etcd's own format, if one was made.
+    /// The path of the etcd-format snapshot in the destination, if one was stored.
     pub snapshot: Option<String>,
 }
 
-/// Kubernetes keeps 4096 bytes of a report, and a name has 40 at most. As a rule one backup goes when one is made.
+/// Kubernetes keeps 4096 bytes of a report, and a name has at most 40. Usually one backup is deleted for each new one.
 const DELETED_MAX: usize = 64;
 
-/// Adds the names of backups that were deleted, as far as there is room.
+/// Adds the names of deleted backups, as many as fit into a report.
 pub fn with_deleted(object: Object, deleted: &[String]) -> Object {
     object.list("deleted", deleted.iter().take(DELETED_MAX).map(|name| string(name)))
 }
 
 impl Made {
-    /// What is reported of it, with the backups that were deleted afterwards.
+    /// The JSON report, including the backups that were deleted afterwards.
     pub fn report(&self, deleted: &[String]) -> String {
         with_deleted(self.object(), deleted).finish()
     }

@@ -1,4 +1,4 @@
-//! Answers about the cluster as a whole: a new leader, and the way back to an older version.
+//! Renders the responses to a leadership transfer and to the steps of a downgrade.
 
 use prost::Message;
 use quorate_api::etcdserverpb::{DowngradeResponse, MoveLeaderResponse};
@@ -6,7 +6,7 @@ use quorate_api::etcdserverpb::{DowngradeResponse, MoveLeaderResponse};
 use super::{Render, Style, header_json};
 use crate::go::json::Object;
 
-/// The answer to a change of leaders.
+/// The response to a leadership transfer.
 pub struct Moved {
     pub from: u64,
     pub to: u64,
@@ -28,7 +28,7 @@ impl Render for Moved {
     }
 }
 
-/// The answer to a step of a downgrade.
+/// The response to a step of a downgrade.
 pub struct Downgraded {
     /// "validate", "enable" or "cancel".
     pub what: &'static str,

@@ -1,4 +1,4 @@
-//! Answers of several endpoints: status, health and hash.
+//! Renders the status, health and hash of several endpoints.
 
 use std::time::Duration;
 
@@ -36,7 +36,7 @@ fn lines(rows: Vec<Vec<String>>, out: &mut Vec<u8>) {
     }
 }
 
-/// Bytes are never negative; a server that says so has none.
+/// Formats a size. A negative one is shown as 0.
 fn bytes(count: i64) -> String {
     size(u64::try_from(count).unwrap_or_default())
 }
@@ -155,7 +155,7 @@ impl Render for Statuses {
 }
 
 impl Healths {
-    /// In the simple format the unhealthy stand on standard error.
+    /// In the simple format, unhealthy endpoints are printed to standard error.
     pub fn unhealthy_lines(&self, format: Format) -> Vec<String> {
         if format != Format::Simple {
             return Vec::new();

@@ -1,4 +1,4 @@
-//! Answers of the KV service: get, put, del and txn.
+//! Renders the responses of the KV service: get, put, del and txn.
 
 use prost::Message;
 use quorate_api::etcdserverpb::{

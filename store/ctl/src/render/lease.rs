@@ -1,4 +1,5 @@
-//! Answers of the Lease service. Their JSON has the header's members beside their own, each answer with names of its own.
+//! Renders the responses of the Lease service. Their JSON inlines the header's members, and each response has its own
+//! field names.
 
 use prost::Message;
 use quorate_api::etcdserverpb::{
@@ -9,7 +10,7 @@ use super::{Render, Style, header_fields, header_json, header_members};
 use crate::go::json::{Object, array, base64, string};
 use crate::go::quote::quote;
 
-/// The answer to a revocation, with the lease it was of.
+/// The response to a revocation, with the id of the lease.
 pub struct Revoked {
     pub id: i64,
     pub response: LeaseRevokeResponse,

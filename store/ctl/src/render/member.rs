@@ -1,4 +1,4 @@
-//! Answers of the Cluster service.
+//! Renders the responses of the Cluster service.
 
 use prost::Message;
 use quorate_api::admin::RebuildResponse;
@@ -12,7 +12,7 @@ use super::{Render, Style, header_fields, header_members, id};
 use crate::go::json::{Object, string};
 use crate::go::quote::quote;
 
-/// The answer to an addition, with what was asked for.
+/// The response to `member add`, with the requested name and URLs.
 pub struct Added {
     pub name: String,
     /// As given, with commas.
@@ -20,7 +20,7 @@ pub struct Added {
     pub response: MemberAddResponse,
 }
 
-/// The answer to another change of one member.
+/// The response to the removal, update or promotion of a member.
 pub struct Changed<R> {
     pub id: u64,
     /// "removed from", "updated in" or "promoted in".
@@ -28,12 +28,12 @@ pub struct Changed<R> {
     pub response: R,
 }
 
-/// The answer to a rebuild.
+/// The response to a rebuild.
 pub struct Rebuilt {
     pub response: RebuildResponse,
 }
 
-/// What the answers of removal, update and promotion have in common.
+/// The fields shared by the responses to removal, update and promotion.
 pub trait Change: Message {
     fn header(&self) -> &Option<ResponseHeader>;
     fn members(&self) -> &[Member];
@@ -59,7 +59,7 @@ fn cluster_id(header: &Option<ResponseHeader>) -> u64 {
     header.as_ref().map_or(0, |header| header.cluster_id)
 }
 
-/// Only in answers about members does `--hex` reach JSON.
+/// `--hex` affects JSON only in member responses.
 fn hex_header(header: &Option<ResponseHeader>, style: Style) -> Option<String> {
     let header = header.as_ref()?;
     if !style.hex {

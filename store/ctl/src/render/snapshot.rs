@@ -1,4 +1,4 @@
-//! What a saved snapshot holds, and its hash.
+//! Renders the status and the hash of a saved snapshot.
 
 use super::table::Table;
 use super::{Render, Style};

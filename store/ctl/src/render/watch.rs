@@ -1,4 +1,4 @@
-//! What a watch receives. Its JSON has Go's field names, all of them, whatever their value.
+//! Renders watch responses. Their JSON has Go's field names, and includes zero values.
 
 use prost::Message;
 use quorate_api::etcdserverpb::WatchResponse;
@@ -8,7 +8,7 @@ use super::kv::{kv_fields, kv_json, pair};
 use super::{Render, Style, header_fields, header_json};
 use crate::go::json::{Object, array, string};
 
-/// Whether the response only tells how far the watch is.
+/// Whether the response is only a progress notification.
 pub fn is_progress(response: &WatchResponse) -> bool {
     response.events.is_empty() && !response.canceled && !response.created && response.compact_revision == 0
 }
@@ -60,7 +60,7 @@ impl Render for WatchResponse {
         }
     }
 
-    /// Without the watch's id, which is a matter between client and server.
+    /// Omits the watch id, which is internal to client and server.
     fn protobuf(&self) -> Option<Vec<u8>> {
         Some(WatchResponse { watch_id: 0, ..self.clone() }.encode_to_vec())
     }

@@ -1,4 +1,5 @@
-//! HashKV of a saved snapshot, computed from the file alone: the numbers of `etcdutl hashkv`, and of a member that holds the same.
+//! HashKV of a saved snapshot, computed from the file alone. It matches `etcdutl hashkv`, and a member with the same
+//! data.
 
 use std::collections::HashMap;
 
@@ -9,25 +10,25 @@ use quorate_bolt::{Database, ReadAt};
 use super::VERSION_KEY_BYTES;
 use crate::Error;
 
-/// See the module.
+/// The hash of a snapshot's keys, with the revisions that it covers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct HashKv {
     pub hash: u32,
-    /// Up to which rows were hashed.
+    /// The revision up to which rows were hashed.
     pub hash_revision: i64,
     /// -1 when never compacted.
     pub compact_revision: i64,
 }
 
 const KEYS: &[u8] = b"key";
-/// A compaction that was begun counts: whoever opens the file ends it.
+/// A scheduled compaction counts, because any server that opens the file finishes it.
 const COMPACTED: [&[u8]; 2] = [b"scheduledCompactRev", b"finishedCompactRev"];
 
 impl HashKv {
     /// Reads the whole file, for all rows up to `revision`; 0 = the newest.
     ///
     /// # Errors
-    /// A file that is damaged, or no snapshot; a revision that is compacted or does not exist yet.
+    /// The file is corrupt or is not a snapshot; or the revision is compacted or does not exist yet.
     pub fn read(file: impl ReadAt, revision: i64) -> Result<HashKv, Error> {
         let database = Database::open(file).map_err(Error::Database)?;
         let (mut compact_revision, mut newest) = (-1, 1);
@@ -67,7 +68,7 @@ impl HashKv {
             while let Some((key, value)) = rows.next()? {
                 let main = main_revision(key)?;
                 let is_tombstone = key.len() > VERSION_KEY_BYTES;
-                // What compaction would take, unless nothing is kept at all.
+                // Skip the rows that compaction would remove, unless it would keep nothing at all.
                 let gone = main <= compact_revision && !last.is_empty() && {
                     let user_key = KeyValue::decode(value).map_err(|_| Error::NoRevision)?.key;
                     last.get(&user_key).is_none_or(|kept| kept != key)
@@ -81,7 +82,7 @@ impl HashKv {
     }
 }
 
-/// The main revision that a row's key begins with.
+/// The main revision at the start of a row's key.
 pub(super) fn main_revision(key: &[u8]) -> Result<i64, Error> {
     let main = key.first_chunk().filter(|_| key.len() >= VERSION_KEY_BYTES).ok_or(Error::NoRevision)?;
     Ok(i64::from_be_bytes(*main))

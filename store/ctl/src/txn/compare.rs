@@ -47,7 +47,7 @@ pub fn parse(line: &str) -> Result<Compare, Error> {
     })
 }
 
-/// What was read so far; shown when the rest cannot be.
+/// The parts parsed so far, which the error shows if the rest is invalid.
 #[derive(Debug, Default)]
 struct Scanned {
     key: Vec<u8>,
@@ -56,7 +56,7 @@ struct Scanned {
 }
 
 impl Scanned {
-    /// Reads `"key") operator "value"`; spaces may stand before the strings and must stand around the operator.
+    /// Parses `"key") operator "value"`. Spaces are optional before the strings, and required around the operator.
     fn scan(&mut self, input: &[u8]) -> Option<()> {
         let (key, rest) = unquote_prefix(input.trim_ascii_start())?;
         self.key = key;
@@ -69,7 +69,7 @@ impl Scanned {
     }
 }
 
-/// What follows at least one space.
+/// Skips at least one space, and returns the rest.
 fn spaces(input: &[u8]) -> Option<&[u8]> {
     let rest = input.trim_ascii_start();
     (rest.len() < input.len()).then_some(rest)
@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_are_told_in_etcdctls_words() {
+    fn errors_have_etcdctls_texts() {
         for (line, text) in [
             ("garbage", "malformed comparison: garbage"),
             (r#"value("a") = 9"#, r#"malformed comparison: value("a") = 9; got value("a") = """#),

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use super::Error;
 use crate::go::quote::unquote;
 
-/// The arguments of a line. A quote that is never closed is passed over; one inside a word belongs to the word.
+/// The arguments of a line. A quote that is never closed is skipped; one inside a word belongs to the word.
 pub fn arguments(line: &str) -> Result<Vec<Bytes>, Error> {
     let mut arguments = Vec::new();
     let mut rest = line.trim_start();
@@ -36,7 +36,7 @@ pub fn arguments(line: &str) -> Result<Vec<Bytes>, Error> {
     Ok(arguments)
 }
 
-/// Where the double quote that begins `text` is closed.
+/// The index of the quote that closes the double quote at the start of `text`.
 fn closing_double(text: &str) -> Option<usize> {
     let mut escaped = false;
     for (position, c) in text.char_indices().skip(1) {

@@ -1,4 +1,5 @@
-//! Users, roles and versions: `quoratectl` says what `etcdctl` says on etcd, on Quorate and on an etcd.
+//! Users, roles and downgrades: `quoratectl`, against Quorate and against etcd, prints what `etcdctl` prints against
+//! etcd.
 
 use super::side::Side;
 
@@ -95,7 +96,7 @@ const DOWNGRADES: Cases = &[
     (&["downgrade", "cancel"], ""),
 ];
 
-/// What is said of the second one depends on how soon the version of the cluster falls.
+/// The output of the second command depends on how soon the cluster version is lowered.
 const TWO_DOWNGRADES: Cases = &[(&["downgrade", "enable", "3.6"], ""), (&["downgrade", "enable", "3.6"], "")];
 
 fn compare(mut ours: Side, cases: Cases) {

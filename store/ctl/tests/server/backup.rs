@@ -1,4 +1,4 @@
-//! The command `backup`: from members into folders and buckets, and back into members with the same content.
+//! Tests of `backup`: from members into directories and buckets, and back into members with the same content.
 
 use std::io::{Read, copy};
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -23,7 +23,7 @@ fn noise(seed: u64, bytes: usize) -> String {
     std::iter::repeat_with(next).take(bytes).collect()
 }
 
-/// The address of one connection to a server, which breaks after so many bytes of answers.
+/// The address of a single-connection proxy to a server, which breaks after this many response bytes.
 fn cut_off_after(bytes: u64, server: &str) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let (address, server) = (listener.local_addr().unwrap().to_string(), server.to_owned());
@@ -40,7 +40,7 @@ fn cut_off_after(bytes: u64, server: &str) -> String {
 }
 
 #[test]
-fn a_backup_goes_on_with_the_next_endpoint_when_a_member_ends_while_it_sends_its_state() {
+fn a_backup_fails_over_when_a_member_stops_while_sending_its_state() {
     let (mut server, place) = (Side::quorate(), Place::folder());
     for number in 0..5 {
         server.run(&["put", &format!("k{number}")], &noise(number, 1_200_000));
@@ -51,7 +51,7 @@ fn a_backup_goes_on_with_the_next_endpoint_when_a_member_ends_while_it_sends_its
     let create = create.env_clear().args(["backup", "create", &place.url, &endpoints]);
     let Output { status, stderr, .. } = create.output().unwrap();
     let said = String::from_utf8(stderr).unwrap();
-    let expected = format!("Going on with the next endpoint: {broken} did not send all of its state: ");
+    let expected = format!("Retrying with the next endpoint: {broken} did not send its whole state: ");
     assert!(status.success() && said.contains(&expected), "{status}: {said}");
     assert_eq!(place.list(&server).len(), 1);
     place.done(&server, &["verify"]);
@@ -82,7 +82,7 @@ fn a_backup_is_verified_and_restored_with_its_history_leases_and_users() {
     same.output(&["lease", "revoke", leases.lines().last().unwrap()]);
     assert_eq!(same.output(&["get", "leased"]), "");
 
-    // By default, revisions are raised, so that no client mistakes new data for data that it has seen before.
+    // By default, the revision is bumped, so that no client mistakes new data for data that it has seen before.
     let later = place.restore(&server, &[name]);
     let old: i64 = revision(&server).parse().unwrap();
     assert_eq!(revision(&later), (old + 1_000_000_000).to_string());
@@ -92,7 +92,7 @@ fn a_backup_is_verified_and_restored_with_its_history_leases_and_users() {
 }
 
 #[test]
-fn what_is_there_already_is_not_written_again_and_damage_heals() {
+fn stored_parts_are_not_rewritten_and_corrupt_ones_are_repaired() {
     let (mut server, place) = (Side::quorate(), Place::folder());
     for number in 0..20 {
         server.run(&["put", &format!("k{number}")], &noise(number, 1_200_000));
@@ -110,7 +110,7 @@ fn what_is_there_already_is_not_written_again_and_damage_heals() {
     changed[whole.len() / 2] ^= 1;
     std::fs::write(part, changed).unwrap();
     let damage = place.refused(&server, &["verify"]);
-    assert!(damage.contains("is damaged: its checksum is not the one that was written with it"), "{damage}");
+    assert!(damage.contains("is corrupt: its checksum does not match"), "{damage}");
     assert!(place.list(&server)[1].contains(", damaged: "));
     std::fs::remove_file(part).unwrap();
     let missing = place.refused(&server, &["verify", first["name"].as_str().unwrap()]);
@@ -121,7 +121,10 @@ fn what_is_there_already_is_not_written_again_and_damage_heals() {
     server.output(&["put", "one", "again"]);
     place.make(&server, &[]);
     assert_eq!(std::fs::read(part).unwrap(), whole);
-    assert!(place.list(&server).iter().all(|line| !line.contains("damaged")), "all are mended");
+    assert!(
+        place.list(&server).iter().all(|line| !line.contains("damaged") && !line.contains("corrupt")),
+        "all are repaired"
+    );
     for name in [&first, &second].map(|made| made["name"].as_str().unwrap()) {
         place.done(&server, &["verify", name]);
     }
@@ -129,7 +132,7 @@ fn what_is_there_already_is_not_written_again_and_damage_heals() {
 }
 
 #[test]
-fn an_older_revision_comes_back_with_keys_whose_leases_have_ended_since() {
+fn an_older_revision_is_restored_with_keys_whose_leases_were_revoked_since() {
     let (mut server, place) = (Side::quorate(), Place::folder());
     server.run(&["lease", "grant", "1000"], "");
     server.output(&["put", "leased", "v", "--lease=LEASE"]);
@@ -140,11 +143,14 @@ fn an_older_revision_comes_back_with_keys_whose_leases_have_ended_since() {
     place.make(&server, &[]);
     let restored = place.restore(&server, &[&format!("--to-revision={then}"), "--bump-revision=0"]);
     assert_eq!((restored.output(&["get", "", "--prefix"]), revision(&restored)), ("a\nthen\nleased\nv\n".into(), then));
-    assert!(restored.output(&["lease", "list"]).starts_with("found 1 leases"), "nobody would ever delete the key");
+    assert!(
+        restored.output(&["lease", "list"]).starts_with("found 1 leases"),
+        "without a lease the key would never expire"
+    );
     for (target, expected) in [
         ("--to-revision=99", "revision 99 cannot be restored on timeline "),
-        ("--to-time=2020-01-01T00:00:00Z", "2020-01-01T00:00:00Z cannot be restored. These can:"),
-        ("--to-time=yesterday", "--to-time takes a time as "),
+        ("--to-time=2020-01-01T00:00:00Z", "2020-01-01T00:00:00Z cannot be restored. These can be restored:"),
+        ("--to-time=yesterday", "--to-time takes a time such as "),
         ("nonexistent", "there is no backup \"nonexistent\""),
     ] {
         let error = place.try_restore(&server, &[target]).unwrap_err();
@@ -153,7 +159,7 @@ fn an_older_revision_comes_back_with_keys_whose_leases_have_ended_since() {
 }
 
 #[test]
-fn a_time_after_all_that_is_stored_is_refused_with_the_newest_one_that_comes_back() {
+fn a_time_after_the_last_backup_is_rejected_with_the_latest_restorable_time() {
     let (server, place) = (Side::quorate(), Place::folder());
     server.output(&["put", "a", "stored"]);
     place.make(&server, &[]);
@@ -169,7 +175,7 @@ fn a_time_after_all_that_is_stored_is_refused_with_the_newest_one_that_comes_bac
 }
 
 #[test]
-fn old_backups_go_and_the_last_verified_one_stays() {
+fn old_backups_are_pruned_and_the_last_verified_one_is_kept() {
     let (server, place) = (Side::quorate(), Place::folder());
     let mut names = Vec::new();
     for number in 0..4 {
@@ -179,7 +185,7 @@ fn old_backups_go_and_the_last_verified_one_stays() {
             place.done(&server, &["verify"]);
         }
     }
-    assert!(place.refused(&server, &["prune"]).contains("say what to keep"));
+    assert!(place.refused(&server, &["prune"]).contains("missing a retention policy"));
     assert_eq!(place.done(&server, &["prune", "--keep-for=1h"]), "");
     let report = tempfile::NamedTempFile::new().unwrap();
     let gone = place.done(&server, &["prune", "--keep=1", &format!("--report={}", report.path().display())]);
@@ -192,7 +198,7 @@ fn old_backups_go_and_the_last_verified_one_stays() {
 }
 
 #[test]
-fn a_cluster_that_begins_empty_takes_the_place_of_another_one_only_if_it_is_told_to() {
+fn a_new_cluster_takes_over_a_destination_only_on_request() {
     let (lost, place) = (Side::quorate(), Place::folder());
     for number in 0..5 {
         lost.output(&["put", "k", &number.to_string()]);
@@ -204,11 +210,11 @@ fn a_cluster_that_begins_empty_takes_the_place_of_another_one_only_if_it_is_told
     empty.output(&["put", "k", "new"]);
     for arguments in [&["create"][..], &["create", "--unless-taken"], &["follow"]] {
         let taken = place.refused(&empty, arguments);
-        assert!(taken.contains("belongs to another cluster") && taken.contains("a prefix of its own"), "{taken}");
+        assert!(taken.contains("belongs to another cluster") && taken.contains("use a separate prefix"), "{taken}");
     }
     let replaced = format!("--take-over={}", before["cluster"].as_str().unwrap());
     let after = place.make(&empty, &["--keep=1", &replaced]);
-    place.make(&empty, &["--unless-taken"]);
+    place.make(&empty, &["--fail-if-in-use"]);
     let clusters = [&before, &after].map(|made| made["cluster"].as_str().unwrap());
     assert!(clusters[0] != clusters[1] && clusters[0][..16] == clusters[1][..16], "{clusters:?}");
     assert_eq!(place.restore(&empty, &[]).output(&["get", "k"]), "k\nnew\n");
@@ -216,14 +222,14 @@ fn a_cluster_that_begins_empty_takes_the_place_of_another_one_only_if_it_is_told
 }
 
 #[test]
-fn of_all_clusters_that_live_one_alone_makes_backups_in_a_place() {
+fn only_one_live_cluster_backs_up_to_a_destination() {
     let (before, place) = (Side::quorate(), Place::folder());
     before.output(&["put", "k", "v"]);
     place.make(&before, &[]);
     // Only their disks distinguish them.
     let (first, second) = (place.restore(&before, &[]), place.restore(&before, &[]));
     let owner = place.make(&first, &[])["cluster"].as_str().unwrap().to_owned();
-    let expected = format!("belongs to another cluster ({owner}): give this one a prefix of its own");
+    let expected = format!("belongs to another cluster ({owner}): use a separate prefix for this cluster");
     for other in [&second, &before] {
         let refused = place.refused(other, &["create"]);
         assert!(refused.contains(&expected), "{refused}");
@@ -234,7 +240,7 @@ fn of_all_clusters_that_live_one_alone_makes_backups_in_a_place() {
 }
 
 #[test]
-fn a_cluster_that_ships_its_changes_does_not_lose_its_place_to_one_that_was_restored_from_there() {
+fn a_cluster_that_ships_its_changes_keeps_its_destination_against_a_restored_one() {
     let (server, place) = (Side::quorate(), Place::folder());
     server.output(&["put", "k", "v"]);
     let _follow = server.start_command(&quoratectl(), &["backup", "follow", &place.url, "--interval=100ms"]);
@@ -259,7 +265,7 @@ fn a_cluster_that_ships_its_changes_does_not_lose_its_place_to_one_that_was_rest
 }
 
 #[test]
-fn the_log_goes_on_when_users_come_and_when_a_member_has_forgotten_their_tokens() {
+fn the_log_continues_when_authentication_is_enabled_and_when_a_member_forgets_its_tokens() {
     let (mut server, place) = (Side::quorate(), Place::folder());
     let user = "--user=root:pw";
     let arguments = ["backup", "follow", &place.url, "--interval=100ms", user];
@@ -284,7 +290,7 @@ fn the_log_goes_on_when_users_come_and_when_a_member_has_forgotten_their_tokens(
 }
 
 #[test]
-fn an_encrypted_backup_shows_nothing_and_opens_with_its_key_alone() {
+fn an_encrypted_backup_reveals_nothing_and_opens_only_with_its_key() {
     let (server, place) = (Side::quorate(), Place::folder());
     server.output(&["put", "password", "correct horse"]);
     let key = place.folder.path().join("key");
@@ -296,19 +302,19 @@ fn an_encrypted_backup_shows_nothing_and_opens_with_its_key_alone() {
         assert!(!bytes.windows(7).any(|window| window == b"correct"), "{}", part.display());
     }
     let forgotten = place.refused(&server, &["create"]);
-    assert!(forgotten.contains("holds encrypted backups: give the key"), "{forgotten}");
+    assert!(forgotten.contains("holds encrypted backups: pass their key"), "{forgotten}");
     let locked = place.refused(&server, &["list"]);
     assert!(locked.contains("holds no backups with this encryption, only with these keys"), "{locked}");
     let plain = Place::folder();
     plain.make(&server, &[]);
     let mixed = plain.refused(&server, &["create", &key]);
-    assert!(mixed.contains("give the encrypted ones another prefix"), "{mixed}");
+    assert!(mixed.contains("use another prefix for encrypted backups"), "{mixed}");
     place.done(&server, &["verify", &key]);
     assert_eq!(place.restore(&server, &[&key]).output(&["get", "password"]), "password\ncorrect horse\n");
 }
 
 #[test]
-fn a_program_reads_what_came_of_it_and_etcds_own_snapshot_is_restored_once() {
+fn results_are_reported_as_json_and_an_etcd_snapshot_is_restored_idempotently() {
     let (server, place, folder) = (Side::quorate(), Place::folder(), tempfile::tempdir().unwrap());
     server.output(&["put", "a", "1"]);
     let (file, data) = (folder.path().join("report"), folder.path().join("data"));
@@ -330,8 +336,8 @@ fn a_program_reads_what_came_of_it_and_etcds_own_snapshot_is_restored_once() {
     let restored = Side::quorate_on(snapshot.try_restore(&server, &["--etcd-snapshot"]).unwrap());
     assert_eq!(restored.output(&["get", "a"]), "a\n1\n");
     let restore = ["restore", "--etcd-snapshot", &data, &report];
-    for _ in 0..2 {
-        snapshot.done(&server, &[&restore[..], &["--once"]].concat());
+    for flag in ["--once", "--idempotent"] {
+        snapshot.done(&server, &[&restore[..], &[flag]].concat());
     }
     let again = snapshot.refused(&server, &restore);
     assert!(again.contains("not empty or could not be read"), "{again}");
@@ -348,7 +354,7 @@ fn a_program_reads_what_came_of_it_and_etcds_own_snapshot_is_restored_once() {
 }
 
 #[test]
-fn a_full_disk_takes_no_backup_and_the_next_one_goes_on_from_there() {
+fn a_backup_fails_on_a_full_disk_and_the_next_one_reuses_its_parts() {
     let (mut server, place) = (Side::quorate(), Place::folder());
     for number in 0..15 {
         server.run(&["put", &format!("k{number}")], &noise(number, 1_200_000));
@@ -364,7 +370,7 @@ fn a_full_disk_takes_no_backup_and_the_next_one_goes_on_from_there() {
 }
 
 #[test]
-fn what_is_not_kept_any_more_makes_room_for_the_next_backup() {
+fn pruning_a_full_destination_frees_space_for_the_next_backup() {
     let (mut server, place) = (Side::quorate(), Place::folder());
     let disk = SmallDisk::mount(place.folder.path(), 64);
     let write = |server: &mut Side, times: u64| {
@@ -387,7 +393,7 @@ fn what_is_not_kept_any_more_makes_room_for_the_next_backup() {
 }
 
 #[test]
-fn a_restore_without_room_ends_says_what_it_needs_and_leaves_nothing() {
+fn a_restore_without_enough_space_fails_with_the_needed_size_and_leaves_nothing() {
     let (mut server, place) = (Side::quorate(), Place::folder());
     for number in 0..30 {
         server.run(&["put", &format!("k{number}")], &noise(number, 1_200_000));
@@ -413,12 +419,12 @@ fn a_restore_without_room_ends_says_what_it_needs_and_leaves_nothing() {
 }
 
 #[test]
-fn a_restore_that_is_interrupted_takes_its_program_and_what_it_made_with_it() {
+fn an_interrupted_restore_stops_its_child_process_and_removes_its_files() {
     let (mut server, place) = (Side::quorate(), Place::folder());
     for number in 0..4 {
         server.run(&["put", &format!("k{number}")], &noise(number, 1_200_000));
     }
-    // The row of the lease comes before those of the keys, so the restore begins.
+    // The lease row precedes the key rows, so the restore starts.
     server.run(&["lease", "grant", "1000"], "");
     let made = place.make(&server, &[]);
     // As with a hanging disk, reading this part blocks.
@@ -433,14 +439,14 @@ fn a_restore_that_is_interrupted_takes_its_program_and_what_it_made_with_it() {
         assert!(Instant::now() < deadline, "nothing is restored");
         std::thread::yield_now();
     }
-    // Both write to the same output, which ends when both have ended.
+    // Both processes write to the same output, which closes when both have exited.
     assert_eq!(restore.end(Signal::SIGTERM), (Some(130), String::new()));
     assert_eq!(std::fs::read_dir(&data).unwrap().count(), 0);
     std::fs::remove_dir(&data).unwrap();
 }
 
 #[test]
-fn what_was_written_before_the_end_of_following_is_shipped() {
+fn pending_changes_are_shipped_before_follow_exits() {
     let (server, place) = (Side::quorate(), Place::folder());
     server.output(&["put", "a", "before"]);
     // With this interval, changes would wait for an hour.
@@ -455,12 +461,12 @@ fn what_was_written_before_the_end_of_following_is_shipped() {
         ("a\nlast\n".into(), "u\n".into())
     );
     let verified = place.done(&server, &["verify"]);
-    let expected = format!("A restore with the log behind it goes up to revision {}, of ", revision(&server));
+    let expected = format!("A restore with the log after it goes up to revision {}, at ", revision(&server));
     assert!(verified.contains(&expected), "{verified}");
 }
 
 #[test]
-fn each_restore_goes_on_above_the_ones_before_it() {
+fn each_restore_continues_above_the_previous_ones() {
     let (server, place) = (Side::quorate(), Place::folder());
     server.output(&["put", "a", "1"]);
     let made = place.make(&server, &[]);
@@ -473,16 +479,16 @@ fn each_restore_goes_on_above_the_ones_before_it() {
 }
 
 #[test]
-fn arguments_that_say_something_else_are_refused() {
+fn invalid_arguments_are_rejected() {
     let (server, place) = (Side::quorate(), Place::folder());
     for (arguments, expected) in [
-        (&["create", "more"][..], "this command takes the URL of one place, and nothing else"),
-        (&["list", "more"], "this command takes the URL of one place, and nothing else"),
-        (&["verify", "one", "more"], "the name of one backup"),
-        (&["create", "--keep=0"], "--keep takes how many backups stay: 1 or more"),
-        (&["prune", "--keep=-1"], "--keep takes how many backups stay: 1 or more"),
-        (&["prune", "--keep-for=0"], "--keep-for takes how long backups stay, as 7d, 12h or 1h30m"),
-        (&["create", "--keep-for=7"], "--keep-for takes how long backups stay, as 7d, 12h or 1h30m"),
+        (&["create", "more"][..], "this command takes exactly one argument: a destination URL"),
+        (&["list", "more"], "this command takes exactly one argument: a destination URL"),
+        (&["verify", "one", "more"], "at most one backup name"),
+        (&["create", "--keep=0"], "--keep takes the number of backups to keep: 1 or more"),
+        (&["prune", "--keep=-1"], "--keep takes the number of backups to keep: 1 or more"),
+        (&["prune", "--keep-for=0"], "--keep-for takes a duration, such as 7d, 12h or 1h30m"),
+        (&["create", "--keep-for=7"], "--keep-for takes a duration, such as 7d, 12h or 1h30m"),
     ] {
         let error = place.refused(&server, arguments);
         assert!(error.contains(expected), "{arguments:?}: {error}");
@@ -492,20 +498,24 @@ fn arguments_that_say_something_else_are_refused() {
 }
 
 #[test]
-fn a_bucket_that_does_not_answer_is_waited_for_and_told() {
+fn an_unresponsive_bucket_is_retried_and_reported() {
     let (server, s3) = (Side::quorate(), S3::start());
     let place = Place::bucket(&s3);
     server.output(&["put", "a", "1"]);
     s3.signal(Signal::SIGSTOP);
-    let silent = place.refused(&server, &["create", "--patience=1s"]);
-    assert!(silent.contains("each request is tried for up to 1 s") && silent.contains("fails"), "{silent}");
+    let silent = place.refused(&server, &["create", "--retry-timeout=1s"]);
+    assert!(
+        silent.contains("each request is tried for up to 1 s")
+            && silent.contains(&format!("a request to {} failed", place.url)),
+        "{silent}"
+    );
     s3.signal(Signal::SIGCONT);
     place.make(&server, &[]);
     assert_eq!(place.list(&server).len(), 1);
 }
 
 #[test]
-fn every_moment_comes_back_from_a_log_that_is_shipped_and_a_slow_bucket_holds_nobody_up() {
+fn any_time_is_restored_from_a_shipped_log_and_a_slow_bucket_blocks_no_write() {
     let (mut server, s3) = (Side::quorate(), S3::start());
     let place = Place::bucket(&s3);
     server.output(&["put", "a", "before"]);

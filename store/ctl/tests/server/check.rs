@@ -1,16 +1,16 @@
-//! `check`: loads a server and leaves nothing behind.
+//! Tests that `check` puts load on a server and leaves nothing behind.
 
 use nix::sys::signal::Signal;
 
 use super::side::{Side, quoratectl};
 
-/// In JSON, because the keys are no text.
+/// Uses JSON output, because the keys are binary.
 fn has_keys(side: &Side, prefix: &str) -> bool {
     side.output(&["get", prefix, "--prefix", "--limit=1", "-w", "json"]).contains("\"kvs\"")
 }
 
 #[test]
-fn a_check_that_is_interrupted_judges_what_it_saw_and_deletes_its_keys() {
+fn an_interrupted_check_evaluates_its_measurements_and_deletes_its_keys() {
     let mut side = Side::quorate();
     let running = side.start_command(&quoratectl(), &["check", "perf", "--prefix=load/", "--auto-compact"]);
     while !has_keys(&side, "load/") {}

@@ -1,5 +1,5 @@
-//! The three kinds of buckets, on real servers: each takes backups and the changes between them, brings all of it back, deletes what is not
-//! kept, and says why it refuses.
+//! Tests against servers for the three kinds of buckets: each stores backups and the changes between them, restores
+//! them, prunes, and explains a denied request.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
@@ -18,10 +18,10 @@ use super::place::{Place, assert_same, revision};
 use super::s3::{BUCKET, S3};
 use super::side::{Side, azurite, free_address, quoratectl, tool};
 
-/// A bucket with ways to it that do not work.
+/// A bucket, with two misconfigured variants.
 struct Cloud {
     place: Place,
-    /// The same bucket, with credentials that the server does not know, and what helps.
+    /// The same bucket with credentials that the server does not know, and the expected remedy.
     stranger: (Place, &'static str),
     /// A bucket that does not exist.
     nowhere: Place,
@@ -55,22 +55,22 @@ fn holds_backups(cloud: &Cloud) {
 
     let (stranger, remedy) = &cloud.stranger;
     let refused = stranger.refused(&server, &["create", "--patience=10s"]);
-    assert!(refused.contains(&format!("{} refuses: ", place.url)) && refused.contains(remedy), "{refused}");
+    assert!(refused.contains(&format!("{} denied a request: ", place.url)) && refused.contains(remedy), "{refused}");
     assert!(!refused.contains('<') && refused.lines().count() == 2, "{refused}");
     let missing = cloud.nowhere.refused(&server, &["create", "--patience=10s"]);
-    assert!(missing.contains("fails: ") && missing.contains("Make the bucket, or correct its name"), "{missing}");
+    assert!(missing.contains(" failed: ") && missing.contains("Create the bucket, or correct its name"), "{missing}");
 }
 
-/// A server that ends with the test.
+/// A server that is killed at the end of the test.
 struct Server {
     process: Child,
-    /// Nobody reads what it says after its start, which is little.
+    /// Kept open but not read after startup; the server prints little.
     _said: BufReader<ChildStdout>,
     folder: TempDir,
 }
 
 impl Server {
-    /// Starts a program that says where it listens. `command` gets its address and a folder of its own.
+    /// Starts a process that prints where it listens. `command` gets its address and a dedicated directory.
     fn start(command: impl FnOnce(&str, &Path) -> Command) -> (Server, String) {
         let folder = tempfile::tempdir().unwrap();
         let address = free_address();
@@ -129,7 +129,7 @@ fn a_bucket_of_google_holds_backups_and_machines_of_its_cloud_need_no_key() {
     key["gcs_base_url"] = json!(format!("http://{address}"));
     let named = Place::at(&url, vec![("GOOGLE_SERVICE_ACCOUNT_KEY", key.to_string())]);
     assert_eq!(named.list(&client), cloud.place.list(&client));
-    // Both names of the service that gives tokens to the machines of the cloud.
+    // The two variables that locate the instance metadata service.
     let machine = ["GCE_METADATA_HOST", "GCE_METADATA_IP"].map(|name| (name, address.clone()));
     let without_key = [("GOOGLE_BASE_URL", format!("http://{address}"))].into_iter().chain(machine).collect();
     let machine = Place::at(&url, without_key);
@@ -139,7 +139,7 @@ fn a_bucket_of_google_holds_backups_and_machines_of_its_cloud_need_no_key() {
 
 const ACCOUNT: &str = "quorate";
 
-/// Makes a container. No command of ours does so.
+/// Creates a container, which no Quorate command does.
 fn make_container(endpoint: &str, address: &str, key: &str) {
     let request = http::Request::put(format!("{endpoint}/{BUCKET}?restype=container")).header("content-length", "0");
     let mut request: HttpRequest = request.body(HttpRequestBody::empty()).unwrap();

@@ -1,5 +1,5 @@
-//! `backup follow` under a supervisor: it tells how far the place is behind, and ends when that refuses the credentials. It catches up on
-//! what it has missed.
+//! Tests of `backup follow` under a supervisor: it reports its lag, exits when the destination rejects the credentials,
+//! and catches up on missed changes.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -14,8 +14,8 @@ use super::place::{PATIENCE, Place, revision};
 use super::s3::S3;
 use super::side::{Running, Side, free_address, quoratectl};
 
-/// The first line of its answer and what it says; `None` while it does not listen.
-fn asked(address: &str, path: &str) -> Option<(String, Value)> {
+/// The status line and the JSON body of a response; `None` while the endpoint is not listening.
+fn fetch(address: &str, path: &str) -> Option<(String, Value)> {
     let mut stream = TcpStream::connect(address).ok()?;
     write!(stream, "GET {path} HTTP/1.0\r\n\r\n").ok()?;
     let mut answer = String::new();
@@ -24,10 +24,10 @@ fn asked(address: &str, path: &str) -> Option<(String, Value)> {
     Some((head.lines().next()?.to_owned(), serde_json::from_str(said).ok()?))
 }
 
-fn await_answer(address: &str, path: &str, holds: impl Fn(&str, &Value) -> bool) {
+fn await_response(address: &str, path: &str, holds: impl Fn(&str, &Value) -> bool) {
     let deadline = Instant::now() + PATIENCE;
     loop {
-        let answer = asked(address, path);
+        let answer = fetch(address, path);
         if answer.as_ref().is_some_and(|(status, said)| holds(status, said)) {
             return;
         }
@@ -43,26 +43,26 @@ fn start(server: &Side, place: &Place, address: &str) -> Running {
 }
 
 #[test]
-fn following_tells_how_far_it_is_and_ends_when_its_credentials_are_refused() {
+fn following_reports_its_lag_and_exits_when_its_credentials_are_rejected() {
     let (server, mut s3) = (Side::quorate(), S3::start());
     let mut place = Place::bucket(&s3);
     server.output(&["put", "a", "before"]);
     place.make(&server, &[]);
     let address = free_address();
     let follow = start(&server, &place, &address);
-    await_answer(&address, "/readyz", |status, _| status.ends_with("200 OK"));
+    await_response(&address, "/readyz", |status, _| status.ends_with("200 OK"));
     server.output(&["put", "a", "shipped"]);
     let newest: i64 = revision(&server).parse().unwrap();
-    await_answer(&address, "/status", |_, said| said["revision"] == newest && said["behindRevisions"] == 0);
-    await_answer(&address, "/status", |_, said| said["inventory"]["oldest"].is_string());
+    await_response(&address, "/status", |_, said| said["revision"] == newest && said["behindRevisions"] == 0);
+    await_response(&address, "/status", |_, said| said["inventory"]["oldest"].is_string());
 
     s3.restart("another");
     server.output(&["put", "a", "refused"]);
-    // The signal changes nothing: it ends by itself.
+    // The signal has no effect: the process exits on its own.
     assert_eq!(follow.end(Signal::SIGCONT).0, Some(1));
     place.variables = s3.variables("another");
     let _follow = start(&server, &place, &address);
-    await_answer(&address, "/status", |_, said| said["revision"] == newest + 1);
+    await_response(&address, "/status", |_, said| said["revision"] == newest + 1);
     assert_eq!(place.restore(&server, &[]).output(&["get", "a"]), "a\nrefused\n");
 }
 
@@ -75,11 +75,11 @@ fn following_reports_that_a_clone_took_the_destination_over() {
     let owner = place.make(&clone, &[])["cluster"].take();
     let address = free_address();
     let _follow = start(&original, &place, &address);
-    await_answer(&address, "/status", |_, status| owner.is_string() && status["inventory"]["takenBy"] == owner);
+    await_response(&address, "/status", |_, status| owner.is_string() && status["inventory"]["takenBy"] == owner);
 }
 
 #[test]
-fn a_time_at_which_nobody_followed_is_restored_unless_it_was_compacted() {
+fn a_time_when_follow_was_not_running_is_restored_unless_it_was_compacted() {
     for is_compacted in [false, true] {
         let (server, place) = (Side::quorate(), Place::folder());
         server.output(&["put", "a", "before"]);
@@ -106,7 +106,7 @@ fn a_time_at_which_nobody_followed_is_restored_unless_it_was_compacted() {
 }
 
 #[test]
-fn following_ends_when_the_disk_of_the_cluster_was_set_back_to_a_copy() {
+fn following_exits_when_the_data_directory_was_rolled_back_to_a_copy() {
     let copy = |from: &Path, to: &Path| {
         let _ = std::fs::remove_dir_all(to);
         assert!(Command::new("cp").arg("-a").args([from, to]).status().unwrap().success());
@@ -131,12 +131,12 @@ fn following_ends_when_the_disk_of_the_cluster_was_set_back_to_a_copy() {
     for value in ["other", "changes", "with", "these", "revisions"] {
         put(&server, value);
     }
-    // The signal changes nothing: it ends by itself.
+    // The signal has no effect: the process exits on its own.
     assert_eq!(follow.end(Signal::SIGCONT).0, Some(65));
 }
 
 #[test]
-fn changes_wait_while_the_volume_of_their_folder_is_not_mounted() {
+fn changes_wait_while_the_destination_volume_is_not_mounted() {
     let (server, mut place) = (Side::quorate(), Place::folder());
     let (volume, unmounted) = (place.folder.path().join("volume"), place.folder.path().join("unmounted"));
     std::fs::create_dir(&volume).unwrap();
@@ -149,20 +149,22 @@ fn changes_wait_while_the_volume_of_their_folder_is_not_mounted() {
     let _follow = start(&server, &place, &address);
     server.output(&["put", "a", "stored"]);
     let newest: i64 = revision(&server).parse().unwrap();
-    // The head is written after the segment. After that nothing is on its way to the directory.
-    await_answer(&address, "/status", |_, said| said["revision"] == newest && std::fs::read(&head).unwrap() != before);
+    // The head is written after the segment. After that, no write to the directory is in flight.
+    await_response(&address, "/status", |_, said| {
+        said["revision"] == newest && std::fs::read(&head).unwrap() != before
+    });
     std::fs::rename(&volume, &unmounted).unwrap();
     std::fs::create_dir(&volume).unwrap();
     server.output(&["put", "a", "unmounted"]);
-    await_answer(&address, "/status", |_, said| said["reason"] == "PlaceMissing" && said["behindRevisions"] == 1);
+    await_response(&address, "/status", |_, said| said["reason"] == "PlaceMissing" && said["behindRevisions"] == 1);
     std::fs::remove_dir(&volume).expect("nothing was written there");
     std::fs::rename(&unmounted, &volume).unwrap();
-    await_answer(&address, "/status", |_, said| said["behindRevisions"] == 0 && said["reason"].is_null());
+    await_response(&address, "/status", |_, said| said["behindRevisions"] == 0 && said["reason"].is_null());
     assert_eq!(place.restore(&server, &[]).output(&["get", "a"]), "a\nunmounted\n");
 }
 
 #[test]
-fn who_makes_backups_without_a_user_is_told_to_give_one_when_authentication_comes() {
+fn a_backup_without_a_user_fails_with_advice_once_authentication_is_enabled() {
     let (server, place) = (Side::quorate(), Place::folder());
     let follow = server.command(&["backup", "follow", &place.url, "--interval=100ms"]).spawn().unwrap();
     std::fs::remove_dir_all(place.restored_soon(&server, &[])).unwrap();
@@ -170,17 +172,18 @@ fn who_makes_backups_without_a_user_is_told_to_give_one_when_authentication_come
     for arguments in [&["user", "add", root][..], &["user", "grant-role", "root", "root"], &["auth", "enable"]] {
         server.output(arguments);
     }
-    // Whoever follows hears of this, and asks for the users.
+    // `follow` receives this change, and then requests the users.
     server.output(&["put", "k", "v", user]);
     let Output { status, stderr, .. } = follow.wait_with_output().unwrap();
     let ended = String::from_utf8(stderr).unwrap();
     assert_eq!(status.code(), Some(1), "{ended}");
     for said in [ended, place.refused(&server, &["create"])] {
-        let remedy = "user name is empty. The cluster has authentication on, and backups need a user with the role";
+        let remedy =
+            "user name is empty. The cluster has authentication enabled, and backups need a user with the role";
         assert!(said.contains(remedy) && said.contains("--user=NAME:PASSWORD"), "{said}");
     }
     server.output(&["user", "add", "guest:pw", user]);
     let refused = place.refused(&server, &["create", "--user=guest:pw"]);
-    assert!(refused.contains("permission denied. The cluster has authentication on"), "{refused}");
+    assert!(refused.contains("permission denied. The cluster has authentication enabled"), "{refused}");
     place.make(&server, &[user]);
 }

@@ -1,4 +1,5 @@
-//! Every command and flag that the help of etcd's tools lists is one of `quoratectl`'s too: with the same short form and the same default.
+//! Tests that `quoratectl` has every command and flag in the help of etcd's tools, with the same short form and the
+//! same default.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -6,7 +7,7 @@ use std::process::Command;
 
 use super::side::{etcdctl, quoratectl, tool};
 
-/// What is otherwise, and why.
+/// The known differences, with their reasons.
 const EXCEPTIONS: &[(&str, &str)] = &[
     ("etcdutl snapshot restore --initial-cluster", "this member alone, also under another name and at other URLs"),
     ("etcdutl snapshot restore --initial-memory-map-size", "nothing is mapped into memory"),
@@ -57,7 +58,7 @@ fn commands(text: &str) -> Vec<String> {
     names
 }
 
-/// Compares all that one of etcd's tools has, from its top to each command, and adds what is otherwise.
+/// Compares all commands and flags of one of etcd's tools, and adds the differences to `different`.
 fn compare(name: &str, program: &Path, different: &mut BTreeSet<String>) -> (usize, usize) {
     let ours = quoratectl();
     let everywhere = Command::new(&ours).arg("options").env_clear().output().unwrap();
@@ -92,7 +93,7 @@ fn every_command_and_flag_of_etcds_tools_is_known() {
     let (commands, flags) = compare("etcdutl", &tool("etcdutl"), &mut different);
     assert!(commands > 8 && flags > 30, "only {commands} commands and {flags} flags were found");
     let expected: BTreeSet<String> = EXCEPTIONS.iter().map(|(place, _)| (*place).to_owned()).collect();
-    assert_eq!(different, expected, "what differs is left, what is known to differ right");
+    assert_eq!(different, expected, "left: the actual differences; right: the known ones");
 }
 
 #[test]

@@ -1,5 +1,5 @@
-//! Every command against a running server: `quoratectl` on Quorate says what etcd's own `etcdctl` says on etcd, in the same words, on the
-//! same streams, with the same exit codes.
+//! Runs every command against a server: `quoratectl` against Quorate prints what `etcdctl` prints against etcd, with
+//! the same text, on the same streams, and with the same exit codes.
 #![allow(clippy::unwrap_used)] // clippy's allow-unwrap-in-tests does not reach files in tests/
 
 mod auth;
@@ -115,12 +115,12 @@ fn quoratectl_on_quorate_says_what_etcdctl_says_on_etcd() {
 }
 
 #[test]
-fn quoratectl_passes_over_an_endpoint_that_takes_connections_and_does_not_answer() {
+fn quoratectl_skips_an_endpoint_that_accepts_connections_but_does_not_respond() {
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     for side in [Side::quorate(), Side::etcd()] {
         let endpoints = format!("--endpoints={},{}", silent.local_addr().unwrap(), side.address);
         let mut put = Command::new(quoratectl());
-        // Also the one that answers has to do so in this time.
+        // The good endpoint must also respond within this time.
         let times = ["--dial-timeout=3s", "--command-timeout=60s"];
         let put = put.env_clear().args(["put", "a", "1", &endpoints]).args(times).output().unwrap();
         assert_eq!(String::from_utf8_lossy(&put.stdout), "OK\n", "{}", String::from_utf8_lossy(&put.stderr));
@@ -128,7 +128,7 @@ fn quoratectl_passes_over_an_endpoint_that_takes_connections_and_does_not_answer
 }
 
 #[test]
-fn the_leader_may_be_told_to_lead() {
+fn leadership_can_be_transferred_to_the_current_leader() {
     let (mut ours, mut theirs) = (Side::quorate(), Side::etcd());
     let id = ours.output(&["member", "list"]).split(',').next().unwrap().to_owned();
     for format in ["simple", "json", "protobuf", "fields"] {
@@ -144,7 +144,7 @@ fn the_state_of_an_endpoint_has_etcdctls_columns() {
     let (said, expected) = (ours.run(&["endpoint", "status"], ""), theirs.run(&["endpoint", "status"], ""));
     let (said, expected) = (columns(&said), columns(&expected));
     assert_eq!(said.len(), expected.len(), "{said:?} and {expected:?}");
-    // Address, id and version, and from the state of leader and learner on; between them stand sizes.
+    // Compare address, id and version, and the boolean columns. The sizes between them differ.
     assert_eq!(said[..3], expected[..3]);
     let state = |columns: &[String]| columns.iter().filter(|text| ["true", "false"].contains(&text.as_str())).count();
     assert_eq!(state(&said), state(&expected), "{said:?} and {expected:?}");

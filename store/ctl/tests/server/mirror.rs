@@ -3,14 +3,14 @@
 use super::side::{Side, quoratectl};
 
 #[test]
-fn a_mirror_has_what_was_there_and_what_comes_under_its_own_prefix() {
+fn a_mirror_has_existing_and_new_keys_under_its_own_prefix() {
     let (source, destination) = (Side::quorate(), Side::quorate());
     for key in ["a/1", "a/2", "b/1"] {
         source.output(&["put", key, "before"]);
     }
     let arguments = ["make-mirror", "--prefix=a/", "--dest-prefix=copy/", "--max-txn-ops=2", &destination.address];
     let _mirror = source.start_command(&quoratectl(), &arguments);
-    // Both keys are there, so what comes now is copied as changes.
+    // Both keys have been copied, so later writes are replicated as changes.
     let mut copied = destination.watched(&["watch", "copy/", "--prefix", "--rev=2"], 6);
     copied.sort_unstable();
     assert_eq!(copied, ["PUT", "PUT", "before", "before", "copy/1", "copy/2"]);

@@ -1,4 +1,4 @@
-//! A place for backups, and what the command `backup` does there.
+//! A backup destination for tests, with helpers that run `backup` commands on it.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -13,14 +13,14 @@ use tempfile::TempDir;
 use super::s3::{BUCKET, S3};
 use super::side::{PEER, Side, new_folder};
 
-/// Limit for what should happen soon, also on a busy machine.
+/// Timeout for events that should happen soon, even on a busy machine.
 pub const PATIENCE: Duration = Duration::from_secs(180);
 
-/// The place of the backups, and the environment variables for it.
+/// The URL of a destination, and the environment variables for it.
 pub struct Place {
     pub url: String,
     pub variables: Vec<(&'static str, String)>,
-    /// That of the backups, if they are in none of a server.
+    /// The directory of the backups, unless they are in a bucket.
     pub folder: TempDir,
 }
 
@@ -30,7 +30,7 @@ impl Place {
         Place { url: format!("file://{}", folder.path().display()), variables: Vec::new(), folder }
     }
 
-    /// A bucket that a server has.
+    /// A bucket on a server.
     pub fn at(url: &str, variables: Vec<(&'static str, String)>) -> Place {
         Place { url: url.to_owned(), variables, folder: tempfile::tempdir().unwrap() }
     }
@@ -68,7 +68,7 @@ impl Place {
         self.done(server, &["list"]).lines().map(str::to_owned).collect()
     }
 
-    /// Tries to restore into a new folder.
+    /// Tries to restore into a new directory.
     pub fn try_restore(&self, server: &Side, more: &[&str]) -> Result<PathBuf, String> {
         let folder = new_folder("restored");
         let data = format!("--data-dir={}", folder.display());
@@ -88,7 +88,7 @@ impl Place {
         Side::quorate_on(self.restored_soon(server, more))
     }
 
-    /// Restores as soon as that is possible, and returns the folder.
+    /// Restores as soon as that is possible, and returns the data directory.
     pub fn restored_soon(&self, server: &Side, more: &[&str]) -> PathBuf {
         let deadline = Instant::now() + PATIENCE;
         loop {
@@ -136,7 +136,7 @@ pub fn assert_same(ours: &mut Side, theirs: &mut Side) {
     }
 }
 
-/// The present revision of a server.
+/// The current revision of a server.
 pub fn revision(server: &Side) -> String {
     let found: Value = serde_json::from_str(&server.output(&["get", "x", "-w=json"])).unwrap();
     found["header"]["revision"].to_string()

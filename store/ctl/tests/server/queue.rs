@@ -1,4 +1,4 @@
-//! `lock` and `elect`: users of both clients wait for each other.
+//! Tests that `lock` and `elect` of `quoratectl` and of `etcdctl` exclude each other.
 
 use std::path::Path;
 
@@ -6,13 +6,13 @@ use nix::sys::signal::Signal;
 
 use super::side::{Running, Side, etcdctl, quoratectl};
 
-/// Number behind a name in JSON.
+/// The number in a JSON field.
 fn number(json: &str, name: &str) -> u64 {
     let (_, rest) = json.split_once(&format!("\"{name}\":")).unwrap_or_else(|| panic!("{name} in {json}"));
     rest.split(|c: char| !c.is_ascii_digit()).next().unwrap().parse().unwrap()
 }
 
-/// Waits until so many keys begin with `prefix`.
+/// Waits until exactly `count` keys have this prefix.
 fn await_keys(side: &Side, prefix: &str, count: usize) {
     while side.output(&["get", prefix, "--prefix", "--keys-only"]).lines().filter(|line| !line.is_empty()).count()
         != count
@@ -24,7 +24,7 @@ fn started(side: &Side, client: &Path, command: &[&str]) -> Running {
 }
 
 #[test]
-fn whoever_came_first_holds_the_lock_or_leads_whichever_client_it_uses() {
+fn the_first_to_arrive_holds_the_lock_or_leads_with_either_client() {
     let side = Side::quorate();
     for (first, second) in [(quoratectl(), etcdctl()), (etcdctl(), quoratectl()), (quoratectl(), quoratectl())] {
         for command in [&["lock", "q"][..], &["elect", "q", "me"]] {
@@ -45,7 +45,7 @@ fn whoever_came_first_holds_the_lock_or_leads_whichever_client_it_uses() {
 }
 
 #[test]
-fn who_gives_up_waiting_leaves_the_queue() {
+fn an_interrupted_waiter_leaves_the_queue() {
     let side = Side::quorate();
     for command in [&["lock", "q"][..], &["elect", "q", "me"]] {
         let mut holder = started(&side, &quoratectl(), command);

@@ -1,4 +1,4 @@
-//! Commands that go on for ever, in the pipes and loops of a shell.
+//! Tests of streaming commands in a shell's pipes and loops.
 
 use std::io::{BufRead, BufReader, Write};
 use std::process::Stdio;
@@ -6,14 +6,14 @@ use std::process::Stdio;
 use super::side::Side;
 
 #[test]
-fn a_command_that_tells_more_and_more_ends_when_its_reader_has_enough() {
+fn a_streaming_command_exits_when_its_reader_closes_the_pipe() {
     let mut side = Side::quorate();
     side.output(&["put", "a", "1"]);
     side.run(&["lease", "grant", "600"], "");
     for (arguments, first) in [
         (&["watch", "a", "--rev=2"][..], Some("PUT")),
         (&["lease", "keep-alive", "LEASE"], Some("lease")),
-        // Nobody stands for election, so there is nothing to tell.
+        // There is no candidate, so nothing is printed.
         (&["elect", "-l", "q"], None),
     ] {
         let mut child = side.command(arguments).spawn().unwrap();

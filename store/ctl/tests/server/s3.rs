@@ -1,4 +1,4 @@
-//! An S3 server with one bucket, on its own folder.
+//! An S3 server for tests, with one bucket in a temporary directory.
 
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
@@ -23,7 +23,7 @@ pub struct S3 {
 impl S3 {
     pub fn start() -> S3 {
         let folder = tempfile::tempdir().unwrap();
-        // Attributes are stored in a folder, because not every file system supports them.
+        // Attributes are stored in a directory, because not every file system supports them.
         std::fs::create_dir_all(folder.path().join("buckets").join(BUCKET)).unwrap();
         std::fs::create_dir(folder.path().join("attributes")).unwrap();
         let address = free_address();
@@ -65,7 +65,7 @@ impl S3 {
         ]
     }
 
-    /// The folder with the objects of the bucket.
+    /// The directory with the objects of the bucket.
     pub fn objects(&self) -> PathBuf {
         self.folder.path().join("buckets").join(BUCKET)
     }

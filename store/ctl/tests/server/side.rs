@@ -1,4 +1,4 @@
-//! A server with the client that goes with it.
+//! One side of a comparison: a Quorate or etcd server with its client.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::path::{Path, PathBuf};
@@ -14,15 +14,16 @@ use crate::ports::free_port;
 /// A start takes well under a second; a machine that is busy with other tests may need longer.
 const READY_TIMEOUT: Duration = Duration::from_secs(180);
 
-/// The same peer URL on both sides gives both the same ids; nobody else joins.
+/// The same peer URL gives both sides the same ids. No other member joins.
 pub const PEER: &str = "http://127.0.0.1:1";
 
-/// An address for a server that begins to listen later. The system would give the same one to several of them.
+/// An address for a server that starts listening later. With port 0, the OS could give the same port to several of
+/// them.
 pub fn free_address() -> String {
     format!("127.0.0.1:{}", free_port())
 }
 
-/// The path of a folder that does not exist yet.
+/// The path of a directory that does not exist yet.
 pub fn new_folder(name: &str) -> PathBuf {
     static STARTED: AtomicU32 = AtomicU32::new(0);
     let number = STARTED.fetch_add(1, Ordering::Relaxed);
@@ -31,7 +32,7 @@ pub fn new_folder(name: &str) -> PathBuf {
     folder
 }
 
-/// What `make setup` has built, by its path in the cache.
+/// A file that `make setup` has built, by its path in the cache.
 fn built(path: &str) -> PathBuf {
     let cache = std::env::var_os("QUORATE_CACHE").map(PathBuf::from).unwrap_or_else(|| {
         let home = PathBuf::from(std::env::var_os("HOME").unwrap());
@@ -44,7 +45,7 @@ pub fn tool(name: &str) -> PathBuf {
     built(&format!("tools/bin/{name}"))
 }
 
-/// The program of Azurite's blobs, which Node.js runs.
+/// The script of Azurite's blob service, which Node.js runs.
 pub fn azurite() -> PathBuf {
     built("clients/azurite/node_modules/azurite/dist/src/blob/main.js")
 }
@@ -69,7 +70,7 @@ pub struct Side {
     folder: PathBuf,
     client: PathBuf,
     pub address: String,
-    /// The lease that the last `lease grant` made.
+    /// The lease from the last `lease grant`.
     lease: String,
 }
 
@@ -84,7 +85,7 @@ impl Side {
         Side::start("etcd", &tool("etcd"), &etcdctl())
     }
 
-    /// For what only etcd serves.
+    /// An etcd server with `quoratectl` as its client.
     pub fn etcd_with_quoratectl() -> Side {
         Side::start("etcd", &tool("etcd"), &quoratectl())
     }
@@ -132,7 +133,7 @@ impl Side {
         self.restart_after(|_| {});
     }
 
-    /// The same; in between this is done with the data.
+    /// Like `restart`, but calls `change` on the data directory while the server is down.
     pub fn restart_after(&mut self, change: impl FnOnce(&Path)) {
         self.restart_with(&[], change);
     }
@@ -160,14 +161,14 @@ impl Side {
         command
             .env_clear()
             .arg(endpoints)
-            // Both clients give up after 5 s, which a busy machine may take.
+            // Both clients time out after 5 s by default, which a busy machine may exceed.
             .arg("--command-timeout=20s")
             .args(arguments.iter().map(|argument| argument.replace("LEASE", &self.lease)));
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
         command
     }
 
-    /// Runs a command with this input; what it said, blanked so that two sides can be compared.
+    /// Runs a command with this input. Returns its exit code and output, normalized so that two sides can be compared.
     pub fn run(&mut self, arguments: &[&str], input: &str) -> String {
         let mut child = self.command(arguments).stdin(Stdio::piped()).spawn().unwrap();
         child.stdin.take().unwrap().write_all(input.as_bytes()).unwrap();
@@ -183,7 +184,7 @@ impl Side {
         format!("exit code {:?}\n{}--\n{}", status.code(), self.blank(&stdout), self.blank(&said.join("\n")))
     }
 
-    /// Starts a command that goes on until it is asked to end, of either client.
+    /// Starts a long-running command of either client.
     pub fn start_command(&self, client: &Path, arguments: &[&str]) -> Running {
         self.start_command_with(client, arguments, &[])
     }
@@ -201,7 +202,7 @@ impl Side {
         Running { child, out }
     }
 
-    /// What a short command prints, as it is.
+    /// The unmodified output of a short command.
     pub fn output(&self, arguments: &[&str]) -> String {
         let output = self.command(arguments).output().unwrap();
         assert!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
@@ -218,7 +219,7 @@ impl Side {
         read
     }
 
-    /// Without what differs by nature: the address, the program's name, ids that are drawn, and durations.
+    /// Replaces what always differs: the address, the binary's name, random ids, and durations.
     pub fn blank(&self, text: &str) -> String {
         let text = text.replace(&self.address, "ADDRESS").replace("quoratectl", "etcdctl");
         let is_word = |c: char| c.is_alphanumeric() || c == '.' || c == 'µ';
@@ -229,7 +230,7 @@ impl Side {
                 word.push(c);
                 continue;
             }
-            // What is left of a lease depends on how long the commands before have taken.
+            // A lease's remaining TTL depends on how long the earlier commands took.
             let is_left = c == ')' && blanked.ends_with("remaining(");
             blanked.push_str(if is_left { "TIME" } else { blank_word(&word) });
             word.clear();
@@ -259,7 +260,7 @@ impl Drop for Side {
     }
 }
 
-/// A command that goes on until it is asked to end.
+/// A command that runs until it is interrupted.
 pub struct Running {
     child: Child,
     out: BufReader<ChildStdout>,
@@ -273,7 +274,7 @@ impl Running {
         line.trim_end().to_owned()
     }
 
-    /// Asks for the end with a signal; returns the exit code and the rest of the output.
+    /// Sends a signal, and returns the exit code and the rest of the output.
     pub fn end(mut self, signal: Signal) -> (Option<i32>, String) {
         kill(Pid::from_raw(self.child.id().cast_signed()), signal).unwrap();
         let mut rest = String::new();

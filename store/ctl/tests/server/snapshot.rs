@@ -1,4 +1,4 @@
-//! `snapshot`: etcd's tools and ours save and describe the same files.
+//! Tests that `snapshot` saves and describes the same files as etcd's tools.
 
 use std::fs::File;
 use std::io::Read;
@@ -9,7 +9,7 @@ use nix::pty::openpty;
 
 use super::side::{Side, etcdctl, quoratectl, tool};
 
-/// What a program says and how it ends.
+/// The exit code, standard output and standard error of a command.
 fn said(program: &Path, arguments: &[&str]) -> (Option<i32>, String, String) {
     let Output { status, stdout, stderr } = Command::new(program).args(arguments).env_clear().output().unwrap();
     (status.code(), String::from_utf8(stdout).unwrap(), String::from_utf8(stderr).unwrap())
@@ -62,17 +62,17 @@ fn snapshots_are_saved_and_described_as_etcds_tools_do_it() {
 }
 
 #[test]
-fn a_terminal_shows_how_far_a_snapshot_is() {
+fn a_terminal_shows_the_progress_of_a_snapshot() {
     let side = Side::quorate();
     let folder = tempfile::tempdir().unwrap();
     let pty = openpty(None, None).unwrap();
     let file = folder.path().join("saved");
     let mut save = side.command(&["snapshot", "save", file.to_str().unwrap()]);
     let status = save.stderr(pty.slave).status().unwrap();
-    // Its own copy of the terminal.
+    // Close the command's copy of the terminal.
     drop(save);
     let mut shown = Vec::new();
-    // When nobody has the terminal any more, reading fails.
+    // Reading fails once all other ends of the terminal are closed.
     let _ = File::from(pty.master).read_to_end(&mut shown);
     let shown = String::from_utf8(shown).unwrap();
     assert!(status.success() && shown.contains("saving: "), "{shown:?}");
@@ -91,9 +91,9 @@ fn a_database_that_is_in_use_is_waited_for_and_not_read() {
 }
 
 #[test]
-fn what_is_not_done_with_a_data_directory_says_what_to_do_instead() {
+fn offline_commands_explain_what_to_do_instead() {
     for (arguments, expected) in [
-        (&["defrag", "--data-dir=x"][..], "start it, and leave --data-dir out"),
+        (&["defrag", "--data-dir=x"][..], "start it, and omit --data-dir"),
         (&["migrate", "--data-dir=x", "--target-version=3.6"], "quoratectl downgrade enable"),
     ] {
         let (code, out, error) = said(&quoratectl(), arguments);

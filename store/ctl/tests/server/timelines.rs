@@ -221,7 +221,7 @@ fn a_follower_without_a_user_gets_no_change_after_authentication_is_enabled() {
     for arguments in [&["user", "add", "root:pw"][..], &["auth", "enable"], &["--user=root:pw", "put", "secret", "v"]] {
         server.output(arguments);
     }
-    // The signal changes nothing: the process exits with the error.
+    // The signal has no effect: the process exits with the error.
     assert_eq!(follow.end(Signal::SIGCONT).0, Some(1));
     assert_eq!(keys(&place.restore(&server, &[])), "public");
 }

@@ -373,7 +373,7 @@ async fn an_invalid_restore_fails_and_leaves_no_files() {
         assert!(refusal.contains(said) && !data.exists(), "{refusal}");
     }
     fs::write(&file, &whole[..whole.len() - 5_000]).unwrap();
-    assert!(refused(&file, &data, &["--skip-hash-check"]).contains("it was cut off") && !data.exists());
+    assert!(refused(&file, &data, &["--skip-hash-check"]).contains("it is truncated") && !data.exists());
     fs::write(&file, &whole).unwrap();
     fs::create_dir(&data).unwrap();
     fs::write(data.join("mine"), "").unwrap();

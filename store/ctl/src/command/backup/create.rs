@@ -1,4 +1,4 @@
-//! `backup create`: stores the state that a member sends. `backup follow` makes its backups in the same way.
+//! `backup create`: stores the state that a member sends. `backup follow` takes its backups in the same way.
 
 use std::io::{IsTerminal, Write, stderr};
 use std::sync::Arc;
@@ -26,17 +26,18 @@ use crate::render::backup::{Made, with_deleted};
 
 const ETCD_SNAPSHOT: Flag =
     flag("etcd-snapshot", Kind::Bool(false), "also store a snapshot in etcd's format, which etcdutl can restore");
-const UNLESS_TAKEN: Flag = flag(
-    "unless-taken",
+const FAIL_IF_IN_USE: Flag = flag(
+    "fail-if-in-use",
     Kind::Bool(false),
-    "fail if the destination holds only other clusters' backups, even if this cluster was restored from them",
+    "fail if the destination holds only other clusters' backups, even if this cluster was restored from them (alias: --unless-taken)",
 );
 const TAKE_OVER: Flag =
     flag("take-over", Kind::Text(""), "take over the destination from the named cluster, which must no longer use it");
-/// The operator puts here what the cluster's own backups are called in the place. So the place stays its own, also when all its disks were replaced.
+/// The operator sets this to the name of the cluster's archive, so that the cluster keeps its destination even after
+/// all its disks were replaced.
 const ARCHIVE_VARIABLE: &str = "QUORATE_ARCHIVE";
 
-pub const FLAGS: &[Flag] = &[KEEP, KEEP_FOR, ETCD_SNAPSHOT, UNLESS_TAKEN, TAKE_OVER];
+pub const FLAGS: &[Flag] = &[KEEP, KEEP_FOR, ETCD_SNAPSHOT, FAIL_IF_IN_USE, TAKE_OVER];
 
 pub const DETAILS: &str = "\
 Uploads only the data that changed since the last backup. With --keep or --keep-for, it then deletes the backups that match neither flag,
@@ -44,24 +45,26 @@ but never the newest intact one. A snapshot in etcd's format is neither incremen
 A destination is owned by the cluster that took its newest backup. Another cluster is rejected, unless it was restored from that destination
 and the owner has stopped.";
 
-/// Makes a backup, and returns what is reported of it.
+/// Creates a backup, and returns the JSON report.
 pub async fn run(context: &Context) -> Result<String, Error> {
     let (place, key) = opened(context)?;
     let retention = retention(context)?;
     let has_snapshot = context.parsed.bool(&ETCD_SNAPSHOT);
     if has_snapshot && key.is_some() {
-        return Err(Error::Arguments("etcd's tools read no encrypted snapshot: leave out --etcd-snapshot or the key"));
+        return Err(Error::Arguments(
+            "etcd's tools cannot read an encrypted snapshot: omit --etcd-snapshot or the key",
+        ));
     }
     let replaced = Some(context.parsed.text(&TAKE_OVER)).filter(|cluster| !cluster.is_empty());
-    let before = Before { replaced, own: context.environment.get(ARCHIVE_VARIABLE).map(String::as_str) };
-    let claim = Claim { before, unless_taken: context.parsed.bool(&UNLESS_TAKEN) };
+    let before = Predecessor { replaced, own: context.environment.get(ARCHIVE_VARIABLE).map(String::as_str) };
+    let claim = Claim { before, fail_if_in_use: context.parsed.bool(&FAIL_IF_IN_USE) };
     let mut source = Source::connect(context).await?;
     let created = loop {
         match back_up((&source.client, &source.options), &place, key.as_ref(), Some(claim)).await {
             Ok(created) => break created,
             Err(error) => {
                 if matches!(&error, Error::Backup(error) if error.is_full()) && retention != Retention::default() {
-                    make_room(&source.client, &place, key.as_ref(), retention).await;
+                    free_space(&source.client, &place, key.as_ref(), retention).await;
                 }
                 source.go_on(error).await?;
             }
@@ -75,14 +78,15 @@ pub async fn run(context: &Context) -> Result<String, Error> {
     }
     let (archive, made) = (created.archive.clone(), Made { created, snapshot });
     context.print(&made)?;
-    let is_thinned_out = retention != Retention::default();
-    let deleted = if is_thinned_out { prune_archive(&archive, retention).await? } else { Vec::new() };
+    let has_retention = retention != Retention::default();
+    let deleted = if has_retention { prune_archive(&archive, retention).await? } else { Vec::new() };
     let inventory = if report::is_wanted(context) { Inventory::list(&place).await } else { None };
     Ok(with_deleted(made.object(), &deleted).optional("inventory", inventory.as_ref().map(Inventory::json)).finish())
 }
 
-/// Deletes what is not kept any more from a place that is full. The next attempt may find room then; otherwise a lower `--keep` would never free any.
-async fn make_room(client: &Client, place: &Arc<Place>, key: Option<&Key>, retention: Retention) {
+/// Prunes a full destination, so that the next attempt may have enough space. Otherwise a lower `--keep` would never
+/// free any.
+async fn free_space(client: &Client, place: &Arc<Place>, key: Option<&Key>, retention: Retention) {
     let pruned = async {
         let first = state(client, true).await?.next().await;
         if let Some(Ok(StateBlock { content: Some(Content::Begin(begin)) })) = first {
@@ -91,35 +95,37 @@ async fn make_room(client: &Client, place: &Arc<Place>, key: Option<&Key>, reten
         Ok::<_, Error>(())
     };
     if let Err(error) = pruned.await {
-        eprintln!("Nothing was deleted to make room: {error}");
+        eprintln!("Cannot prune to free up space: {error}");
     }
 }
 
-/// In whose place a cluster goes on.
+/// The previous owner from which a cluster may take over the destination.
 #[derive(Debug, Clone, Copy)]
-struct Before<'a> {
-    /// In that of another cluster, as the user says.
+struct Predecessor<'a> {
+    /// Another cluster, named by the user.
     replaced: Option<&'a str>,
-    /// In its own, as the operator says. A cluster that was created anew with the same name answers at the same addresses, while this still runs.
+    /// The cluster's own archive, named by the operator. The cluster id is checked, because a recreated cluster with
+    /// the same name may already respond at the same addresses.
     own: Option<&'a str>,
 }
 
-impl<'a> Before<'a> {
-    /// The name of the cluster whose place this one may take.
+impl<'a> Predecessor<'a> {
+    /// The name of the cluster whose destination this one may take over.
     fn of(self, cluster_id: u64) -> Option<&'a str> {
         self.replaced.or(self.own.filter(|own| own.starts_with(&format!("{cluster_id:016x}-"))))
     }
 }
 
-/// What a cluster says of itself that is to make a backup in a place.
+/// A cluster's claim to the destination that it backs up to.
 #[derive(Debug, Clone, Copy)]
 pub struct Claim<'a> {
-    before: Before<'a>,
-    /// It makes one only where it has others, or nobody has.
-    unless_taken: bool,
+    before: Predecessor<'a>,
+    /// Back up only if the destination is empty or already has backups of this cluster.
+    fail_if_in_use: bool,
 }
 
-/// Makes a backup from the client's member, unless the place belongs to another cluster. Without a claim it is known that it does not.
+/// Creates a backup from the client's member, unless the destination belongs to another cluster. `claim` is `None` if
+/// the caller has already checked ownership.
 pub async fn back_up(
     (client, options): (&Client, &Options),
     place: &Arc<Place>,
@@ -130,9 +136,9 @@ pub async fn back_up(
     let first = blocks.next().await;
     let time = Timestamp::now();
     if let Some(Ok(StateBlock { content: Some(Content::Begin(begin)) })) = &first
-        && let Some(Claim { before, unless_taken }) = claim
+        && let Some(Claim { before, fail_if_in_use }) = claim
     {
-        if unless_taken {
+        if fail_if_in_use {
             refuse_taken(place, begin).await?;
         }
         refuse_other(place, begin, before.of(begin.cluster_id)).await?;
@@ -161,7 +167,7 @@ pub async fn state(client: &Client, without_keys: bool) -> Result<Streaming<Stat
 struct Progress(Option<Instant>);
 
 impl Progress {
-    /// Time between two updates of the line.
+    /// Minimum interval between updates of the line.
     const INTERVAL: Duration = Duration::from_millis(200);
 
     fn at(&mut self, bytes: u64) {
@@ -169,7 +175,7 @@ impl Progress {
             return;
         }
         self.0 = Some(Instant::now());
-        // It does not matter if this cannot be written.
+        // Progress output is optional, so write errors are ignored.
         let _ = write!(stderr(), "\rbacked up: {}\x1b[K", size(bytes));
     }
 }
@@ -187,10 +193,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cluster_that_was_created_anew_does_not_go_on_in_the_place_of_the_one_before() {
+    fn a_recreated_cluster_does_not_take_over_its_predecessors_destination() {
         let own = Some("00000000000000c1-0123456789abcdef");
-        let before = Before { replaced: None, own };
+        let before = Predecessor { replaced: None, own };
         assert_eq!((before.of(0xc1), before.of(0xc2)), (own, None));
-        assert_eq!(Before { replaced: own, own: None }.of(0xc2), own, "a person has said so");
+        assert_eq!(Predecessor { replaced: own, own: None }.of(0xc2), own, "the user asked for the takeover");
     }
 }

@@ -1,8 +1,10 @@
-//! `backup follow`: sends every change to a place soon after it was made, so that a restore can go to any moment.
+//! `backup follow`: continuous backup. Uploads every change soon after it is committed, which enables point-in-time
+//! recovery.
 //!
-//! [`timeline`] reads the members' change log. Below feature level 6 there is none, and this file assembles the legacy log from a watch of
-//! all keys. A slow or unreachable destination delays only the log, because the member keeps the missing changes until they are compacted.
-//! [`lag`] is how far the destination is behind, and [`status`] reports that.
+//! [`timeline`] reads the members' change log. Below feature level 6 there is none, and this file assembles the legacy
+//! log from a watch on all keys. A slow or unreachable destination delays only the log, because the member keeps the
+//! missing changes until they are compacted. [`lag`] tracks how far the destination is behind, and [`status`] reports
+//! that.
 
 mod lag;
 mod status;
@@ -36,7 +38,7 @@ use crate::client::events::Events;
 use crate::client::{self, Client, Options, may_pass, reconnect};
 use crate::command::signals::Signals;
 use crate::flags::{Flag, Kind, flag};
-use status::Told;
+use status::SharedLag;
 
 const INTERVAL: Flag = flag("interval", Kind::Duration(2), "how long to batch changes before uploading them");
 
@@ -59,35 +61,38 @@ The RPO is normally a few seconds, and grows while the destination is slow or un
 It takes a backup if there is none to resume from, or if changes were compacted before it read them. Running two instances is safe.
 On SIGTERM or SIGINT, it uploads the pending changes and exits.";
 
-/// Largest size of the changes that are written together.
+/// Maximum size of the changes in one segment.
 const SEGMENT_BYTES_MAX: usize = 4 << 20;
-/// Changes are collected for this long, however long they have waited already: a slow place would get many small objects otherwise.
+/// Minimum batching time, however long the changes have already waited. Otherwise a slow destination would get many
+/// small objects.
 const COLLECTED_MIN: Duration = Duration::from_secs(1);
-/// If the watch was not read for so long, because the place is slow, what was written meanwhile counts as late.
+/// If a slow destination keeps the watch from being read for this long, the changes committed in that time count as
+/// late.
 const UNREAD_MAX: Duration = Duration::from_secs(5);
-/// Messages of the watch that may wait; after that, the member waits.
+/// Capacity of the queue of watch responses. When it is full, backpressure makes the member wait.
 const WAITING_MAX: usize = 4;
-/// Pause before a member that does not answer is asked again.
+/// Delay before retrying a member that does not respond.
 const PAUSE: Duration = Duration::from_millis(200);
-/// Pause before everything starts again.
-const PAUSE_ANEW: Duration = Duration::from_secs(2);
-/// Time between two checks of leases and users while no key changes. With changes of keys they are checked each time.
+/// Delay before restarting after an error.
+const RESTART_DELAY: Duration = Duration::from_secs(2);
+/// Interval between checks of leases and users while no key changes. They are also checked with every batch of key
+/// changes.
 const IDLE: Duration = Duration::from_secs(5);
-/// How long changes wait for the leases and users that belong to them. A cluster that has just failed does not send them any more.
-const SMALL_PATIENCE: Duration = Duration::from_secs(10);
-/// How long a process that has to end asks the cluster for its newest revision. The cluster may be ending, too.
-const LAST_PATIENCE: Duration = Duration::from_secs(3);
-/// Time between two messages that say the same, so that a long outage does not fill a log.
-const SAID_APART: Duration = Duration::from_secs(600);
-/// Time between two questions for the cluster's newest revision, and how long an answer is awaited.
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
-const LOOK_PATIENCE: Duration = Duration::from_secs(5);
-/// Time between two looks whether the place still has what was stored there. Each one lists the log since the last backup, and buckets charge
-/// for that.
-const KEPT_INTERVAL: Duration = Duration::from_secs(300);
-/// Time to send the last changes before the process ends. Kubernetes and systemd give a process longer than this. What is missing is sent
-/// by the next `follow`.
-const END_PATIENCE: Duration = Duration::from_secs(25);
+/// How long key changes wait for the matching leases and users. A cluster that has just failed no longer sends them.
+const SMALL_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long an exiting process waits for the cluster's newest revision. The cluster may be shutting down too.
+const LAST_REVISION_TIMEOUT: Duration = Duration::from_secs(3);
+/// Minimum interval between identical messages, so that a long outage does not fill a log.
+const LOG_INTERVAL: Duration = Duration::from_secs(600);
+/// Interval and timeout for polling the cluster's newest revision.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+const POLL_TIMEOUT: Duration = Duration::from_secs(5);
+/// Interval between checks that the destination still has the stored objects. Each check lists the log since the last
+/// backup, and buckets charge for that.
+const AUDIT_INTERVAL: Duration = Duration::from_secs(300);
+/// Time allowed for uploading the last changes before exiting. The grace periods of Kubernetes and systemd are longer.
+/// The next `follow` uploads any remaining changes.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(25);
 
 struct Follower {
     options: Options,
@@ -96,10 +101,10 @@ struct Follower {
     key: Option<Key>,
     interval: Duration,
     is_supervised: bool,
-    told: Told,
-    /// Whether anybody can ask how far it is.
+    shared: SharedLag,
+    /// Whether the status endpoint is enabled.
     is_watched: bool,
-    /// Whether somebody has asked for the end.
+    /// Whether shutdown has been requested.
     ends: watch::Receiver<bool>,
     /// Identifies the followed cluster to the task that lists the backups.
     cluster: watch::Sender<Option<StateBegin>>,
@@ -113,13 +118,13 @@ struct State {
 
 pub async fn run(context: &Context) -> Result<(), Error> {
     let (place, key) = opened(context)?;
-    let (parsed, told) = (&context.parsed, Told::default());
+    let (parsed, shared) = (&context.parsed, SharedLag::default());
     let address = parsed.text(&STATUS_ADDRESS);
     let is_watched = !address.is_empty();
     let cluster = watch::Sender::new(None);
     if is_watched {
-        tokio::spawn(status::serve(status::listen(address).await?, told.clone()));
-        tokio::spawn(status::list_backups(place.clone(), told.clone(), cluster.subscribe()));
+        tokio::spawn(status::serve(status::listen(address).await?, shared.clone()));
+        tokio::spawn(status::list_backups(place.clone(), shared.clone(), cluster.subscribe()));
     }
     let options = context.settings.client.clone();
     let mut signals = Signals::listen()?;
@@ -129,7 +134,7 @@ pub async fn run(context: &Context) -> Result<(), Error> {
     };
     let (interval, is_supervised) = (parsed.duration(&INTERVAL), parsed.bool(&SUPERVISED));
     let (end, ends) = watch::channel(false);
-    let follower = Follower { options, client, place, key, interval, is_supervised, told, is_watched, ends, cluster };
+    let follower = Follower { options, client, place, key, interval, is_supervised, shared, is_watched, ends, cluster };
     let mut following = pin!(follower.run());
     tokio::select! {
         ended = &mut following => return ended,
@@ -138,18 +143,18 @@ pub async fn run(context: &Context) -> Result<(), Error> {
     // The follower itself is the receiver.
     let _ = end.send(true);
     tokio::select! {
-        ended = timeout(END_PATIENCE, &mut following) => ended.unwrap_or(Err(Error::NotShipped)),
+        ended = timeout(SHUTDOWN_TIMEOUT, &mut following) => ended.unwrap_or(Err(Error::NotShipped)),
         () = signals.received() => Err(Error::NotShipped),
     }
 }
 
 /// Whether another attempt may succeed, perhaps with another member.
-fn may_go_better(error: &Error, has_user: bool) -> bool {
+fn is_retryable(error: &Error, has_user: bool) -> bool {
     match error {
-        // There were no users when the process started.
+        // Authentication was disabled when the process started.
         Error::Rpc(status) if status.message() == Api::UserEmpty.message() => has_user,
-        // A restarted member does not know our token any more, and ends the watch. If the data of a member is damaged, another one may
-        // help.
+        // A restarted member no longer knows our token, and cancels the watch. If one member's data is corrupt, another
+        // member may work.
         Error::Rpc(status) => {
             may_pass(status) || matches!(status.code(), Code::Unauthenticated | Code::Cancelled | Code::DataLoss)
         }
@@ -176,13 +181,13 @@ fn is_refusal(error: &Backup) -> bool {
 }
 
 impl Follower {
-    /// Runs until it is asked to end: the log has to continue after any outage.
+    /// Runs until shutdown is requested: the log must continue after any outage.
     async fn run(mut self) -> Result<(), Error> {
         let (mut resumes, mut has_begun) = (true, self.is_supervised);
         loop {
             match self.follow(resumes, &mut has_begun).await {
                 Err(Error::Rpc(status)) if status.code() == Code::OutOfRange => {
-                    eprintln!("Changes were compacted before they could be read: beginning anew, with another backup");
+                    eprintln!("Changes were compacted before they could be read: restarting with another backup");
                     resumes = false;
                 }
                 Err(Error::Backup(error @ Backup::EntryTooLarge { .. })) => {
@@ -190,14 +195,14 @@ impl Follower {
                     resumes = false;
                 }
                 Err(Error::Backup(error)) if self.is_supervised && is_refusal(&error) => return Err(error.into()),
-                // What fails from the beginning has to be corrected by the user, if one looks on.
-                Err(error) if has_begun && may_go_better(&error, self.options.credentials.is_some()) => {
-                    eprintln!("Beginning anew: {error}");
+                // Without a supervisor, a failure at startup is fatal, so that the user can correct it.
+                Err(error) if has_begun && is_retryable(&error, self.options.credentials.is_some()) => {
+                    eprintln!("Restarting: {error}");
                     if matches!(error, Error::Backup(Backup::Gap { .. })) {
-                        self.told.lag().lost();
+                        self.shared.lag().lost();
                     }
-                    self.told.lag().failed(report::reason(&error), &error.to_string());
-                    sleep(PAUSE_ANEW).await;
+                    self.shared.lag().failed(report::reason(&error), &error.to_string());
+                    sleep(RESTART_DELAY).await;
                     self.log_in().await?;
                     resumes = true;
                 }
@@ -206,11 +211,11 @@ impl Follower {
         }
     }
 
-    /// Continues where the archive ends, or begins with a backup.
+    /// Resumes where the archive ends, or starts with a backup.
     async fn follow(&mut self, resumes: bool, has_begun: &mut bool) -> Result<(), Error> {
         let state = self.state().await?;
         let (now, time) = (state.begin.revision, Timestamp::now());
-        self.told.lag().found(now);
+        self.shared.lag().found(now);
         self.cluster.send_replace(Some(state.begin.clone()));
         if state.begin.position.is_some() {
             return self.follow_timeline(&state.begin, resumes, has_begun).await;
@@ -218,31 +223,33 @@ impl Follower {
         let archive = archive_of(&self.place, self.key.as_ref(), &state.begin, time).await?;
         let reached = if resumes { reached(&archive).await? } else { None };
         if reached.is_none() {
-            // Asked before anything is shipped: nobody would ever delete the log of a cluster that has no backup there.
+            // Check before shipping anything: the log of a cluster without a backup in the destination would never be
+            // pruned.
             refuse_other(&self.place, &state.begin, None).await?;
         }
         enter(&archive, &state.begin).await?;
         // Another `follow` may be ahead by now.
         let after = reached.map_or(now, |reached| reached.min(now));
-        self.told.lag().begin(after, reached.is_some());
-        // After an outage it is ahead of the log.
-        self.told.lag().found(now);
+        self.shared.lag().begin(after, reached.is_some());
+        // After an outage, the cluster is ahead of the log.
+        self.shared.lag().found(now);
         if let Some(reached) = reached
             && let Some(last) = Change::last(&archive, reached).await?
         {
-            refuse_other_history(&self.client, self.place.url(), &last).await?;
+            reject_diverged_history(&self.client, self.place.url(), &last).await?;
         }
         eprintln!("Following cluster {} from revision {after} on", archive.cluster());
         *has_begun = true;
         let mut shipper = Shipper::new(archive.clone(), after);
         let merger = shipper.merger();
-        let (client, place, key, told) = (self.client.clone(), self.place.clone(), self.key.clone(), self.told.clone());
+        let (client, place, key, shared) =
+            (self.client.clone(), self.place.clone(), self.key.clone(), self.shared.clone());
         let options = self.options.clone();
-        let looking = look(client.clone(), options.clone(), told.clone(), self.is_watched);
-        // The next `follow` merges what is left when this one ends.
+        let polling = poll_revision(client.clone(), options.clone(), shared.clone(), self.is_watched);
+        // Segments that are unmerged at exit are merged by the next `follow`.
         let sign = Sign::new(&archive)?;
-        let beside = async { tokio::join!(looking, merger.run(), sign.renew()) };
-        // The backup is made at the same time, because the log needs a backup to begin with.
+        let background = async { tokio::join!(polling, merger.run(), sign.renew()) };
+        // Take the backup concurrently with shipping, because the log needs a backup to start from.
         let is_backed_up = Cell::new(false);
         let begin = async {
             let mut revision = reached.unwrap_or(0);
@@ -252,40 +259,40 @@ impl Follower {
                 revision = created.manifest.revision;
             }
             is_backed_up.set(true);
-            told.lag().backed_up();
-            Err::<(), Error>(loss(&archive, &told).await.into())
+            shared.lag().backed_up();
+            Err::<(), Error>(loss(&archive, &shared).await.into())
         };
         let shipped = tokio::select! {
             shipped = self.ship(&archive, shipper, state) => shipped,
             failed = begin => failed,
-            // It looks for ever.
-            _ = beside => Ok(()),
+            // These tasks never finish.
+            _ = background => Ok(()),
         };
         sign.remove().await;
-        // Without an earlier backup the log is of no use.
+        // Without an earlier backup the log is useless.
         if is_backed_up.get() { shipped } else { shipped.and(Err(Error::NotShipped)) }
     }
 
-    /// Sends the changes after the shipper's revision, until the member does not have the next ones any more.
+    /// Ships the changes after the shipper's revision, until the member no longer has the next ones.
     async fn ship(&mut self, archive: &Archive, mut shipper: Shipper, mut known: State) -> Result<(), Error> {
         let all = || Bytes::from_static(&[0]);
         let mut watch = Events::new(&self.client, &self.options, all(), all(), shipper.last() + 1);
         let (sender, mut waiting) = mpsc::channel(WAITING_MAX);
         let (client, url) = (self.client.clone(), self.place.url().to_owned());
         let read = async move {
-            // The last change, and the number of the stream that has brought it.
+            // The last change, and the number of the stream that delivered it.
             let mut last: Option<(u64, Change)> = None;
             loop {
                 let mut next = watch.next().await.map_err(Error::from);
                 if let Some((_, change)) = last.as_ref().filter(|(stream, _)| next.is_ok() && *stream != watch.stream())
-                    && let Err(error) = refuse_other_history(&client, &url, change).await
+                    && let Err(error) = reject_diverged_history(&client, &url, change).await
                 {
                     next = Err(error);
                 }
                 let (heard, is_over) = (Instant::now(), next.is_err());
                 let next = next.map(|response| {
                     last = response.events.last().and_then(Change::of).map(|change| (watch.stream(), change));
-                    Heard { at: Timestamp::now(), is_late: watch.is_late(&response), response }
+                    Received { at: Timestamp::now(), is_late: watch.is_late(&response), response }
                 });
                 if sender.send((heard, next)).await.is_err() || is_over {
                     break;
@@ -294,20 +301,20 @@ impl Follower {
                     watch.reopen();
                 }
             }
-            // Waiting changes are still written; then this loop ends.
+            // The writer still stores the queued changes, and then returns.
             drop(sender);
             std::future::pending::<()>().await;
         };
         let mut ends = self.ends.clone();
-        let (told, is_supervised) = (self.told.clone(), self.is_supervised);
+        let (shared, is_supervised) = (self.shared.clone(), self.is_supervised);
         let write = async {
             // The last revision to wait for.
             let mut last: Option<i64> = None;
             loop {
                 let first = tokio::select! {
-                    () = is_asked(&mut ends), if last.is_none() => {
+                    () = shutdown_requested(&mut ends), if last.is_none() => {
                         last = Some(0);
-                        if let Ok(Ok(state)) = timeout(LAST_PATIENCE, self.state()).await
+                        if let Ok(Ok(state)) = timeout(LAST_REVISION_TIMEOUT, self.state()).await
                             && is_same(&known.begin, &state.begin, shipper.last())
                         {
                             last = Some(state.begin.revision);
@@ -317,8 +324,8 @@ impl Follower {
                     }
                     first = timeout(IDLE, waiting.recv()), if last.is_none_or(|last| shipper.last() < last) => first,
                     else => {
-                        if has_quiet_news(&shipper, &known) {
-                            ship(&mut shipper, &known, &told, is_supervised).await?;
+                        if has_small_changes_only(&shipper, &known) {
+                            ship(&mut shipper, &known, &shared, is_supervised).await?;
                         }
                         eprintln!("Everything up to revision {} is shipped", shipper.last());
                         return Ok(());
@@ -329,7 +336,7 @@ impl Follower {
                     Ok(None) => return Ok(()),
                     Err(_) => (Instant::now(), Ok(())),
                 };
-                // What came while others were written has waited since then.
+                // Count the interval from when the change arrived, which may have been during the previous upload.
                 let due = (heard + self.interval).max(Instant::now() + self.interval.min(COLLECTED_MIN));
                 while ended.is_ok()
                     && !shipper.is_empty()
@@ -338,21 +345,21 @@ impl Follower {
                 {
                     let next = tokio::select! {
                         next = timeout_at(due, waiting.recv()) => next,
-                        () = is_asked(&mut ends), if last.is_none() => break,
+                        () = shutdown_requested(&mut ends), if last.is_none() => break,
                     };
                     match next {
                         Ok(Some((_, next))) => ended = take(&mut shipper, known.begin.cluster_id, next),
                         Ok(None) | Err(_) => break,
                     }
                 }
-                let read = match timeout(SMALL_PATIENCE, self.state()).await {
+                let read = match timeout(SMALL_TIMEOUT, self.state()).await {
                     Ok(Ok(state)) if !is_same(&known.begin, &state.begin, shipper.last()) => {
                         return Err(Error::OtherCluster);
                     }
                     // The cluster has reached feature level 6.
                     Ok(Ok(state)) if state.begin.position.is_some() => Err(Error::TimelineEnded),
                     Ok(Ok(state)) => {
-                        // Members are replaced one by one. Where this fails, the next backup notes them.
+                        // Members are replaced one at a time. If this fails, the next backup records their disk ids.
                         for disk in state.begin.disks.iter().filter(|disk| !known.begin.disks.contains(disk)) {
                             let _ = note_disk(archive, disk).await;
                         }
@@ -362,8 +369,8 @@ impl Follower {
                     Ok(Err(error)) => Err(error),
                     Err(_) => Ok(()),
                 };
-                if !shipper.is_empty() || has_quiet_news(&shipper, &known) {
-                    ship(&mut shipper, &known, &told, is_supervised).await?;
+                if !shipper.is_empty() || has_small_changes_only(&shipper, &known) {
+                    ship(&mut shipper, &known, &shared, is_supervised).await?;
                 }
                 ended.and(read)?;
             }
@@ -374,7 +381,7 @@ impl Follower {
         }
     }
 
-    /// Reads the state apart from the keys, however long that takes.
+    /// Reads the state without the keys, retrying indefinitely.
     async fn state(&mut self) -> Result<State, Error> {
         let mut has_logged_in = false;
         loop {
@@ -386,7 +393,7 @@ impl Follower {
                 }
                 // The member may be busy sending its state to others.
                 Err(Error::Rpc(status)) if may_pass(&status) || status.code() == Code::ResourceExhausted => {
-                    self.told.lag().failed("NoAnswer", status.message());
+                    self.shared.lag().failed("NoAnswer", status.message());
                     sleep(PAUSE).await;
                     reconnect(&mut self.client, &mut self.options).await;
                 }
@@ -398,7 +405,7 @@ impl Follower {
     /// Connects to the next member, and authenticates again.
     ///
     /// # Errors
-    /// The credentials are not accepted any more.
+    /// The credentials are no longer accepted.
     async fn log_in(&mut self) -> Result<(), Error> {
         self.options.endpoints.rotate_left(1);
         match Client::connect(&self.options).await {
@@ -406,38 +413,40 @@ impl Follower {
             Err(client::Error::Authenticate(status)) if !may_pass(&status) => {
                 return Err(client::Error::Authenticate(status).into());
             }
-            // The old connection will show what is wrong.
+            // Keep the old connection: its next request reports the problem.
             Err(_) => {}
         }
         Ok(())
     }
 }
 
-/// Returns when the process is asked to end.
-async fn is_asked(ends: &mut watch::Receiver<bool>) {
+/// Returns when shutdown is requested.
+async fn shutdown_requested(ends: &mut watch::Receiver<bool>) {
     // An error means that the command has finished.
     let _ = ends.wait_for(|ends| *ends).await;
 }
 
-/// Returns when the place does not have any more what was stored there.
-async fn loss(archive: &Archive, told: &Told) -> Backup {
+/// Returns when stored objects have disappeared from the destination.
+async fn loss(archive: &Archive, shared: &SharedLag) -> Backup {
     loop {
-        let stored = told.lag().stored();
-        sleep(KEPT_INTERVAL).await;
-        // Whoever ships the next changes meets any other error, tells it, and keeps them until the place is back.
+        let stored = shared.lag().stored();
+        sleep(AUDIT_INTERVAL).await;
+        // Other errors are left to the shipper, which reports them and buffers the changes until the destination
+        // recovers.
         if let Err(error @ Backup::Gap { .. }) = refuse_gap(archive, stored).await {
             return error;
         }
     }
 }
 
-/// Whether leases or users have changed, and no key. Stored alone, they also say that no key has changed by now, so the watch must have told all changes.
-fn has_quiet_news(shipper: &Shipper, known: &State) -> bool {
+/// Whether leases or users have changed while no key has. A segment with only those also asserts that no key has
+/// changed by now, so the watch must have delivered all changes.
+fn has_small_changes_only(shipper: &Shipper, known: &State) -> bool {
     shipper.last() >= known.begin.revision && shipper.is_news(&known.small)
 }
 
-async fn ship(shipper: &mut Shipper, known: &State, told: &Told, is_supervised: bool) -> Result<(), Error> {
-    let mut outage = Outage::new(told, is_supervised);
+async fn ship(shipper: &mut Shipper, known: &State, shared: &SharedLag, is_supervised: bool) -> Result<(), Error> {
+    let mut outage = Outage::new(shared, is_supervised);
     let stretch = shipper.ship(known.small.clone(), |error| outage.retries(error)).await?;
     outage.end(stretch.last);
     Ok(())
@@ -445,72 +454,73 @@ async fn ship(shipper: &mut Shipper, known: &State, told: &Told, is_supervised: 
 
 /// Reports the failed attempts to store one segment.
 struct Outage<'a> {
-    told: &'a Told,
+    shared: &'a SharedLag,
     is_supervised: bool,
     /// The last error that was logged, and when.
     logged: Option<(String, Instant)>,
 }
 
 impl Outage<'_> {
-    fn new(told: &Told, is_supervised: bool) -> Outage<'_> {
-        Outage { told, is_supervised, logged: None }
+    fn new(shared: &SharedLag, is_supervised: bool) -> Outage<'_> {
+        Outage { shared, is_supervised, logged: None }
     }
 
     /// Whether another attempt follows this error.
     fn retries(&mut self, error: &Backup) -> bool {
         let text = error.to_string();
-        self.told.lag().failed(report::reason_of_backup(error), &text);
-        if self.logged.as_ref().is_none_or(|(before, at)| *before != text || at.elapsed() >= SAID_APART) {
-            eprintln!("Changes wait for the place: {text}");
+        self.shared.lag().failed(report::reason_of_backup(error), &text);
+        if self.logged.as_ref().is_none_or(|(before, at)| *before != text || at.elapsed() >= LOG_INTERVAL) {
+            eprintln!("Changes are waiting for the destination: {text}");
             self.logged = Some((text, Instant::now()));
         }
         !(self.is_supervised && is_refusal(error))
     }
 
-    /// The segment is stored, up to this revision.
+    /// Records that the segment was stored, up to this revision.
     fn end(self, revision: i64) {
         if self.logged.is_some() {
-            eprintln!("The place takes changes again");
+            eprintln!("The destination accepts changes again");
         }
-        self.told.lag().shipped(revision);
+        self.shared.lag().shipped(revision);
     }
 }
 
-/// Asks the cluster again and again for its newest revision. The watch may not have brought it yet.
-async fn look(mut client: Client, mut options: Options, told: Told, is_watched: bool) {
+/// Polls the cluster's newest revision, which the watch may not have delivered yet.
+async fn poll_revision(mut client: Client, mut options: Options, shared: SharedLag, is_watched: bool) {
     if !is_watched {
         std::future::pending::<()>().await;
     }
-    // No key has this name. What counts is the header of the answer.
+    // No key has this name. Only the response header matters.
     let request = || RangeRequest { key: Bytes::from_static(&[0]), count_only: true, ..RangeRequest::default() };
     loop {
-        // Whatever is acknowledged by now has at most the revision of the answer.
+        // Every write acknowledged by now has at most the response's revision.
         let at = Timestamp::now();
-        let answer = timeout(LOOK_PATIENCE, async { client.kv().range(request()).await }).await;
-        match answer.ok().and_then(Result::ok).and_then(|answer| answer.into_inner().header) {
-            Some(header) => told.lag().saw(at, header.revision),
-            // Whoever ships the log meets the same, and tells it.
+        let reply = timeout(POLL_TIMEOUT, async { client.kv().range(request()).await }).await;
+        match reply.ok().and_then(Result::ok).and_then(|reply| reply.into_inner().header) {
+            Some(header) => shared.lag().saw(at, header.revision),
+            // The shipper gets the same error, and reports it.
             None => reconnect(&mut client, &mut options).await,
         }
-        sleep(LOOK_INTERVAL).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
-/// Whether this is still the same cluster. Another cluster with the same flags has the same id, but other disks, and not the revisions that
-/// were received.
+/// Whether this is still the same cluster. Another cluster with the same flags has the same id, but different disk ids,
+/// and lacks the revisions that were received.
 fn is_same(before: &StateBegin, now: &StateBegin, heard: i64) -> bool {
     let is_disk_left = now.disks.iter().any(|disk| before.disks.contains(disk));
     before.cluster_id == now.cluster_id && is_disk_left && now.revision >= heard
 }
 
-/// Fails if the cluster does not have this change any more: its disks were set back, and it may have written others since with the same revisions.
-async fn refuse_other_history(client: &Client, url: &str, change: &Change) -> Result<(), Error> {
+/// Fails if the cluster no longer has this change: its data directories were rolled back, and it may since have reused
+/// the same revisions.
+async fn reject_diverged_history(client: &Client, url: &str, change: &Change) -> Result<(), Error> {
     let Change { key, revision, kv } = change;
     let request = RangeRequest { key: key.clone(), revision: *revision, ..RangeRequest::default() };
     let is_there = match client.kv().range(request).await {
-        Ok(answer) => answer.into_inner().kvs.first() == kv.as_ref(),
+        Ok(reply) => reply.into_inner().kvs.first() == kv.as_ref(),
         Err(status) if status.message() == Api::FutureRev.message() => false,
-        // Nobody can tell any more.
+        // The history is compacted, so the change can no longer be checked.
         Err(status) if status.message() == Api::Compacted.message() => true,
         Err(status) => return Err(status.into()),
     };
@@ -528,18 +538,18 @@ async fn state_of(client: &Client) -> Result<State, Error> {
             None => {}
         }
     }
-    Err(Status::unavailable("the member ended before it had sent all of its state").into())
+    Err(Status::unavailable("the member stopped before it had sent its whole state").into())
 }
 
-/// A message of the watch.
-struct Heard {
+/// A watch response with its arrival time.
+struct Received {
     response: WatchResponse,
     at: Timestamp,
     is_late: bool,
 }
 
-fn take(shipper: &mut Shipper, cluster_id: u64, next: Result<Heard, Error>) -> Result<(), Error> {
-    let Heard { response, at, is_late } = next?;
+fn take(shipper: &mut Shipper, cluster_id: u64, next: Result<Received, Error>) -> Result<(), Error> {
+    let Received { response, at, is_late } = next?;
     if response.header.is_some_and(|header| header.cluster_id != cluster_id) {
         return Err(Error::OtherCluster);
     }

@@ -22,7 +22,7 @@ pub(super) struct Inventory {
 }
 
 impl Inventory {
-    /// `None` if the destination cannot be listed, which proves no loss. Writes meet and report the same error.
+    /// `None` if the destination cannot be listed, which does not prove a loss. Writes get and report the same error.
     pub(super) async fn list(place: &Place) -> Option<Inventory> {
         let started = Instant::now();
         Some(Inventory { names: backup_names(place).await.ok()?, started, taken_by: None })

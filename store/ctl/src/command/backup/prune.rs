@@ -23,17 +23,17 @@ pub const FLAGS: &[Flag] = &[KEEP, KEEP_FOR];
 pub const DETAILS: &str =
     "Keeps the backups that match --keep or --keep-for, and always the newest intact and the newest verified one.";
 
-/// What the flags keep.
+/// The retention policy from the flags.
 pub fn retention(context: &Context) -> Result<Retention, Error> {
     let parsed = &context.parsed;
     let (mut count, mut age) = (None, None);
     if parsed.given(&KEEP) {
         count = usize::try_from(parsed.int(&KEEP)).ok().filter(|count| *count > 0);
-        count.ok_or(Error::Arguments("--keep takes how many backups stay: 1 or more"))?;
+        count.ok_or(Error::Arguments("--keep takes the number of backups to keep: 1 or more"))?;
     }
     if parsed.given(&KEEP_FOR) {
         age = read_age(parsed.text(&KEEP_FOR)).filter(|age| !age.is_zero());
-        age.ok_or(Error::Arguments("--keep-for takes how long backups stay, as 7d, 12h or 1h30m"))?;
+        age.ok_or(Error::Arguments("--keep-for takes a duration, such as 7d, 12h or 1h30m"))?;
     }
     Ok(Retention { count, age })
 }
@@ -51,11 +51,11 @@ fn read_age(text: &str) -> Option<Duration> {
     if rest.is_empty() { Some(whole) } else { whole.checked_add(duration::parse(rest).ok()?) }
 }
 
-/// Deletes them, and returns what is reported of it.
+/// Prunes all archives, and returns the JSON report.
 pub async fn run(context: &Context) -> Result<String, Error> {
     let retention = retention(context)?;
     if retention == Retention::default() {
-        return Err(Error::Arguments("say what to keep: --keep, --keep-for or both"));
+        return Err(Error::Arguments("missing a retention policy: pass --keep, --keep-for or both"));
     }
     let (place, key) = opened(context)?;
     let mut deleted = Vec::new();
@@ -65,15 +65,16 @@ pub async fn run(context: &Context) -> Result<String, Error> {
     Ok(with_deleted(Object::new(), &deleted).finish())
 }
 
-/// Deletes them from one archive, and returns their names. A signal ends that when the deletions that have begun are over.
+/// Prunes one archive, and returns the names of the deleted backups. A signal stops it once the deletions in progress
+/// have finished.
 pub async fn prune_archive(archive: &Archive, retention: Retention) -> Result<Vec<String>, Error> {
     let (stops, mut signals) = (AtomicBool::new(false), Signals::listen()?);
     let mut pruning = pin!(prune(archive, retention, &stops));
     let pruned = tokio::select! {
         pruned = &mut pruning => pruned?,
         () = signals.received() => {
-            // A process that is killed while it deletes leaves a mark behind, for which the next backup waits. A second signal still kills
-            // it.
+            // A process that is killed while it deletes leaves a marker behind, which delays the next backup. A second
+            // signal still exits immediately.
             stops.store(true, Ordering::Relaxed);
             tokio::select! {
                 pruned = &mut pruning => pruned?,
@@ -91,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn people_write_days_and_weeks() {
+    fn ages_accept_days_and_weeks() {
         for (text, minutes) in [
             ("7d", 10_080),
             ("12h", 720),

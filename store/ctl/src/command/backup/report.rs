@@ -1,5 +1,5 @@
-//! `--report`: writes what came of a command to a file, as JSON, for a program that reads it after the end. Kubernetes keeps what a container
-//! has written to `/dev/termination-log`.
+//! `--report`: writes the result of a command to a file as JSON, for another process to read after this one exits.
+//! Kubernetes keeps what a container has written to `/dev/termination-log`.
 
 use quorate_backup::changes::plan;
 use quorate_backup::{Error as Backup, place};
@@ -12,18 +12,18 @@ use crate::{Error, client};
 
 pub const REPORT: Flag = flag("report", Kind::Text(""), "write the result to this file as JSON, even on failure");
 
-/// Kubernetes keeps 4096 bytes of all that is written.
+/// Kubernetes keeps only 4096 bytes of a termination message.
 const MESSAGE_CHARS_MAX: usize = 900;
 
-/// Whether somebody reads a report, and not the terminal.
+/// Whether a report was requested. The output is then read by a program, not on a terminal.
 pub fn is_wanted(context: &Context) -> bool {
     !context.parsed.text(&REPORT).is_empty()
 }
 
-/// Writes the report, if there is to be one. `done` is a JSON object, or the error of the command, which is returned.
+/// Writes the report, if one was requested. `done` is a JSON object, or the command's error, which is returned.
 ///
 /// # Errors
-/// That of the command, or the file cannot be written.
+/// The command's error, or the file cannot be written.
 pub fn write(context: &Context, done: Result<String, Error>) -> Result<(), Error> {
     if !is_wanted(context) {
         return done.map(drop);
@@ -42,7 +42,7 @@ fn failure(error: &Error) -> String {
     Object::new().always("reason", string(reason(error))).always("message", string(&message)).finish()
 }
 
-/// What kind of failure it is, in one word that never changes.
+/// The stable reason code of a failure.
 pub fn reason(error: &Error) -> &'static str {
     match error {
         Error::Backup(error) => reason_of_backup(error),
@@ -59,12 +59,12 @@ pub fn reason(error: &Error) -> &'static str {
     }
 }
 
-/// Whether the member wants another user, or one at all.
+/// Whether the member requires authentication, or a different user.
 fn is_refusal(status: &Status) -> bool {
     matches!(status.code(), Code::PermissionDenied | Code::Unauthenticated | Code::InvalidArgument)
 }
 
-/// The same of an error of the backups.
+/// The reason code of an error from `quorate-backup`.
 pub fn reason_of_backup(error: &Backup) -> &'static str {
     match error {
         error if error.is_damage() => "Damaged",
@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_failure_is_one_word_and_a_short_text() {
+    fn a_failure_is_a_reason_code_and_a_short_message() {
         let missing = || place::Error::Missing { url: "s3://b".to_owned(), path: "full/a".to_owned() };
         for (error, expected) in [
             (Error::Backup(missing().into()), "Damaged"),

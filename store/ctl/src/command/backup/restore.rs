@@ -1,4 +1,4 @@
-//! `backup restore`: sends a state to the server binary, which makes a data directory from it.
+//! `backup restore`: streams a state to the server binary, which creates a data directory from it.
 
 use std::ffi::{OsStr, OsString};
 use std::process::{ExitStatus, Stdio};
@@ -67,10 +67,10 @@ const SKIP_HASH_CHECK: Flag = flag(
     Kind::Bool(false),
     "accept an etcd snapshot without a checksum, such as a file copied from a data directory",
 );
-const ONCE: Flag = flag(
-    "once",
+const IDEMPOTENT: Flag = flag(
+    "idempotent",
     Kind::Bool(false),
-    "make the restore idempotent: restart an interrupted one, and do nothing if this member is already restored",
+    "restart an interrupted restore, and do nothing if this member is already restored (alias: --once)",
 );
 pub const SCRATCH_DIR: Flag = flag(
     "scratch-dir",
@@ -87,7 +87,7 @@ pub const FLAGS: &[Flag] = &[
     MARK_COMPACTED,
     ETCD_SNAPSHOT,
     SKIP_HASH_CHECK,
-    ONCE,
+    IDEMPOTENT,
     SCRATCH_DIR,
     flag("data-dir", Kind::Text(""), "path to the output data directory (default \"NAME.etcd\")"),
     flag("wal-dir", Kind::Text(""), "path to the WAL directory (use --data-dir if none given)"),
@@ -106,14 +106,15 @@ after a restore.";
 const LEGACY_REWIND: &str = "Warning: this backup was made without the cluster's change log (feature level 6). The keys are those of the \
 requested revision, but it cannot be proved that leases and users are: they are those of the backup. Check users and roles after the restore.";
 
-/// In the place of a file: the program reads the state from its standard input.
+/// The file name that makes the server binary read the state from standard input.
 pub const STANDARD_INPUT: &str = "-";
-/// How far revisions are raised above those of a snapshot, of whose cluster nothing else is known.
+/// The revision bump for an etcd snapshot, when nothing else is known about its cluster.
 const SNAPSHOT_BUMP: i64 = 1_000_000_000;
-/// How long the program may take to end and remove its files. It first finishes computing a hash, and this is enough for some GiB.
-const END_PATIENCE: Duration = Duration::from_secs(60);
-/// How long to wait for a killed process. It ends within this time, unless its disk hangs.
-const KILL_PATIENCE: Duration = Duration::from_secs(5);
+/// How long the server binary may take to exit and remove its files. It first finishes computing a hash, and this is
+/// enough for several GiB.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long to wait for a killed process. It exits within this time unless its disk hangs.
+const KILL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The target in the arguments.
 fn target(context: &Context) -> Result<Target, Error> {
@@ -126,11 +127,11 @@ fn target(context: &Context) -> Result<Target, Error> {
         (Some(name), None, None) => Ok(Target::Name(name)),
         (None, Some(time), None) => {
             let time: Result<jiff::Timestamp, _> = time.parse();
-            Ok(Target::Time(time.map_err(|_| Error::Arguments("--to-time takes a time as 2026-12-24T03:00:00Z"))?))
+            Ok(Target::Time(time.map_err(|_| Error::Arguments("--to-time takes a time such as 2026-12-24T03:00:00Z"))?))
         }
         (None, None, Some(revision)) if revision > 0 => Ok(Target::Revision(revision)),
-        (None, None, Some(_)) => Err(Error::Arguments("--to-revision takes a revision, from 1 on")),
-        _ => Err(Error::Arguments("name a backup, or give --to-time, or --to-revision: one of them")),
+        (None, None, Some(_)) => Err(Error::Arguments("--to-revision takes a revision of 1 or higher")),
+        _ => Err(Error::Arguments("pass only one of a backup name, --to-time and --to-revision")),
     }
 }
 
@@ -158,7 +159,8 @@ impl Source {
         let (name, revision, stored) = (plan.base.name.clone(), replay.revision, plan.stored);
         let log = if replay.is_backup_alone() { "" } else { " and the log" };
         eprintln!(
-            "Restoring {name} of cluster {}, with {} keys, of {:.0}{log}, up to revision {revision} of timeline {} (commit time {})",
+            "Restoring {name} of cluster {}, with {} keys, taken at {:.0}{log}, up to revision {revision} of \
+             timeline {} (commit time {})",
             archive.cluster(),
             replay.manifest.keys,
             replay.manifest.time,
@@ -175,7 +177,8 @@ impl Source {
         let (archive, chosen) = find(place, key, &request.target).await?;
         let manifest = archive.manifest(&chosen.name).await?;
         if let Some(revision) = chosen.unreached {
-            let reason = format!("there was revision {revision}, but something that leads there is missing or damaged");
+            let reason =
+                format!("revision {revision} was stored, but an object needed to reach it is missing or corrupt");
             if !request.allow_incomplete {
                 let incomplete = plan::Error::Incomplete { target: "the newest state".to_owned(), reason };
                 return Err(quorate_backup::Error::from(incomplete).into());
@@ -194,7 +197,7 @@ impl Source {
     }
 }
 
-/// Restores, and returns what is reported of it.
+/// Restores, and returns the JSON report.
 pub async fn run(context: &Context) -> Result<String, Error> {
     if context.parsed.bool(&ETCD_SNAPSHOT) {
         return run_snapshot(context).await;
@@ -247,9 +250,9 @@ async fn restore(
 ) -> Result<String, Error> {
     let Source { archive, name, manifest, revision, missing_revision, blocks } = source;
     let is_whole = matches!(request.target, Target::Newest | Target::Name(_));
-    let later = look_at_others(place, key, &archive).await?.filter(|_| is_whole);
+    let later = check_other_clusters(place, key, &archive).await?.filter(|_| is_whole);
     if let Some(revision) = later {
-        eprintln!("Another cluster has later changes there: --to-revision={revision} restores these");
+        eprintln!("Another cluster has later changes in this destination: --to-revision={revision} restores them");
     }
     let bump = match context.parsed.given(&BUMP_REVISION) {
         true => context.parsed.int(&BUMP_REVISION),
@@ -258,12 +261,13 @@ async fn restore(
     let arguments = arguments(context, bump)?;
     if !context.parsed.given(&BUMP_REVISION) {
         eprintln!(
-            "Revisions go on {bump} above the old ones. Was this restored before, and no backup of that made here? Then give --bump-revision={}",
+            "The revision is bumped by {bump}. If this state was restored before and that cluster has no backup \
+             in this destination, pass --bump-revision={}",
             bump.saturating_mul(2)
         );
     }
     let program = server(OsStr::new(STANDARD_INPUT), arguments, report::is_wanted(context))?;
-    judge(feed(program, blocks).await?)?;
+    check_exit(feed(program, blocks).await?)?;
     let until = if let Target::Time(time) = request.target { Some(string(&time.to_string())) } else { None };
     // The keys are counted only at the backup's own revision.
     let keys = (revision == manifest.revision).then_some(manifest.keys);
@@ -273,9 +277,10 @@ async fn restore(
     Ok(object.always("time", string(&manifest.time.to_string())).optional("keys", keys).finish())
 }
 
-/// Says that there are backups of other clusters, if there are. Returns the last revision of one that has later changes than this one: it lives, or lived
-/// longer, and this one was restored from there beside it.
-async fn look_at_others(place: &Arc<Place>, key: Option<&Key>, archive: &Archive) -> Result<Option<i64>, Error> {
+/// Prints a notice if the destination has backups of other clusters. Returns the last revision of one that has later
+/// changes than this cluster: it is still running or ran longer, and this cluster was restored from the destination
+/// alongside it.
+async fn check_other_clusters(place: &Arc<Place>, key: Option<&Key>, archive: &Archive) -> Result<Option<i64>, Error> {
     let own = archive.newest().await?.map(|(time, _)| time);
     let mut others = Vec::new();
     for other in Archive::all(place, key).await? {
@@ -284,20 +289,20 @@ async fn look_at_others(place: &Arc<Place>, key: Option<&Key>, archive: &Archive
         }
     }
     if !others.is_empty() {
-        eprintln!("There are backups of other clusters, too: `quoratectl backup list` shows them");
+        eprintln!("The destination also has backups of other clusters: `quoratectl backup list` shows them");
     }
     Ok(others.into_iter().max().filter(|(time, _)| Some(*time) > own).map(|(_, revision)| revision))
 }
 
-/// The same for a snapshot of etcd, which is copied to a file first: it is read by positions.
+/// Restores an etcd snapshot. It is downloaded to a file first, because reading it needs random access.
 async fn run_snapshot(context: &Context) -> Result<String, Error> {
     let [url] = context.args() else {
-        return Err(Error::Arguments("a snapshot is restored by its URL alone, as it is"));
+        return Err(Error::Arguments("--etcd-snapshot takes only the snapshot's URL, and no backup name"));
     };
     let url = text(url);
     let split = snapshot::split(&url);
     let (place, name) =
-        split.ok_or(Error::Arguments("give the URL of a snapshot, as s3://BUCKET/PREFIX/snapshot.db"))?;
+        split.ok_or(Error::Arguments("pass the URL of a snapshot, such as s3://BUCKET/PREFIX/snapshot.db"))?;
     let (place, _) = opened_at(context, place)?;
     let bump = if context.parsed.given(&BUMP_REVISION) { context.parsed.int(&BUMP_REVISION) } else { SNAPSHOT_BUMP };
     let mut arguments = arguments(context, bump)?;
@@ -313,12 +318,12 @@ async fn run_snapshot(context: &Context) -> Result<String, Error> {
         () = signals.received() => return Err(Error::Interrupted),
     }
     let program = server(file.as_os_str(), arguments, report::is_wanted(context))?;
-    judge(feed(program, stream::empty()).await?)?;
+    check_exit(feed(program, stream::empty()).await?)?;
     Ok(Object::new().always("name", string(name)).finish())
 }
 
-/// Whether the program has made a data directory.
-fn judge(fed: Fed) -> Result<(), Error> {
+/// Fails unless the server binary has created the data directory.
+fn check_exit(fed: Fed) -> Result<(), Error> {
     let Fed { status, said, read, is_interrupted } = fed;
     read?;
     match status {
@@ -326,7 +331,7 @@ fn judge(fed: Fed) -> Result<(), Error> {
         _ if is_interrupted => Err(Error::Interrupted),
         Some(status) if status.code().is_none() => Err(Error::ServerKilled(status)),
         _ if !said.is_empty() => Err(Error::NotRestored(said)),
-        // The program has already printed what is wrong, if it could.
+        // The server binary has already printed the error, if it could.
         _ => Err(Error::Reported),
     }
 }
@@ -334,7 +339,7 @@ fn judge(fed: Fed) -> Result<(), Error> {
 fn described(archive: &Archive, manifest: &Manifest, chosen: &Chosen) -> String {
     let log = match chosen.log.last() {
         Some(last) if chosen.end == End::Whole => {
-            format!(" and the log up to revision {}, of {:.0}", last.last, last.until)
+            format!(" and the log up to revision {} at {:.0}", last.last, last.until)
         }
         Some(_) => " and the log".to_owned(),
         None => String::new(),
@@ -345,7 +350,10 @@ fn described(archive: &Archive, manifest: &Manifest, chosen: &Chosen) -> String 
         End::Time(time) => format!(", up to {time}"),
     };
     let (name, cluster) = (&chosen.name, archive.cluster());
-    format!("Restoring {name} of cluster {cluster}, with {} keys, of {:.0}{log}{end}", manifest.keys, manifest.time)
+    format!(
+        "Restoring {name} of cluster {cluster}, with {} keys, taken at {:.0}{log}{end}",
+        manifest.keys, manifest.time
+    )
 }
 
 /// The arguments for `quorate snapshot restore`.
@@ -357,12 +365,12 @@ fn arguments(context: &Context, bump: i64) -> Result<Vec<OsString>, Error> {
     for flag in FLAGS.iter().filter(is_servers).filter(|flag| parsed.given(flag)) {
         arguments.push(format!("--{}={}", flag.name, parsed.text(flag)).into());
     }
-    if parsed.bool(&ONCE) {
+    if parsed.bool(&IDEMPOTENT) {
         arguments.push("--once".into());
     }
     let is_marked = if parsed.given(&MARK_COMPACTED) { parsed.bool(&MARK_COMPACTED) } else { bump > 0 };
     if bump < 0 || is_marked != (bump > 0) {
-        return Err(Error::Arguments("--mark-compacted goes with a --bump-revision above 0, and the other way round"));
+        return Err(Error::Arguments("--mark-compacted requires a --bump-revision above 0, and vice versa"));
     }
     if bump > 0 {
         arguments.push(format!("--bump-revision={bump}").into());
@@ -371,7 +379,8 @@ fn arguments(context: &Context, bump: i64) -> Result<Vec<OsString>, Error> {
     Ok(arguments)
 }
 
-/// Starts the server's program, which reads a state from a file or from its standard input. Its messages are shown to the user, or kept.
+/// Starts the server binary, which reads a state from a file or from standard input. Its messages are captured if
+/// `is_kept`, and otherwise shown to the user.
 pub fn server(source: &OsStr, arguments: Vec<OsString>, is_kept: bool) -> Result<Child, Error> {
     let program = server_program().ok_or(Error::NoServer(SERVER))?;
     let mut command = Command::new(&program);
@@ -383,19 +392,19 @@ pub fn server(source: &OsStr, arguments: Vec<OsString>, is_kept: bool) -> Result
     command.spawn().map_err(failed)
 }
 
-/// The result of sending a state to the program.
+/// The result of streaming a state to the server binary.
 pub struct Fed {
-    /// `None` if it did not end although it was killed.
+    /// `None` if the process did not exit even after it was killed.
     pub status: Option<ExitStatus>,
-    /// The messages of the program, if they were kept.
+    /// The process's messages, if they were captured.
     pub said: String,
     /// Whether the state could be read to its end.
     pub read: Result<(), quorate_backup::Error>,
     pub is_interrupted: bool,
 }
 
-/// Sends the state, as far as the program accepts it and it can be read, and waits until the program ends. A signal also ends the program,
-/// which then removes its files.
+/// Streams the state for as long as the process accepts it and it can be read, and waits for the process to exit. A
+/// signal also stops the process, which then removes its files.
 pub async fn feed(
     mut child: Child,
     blocks: impl Stream<Item = Result<StateBlock, quorate_backup::Error>> + Unpin,
@@ -403,7 +412,7 @@ pub async fn feed(
     let mut signals = Signals::listen()?;
     let mut input = child.stdin.take().expect("its standard input is a pipe");
     let errors = child.stderr.take();
-    // This is read continuously, so that the program never has to wait.
+    // Drain standard error continuously, so that the process never blocks on it.
     let said = tokio::spawn(async move {
         let mut said = Vec::new();
         if let Some(mut errors) = errors {
@@ -413,10 +422,10 @@ pub async fn feed(
         String::from_utf8_lossy(&said).trim().trim_start_matches("Error: ").to_owned()
     });
     let (read, mut is_interrupted) = tokio::select! {
-        read = hand_over(&mut input, blocks) => (read, false),
+        read = write_blocks(&mut input, blocks) => (read, false),
         () = signals.received() => (Ok(()), true),
     };
-    // If the state is incomplete, the program leaves nothing behind.
+    // If the state is incomplete, the process leaves nothing behind.
     drop(input);
     let mut status = None;
     if !is_interrupted {
@@ -428,17 +437,17 @@ pub async fn feed(
     if status.is_none() {
         status = end(&mut child).await?;
     }
-    // A program that does not end does not close its output, either.
+    // A process that does not exit does not close its output either.
     let said = if status.is_some() { said.await.unwrap_or_default() } else { String::new() };
     Ok(Fed { status, said, read, is_interrupted })
 }
 
-async fn hand_over(
+async fn write_blocks(
     input: &mut ChildStdin,
     mut blocks: impl Stream<Item = Result<StateBlock, quorate_backup::Error>> + Unpin,
 ) -> Result<(), quorate_backup::Error> {
     while let Some(block) = blocks.next().await {
-        // If the program accepts no more, it has ended and said why.
+        // If the write fails, the process has exited and reported why.
         if input.write_all(&block?.encode_length_delimited_to_vec()).await.is_err() {
             break;
         }
@@ -446,16 +455,16 @@ async fn hand_over(
     Ok(())
 }
 
-/// Asks the program to end, and kills it if it does not.
+/// Sends SIGTERM, and kills the process if it does not exit in time.
 async fn end(child: &mut Child) -> Result<Option<ExitStatus>, Error> {
     // The process id stays valid until the process was waited for.
     if let Some(id) = child.id() {
         let _ = kill(Pid::from_raw(id.cast_signed()), Signal::SIGTERM);
     }
-    if let Ok(ended) = timeout(END_PATIENCE, child.wait()).await {
+    if let Ok(ended) = timeout(EXIT_TIMEOUT, child.wait()).await {
         return Ok(Some(ended?));
     }
-    eprintln!("The program that restores does not end, and is killed: remove the directory that it has begun");
+    eprintln!("The restore process did not exit and is being killed: remove its incomplete data directory");
     child.start_kill()?;
-    Ok(timeout(KILL_PATIENCE, child.wait()).await.ok().transpose()?)
+    Ok(timeout(KILL_TIMEOUT, child.wait()).await.ok().transpose()?)
 }

@@ -1,5 +1,5 @@
-//! A temporary folder for a restore. It contains all keys in plain text, so nothing of it may stay, even if the process is killed: the next
-//! process removes folders that nobody has locked.
+//! A temporary directory for a restore. It contains all keys in plain text, so it must not be left behind, even if the
+//! process is killed: the next process removes any such directory that is not locked.
 
 use std::fs::File;
 use std::os::unix::fs::MetadataExt;
@@ -9,52 +9,53 @@ use nix::unistd::geteuid;
 
 use crate::Error;
 
-/// The beginning of the names of such folders.
+/// The name prefix of these directories.
 const NAME: &str = "quorate-verify-";
 const LOCK: &str = "lock";
 
-/// The folder is removed when this value is dropped.
+/// A temporary directory that is removed on drop.
 pub struct Scratch {
-    folder: PathBuf,
+    dir: PathBuf,
     _lock: File,
 }
 
 impl Scratch {
-    /// Creates it in `below`, or where the system keeps temporary files.
+    /// Creates the directory in `below`, or in the system's temporary directory if `below` is empty.
     ///
     /// # Errors
-    /// The folder does not exist, or nothing can be created in it.
+    /// The parent directory does not exist or is not writable.
     pub fn new(below: &str) -> Result<Scratch, Error> {
         let below = if below.is_empty() { std::env::temp_dir() } else { below.into() };
         remove_abandoned(&below);
-        let folder = below.join(format!("{NAME}{:016x}", rand::random::<u64>()));
-        let lock = std::fs::create_dir(&folder).and_then(|()| File::create(folder.join(LOCK)));
+        let dir = below.join(format!("{NAME}{:016x}", rand::random::<u64>()));
+        let lock = std::fs::create_dir(&dir).and_then(|()| File::create(dir.join(LOCK)));
         let lock = lock.and_then(|lock| lock.lock().map(|()| lock));
         match lock {
-            Ok(lock) => Ok(Scratch { folder, _lock: lock }),
+            Ok(lock) => Ok(Scratch { dir, _lock: lock }),
             Err(source) => {
                 // It may be empty, or may not exist.
-                let _ = std::fs::remove_dir_all(&folder);
+                let _ = std::fs::remove_dir_all(&dir);
                 Err(Error::Scratch { path: below.display().to_string(), source })
             }
         }
     }
 
-    /// The path of something in it.
+    /// The path of an entry in the directory.
     pub fn path(&self, name: &str) -> PathBuf {
-        self.folder.join(name)
+        self.dir.join(name)
     }
 }
 
 impl Drop for Scratch {
     fn drop(&mut self) {
-        if let Err(error) = std::fs::remove_dir_all(&self.folder) {
-            eprintln!("Cannot remove {}, which holds keys as they are: {error}", self.folder.display());
+        if let Err(error) = std::fs::remove_dir_all(&self.dir) {
+            eprintln!("Cannot remove {}, which contains unencrypted keys: {error}", self.dir.display());
         }
     }
 }
 
-/// Removes our own folders whose processes have ended. What cannot be removed does no harm, except that it uses disk space.
+/// Removes this user's scratch directories whose processes have exited. Failures are ignored: a leftover only wastes
+/// disk space.
 fn remove_abandoned(below: &Path) {
     for entry in std::fs::read_dir(below).into_iter().flatten().flatten() {
         let is_ours = entry.file_name().to_string_lossy().starts_with(NAME)
@@ -74,14 +75,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_killed_process_left_goes_and_what_another_one_works_in_stays() {
+    fn an_abandoned_directory_is_removed_and_a_locked_one_is_kept() {
         let below = tempfile::tempdir().unwrap();
-        let place = below.path().to_str().unwrap();
-        let working = Scratch::new(place).unwrap();
+        let parent = below.path().to_str().unwrap();
+        let working = Scratch::new(parent).unwrap();
         let left = below.path().join(format!("{NAME}left"));
         std::fs::create_dir(&left).unwrap();
         File::create(left.join(LOCK)).unwrap();
-        let next = Scratch::new(place).unwrap();
+        let next = Scratch::new(parent).unwrap();
         assert!(!left.exists() && working.path(LOCK).exists() && next.path(LOCK).exists());
         drop((working, next));
         assert_eq!(std::fs::read_dir(below.path()).unwrap().count(), 0);

@@ -1,4 +1,5 @@
-//! Snapshots in etcd's own format in a bucket or folder: one is stored beside a backup, and any can be restored by its address.
+//! Snapshots in etcd's format in a bucket or directory: stores one next to a backup, and fetches any by its URL for a
+//! restore.
 
 use std::fs::File;
 use std::io::Write;
@@ -14,7 +15,7 @@ use super::source::cut_off;
 use crate::Error;
 use crate::client::Client;
 
-fn at_place(error: quorate_backup::place::Error) -> Error {
+fn destination_error(error: quorate_backup::place::Error) -> Error {
     quorate_backup::Error::from(error).into()
 }
 
@@ -31,23 +32,23 @@ fn not_started(status: Status) -> Error {
 /// Stores the state of the client's member.
 ///
 /// # Errors
-/// The member's or the place's; then nothing is stored.
+/// The member or the destination failed; nothing is stored then.
 pub async fn store(client: &Client, place: &Place, path: &str) -> Result<(), Error> {
     let mut pieces = client.maintenance().snapshot(SnapshotRequest {}).await.map_err(not_started)?.into_inner();
-    let mut upload = place.upload(path).await.map_err(at_place)?;
+    let mut upload = place.upload(path).await.map_err(destination_error)?;
     let sent = async {
         let mut bytes = 0;
         let cut_off = |status| quorate_backup::Error::Source(cut_off(client, status));
         while let Some(piece) = pieces.message().await.map_err(cut_off)? {
             bytes += piece.blob.len() as u64;
-            upload.write(piece.blob).await.map_err(at_place)?;
+            upload.write(piece.blob).await.map_err(destination_error)?;
         }
-        // A stream that was cut off has no hash at its end.
+        // A truncated stream has no hash at its end.
         if quorate_bolt::has_hash(bytes) { Ok(()) } else { Err(Error::NoChecksum(bytes)) }
     };
     let sent: Result<(), Error> = sent.await;
     match sent {
-        Ok(()) => upload.finish().await.map_err(at_place),
+        Ok(()) => upload.finish().await.map_err(destination_error),
         Err(error) => {
             upload.give_up().await;
             Err(error)
@@ -55,7 +56,7 @@ pub async fn store(client: &Client, place: &Place, path: &str) -> Result<(), Err
     }
 }
 
-/// Splits the address of a snapshot into the place and the path there.
+/// Splits the URL of a snapshot into the destination and the path in it.
 pub fn split(url: &str) -> Option<(&str, &str)> {
     let (place, name) = url.rsplit_once('/')?;
     (!name.is_empty() && place.contains("://") && !place.ends_with("//")).then_some((place, name))
@@ -64,13 +65,13 @@ pub fn split(url: &str) -> Option<(&str, &str)> {
 /// Copies a snapshot to a file.
 ///
 /// # Errors
-/// The place's or the disk's.
+/// The destination or the local disk failed.
 pub async fn fetch(place: &Place, name: &str, file: &Path) -> Result<(), Error> {
-    let length = place.length(name).await.map_err(at_place)?;
+    let length = place.length(name).await.map_err(destination_error)?;
     let mut file = File::create_new(file)?;
     let mut pieces = std::pin::pin!(place.download(name, length));
     while let Some(piece) = pieces.next().await {
-        file.write_all(&piece.map_err(at_place)?)?;
+        file.write_all(&piece.map_err(destination_error)?)?;
     }
     Ok(())
 }
@@ -80,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_snapshot_is_known_by_its_place_and_its_name() {
+    fn a_snapshot_url_splits_into_destination_and_name() {
         for (url, expected) in [
             ("s3://bucket/a/b.db", Some(("s3://bucket/a", "b.db"))),
             ("gs://bucket/b.db", Some(("gs://bucket", "b.db"))),

@@ -1,4 +1,5 @@
-//! The member from which a backup is read. If it ends while it sends its state, or cannot answer, the next endpoint is asked.
+//! The member from which a backup is read. If it stops while sending its state, or cannot respond, the backup fails
+//! over to the next endpoint.
 
 use std::time::Duration;
 
@@ -11,29 +12,29 @@ use super::{Context, connect};
 use crate::Error;
 use crate::client::{Client, Options, may_pass};
 
-/// How often a state is read from its beginning, at most. While a cluster is updated, each member ends once.
+/// Maximum number of attempts to read a state. During a rolling update, each member restarts once.
 const ATTEMPTS_MAX: usize = 5;
-/// Pause before the next attempt. If there is only one endpoint, its member may start again meanwhile.
+/// Delay before the next attempt. If there is only one endpoint, this gives its member time to restart.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// See the module.
+/// A connection to one member, with the count of failover attempts.
 pub struct Source {
     pub client: Client,
     pub options: Options,
-    /// How long connecting may take.
-    patience: Duration,
+    /// The connect timeout.
+    timeout: Duration,
     attempts: usize,
-    /// One for each endpoint while members refuse, and more after one has begun to send.
+    /// One for each endpoint while members reject the request, and more once one has started to send.
     attempts_max: usize,
 }
 
-/// The error of a member's stream that has broken.
+/// The error for a member's stream that has broken.
 pub fn cut_off(client: &Client, status: Status) -> SourceError {
     let (_, name) = client.endpoint();
-    format!("{name} did not send all of its state: {}", Error::Rpc(status)).into()
+    format!("{name} did not send its whole state: {}", Error::Rpc(status)).into()
 }
 
-/// Whether a member has ended before it had sent everything, or somebody has deleted what it would not have had to send again.
+/// Whether the member stopped before it had sent everything, or stored parts that the backup relied on were deleted.
 fn is_cut_off(error: &Error) -> bool {
     matches!(
         error,
@@ -41,51 +42,51 @@ fn is_cut_off(error: &Error) -> bool {
     )
 }
 
-/// Whether another member may answer where this one does not.
-fn may_answer_elsewhere(error: &Error) -> bool {
+/// Whether another member may succeed where this one failed.
+fn may_succeed_elsewhere(error: &Error) -> bool {
     let Error::Rpc(status) = error else { return matches!(error, Error::TimelineEnded) };
-    // It may be busy sending its state to others, or its data may be damaged.
+    // The member may be busy sending its state to other clients, or its data may be corrupt.
     may_pass(status) || matches!(status.code(), Code::ResourceExhausted | Code::DataLoss)
 }
 
 impl Source {
-    /// Connects to the first endpoint that answers.
+    /// Connects to the first endpoint that responds.
     pub async fn connect(context: &Context) -> Result<Source, Error> {
-        let (options, patience) = (context.settings.client.clone().for_transfer(), context.settings.command_timeout);
-        let client = connect(&options, Instant::now() + patience).await?;
+        let (options, timeout) = (context.settings.client.clone().for_transfer(), context.settings.command_timeout);
+        let client = connect(&options, Instant::now() + timeout).await?;
         let attempts_max = options.endpoints.len().min(ATTEMPTS_MAX);
-        Ok(Source { client, options, patience, attempts: 1, attempts_max })
+        Ok(Source { client, options, timeout, attempts: 1, attempts_max })
     }
 
     /// Connects to the next endpoint after this error.
     ///
     /// # Errors
-    /// The given one, if another attempt would not help, there were enough, or no endpoint answers.
+    /// The given error, if a retry would not help, the attempts are used up, or no endpoint responds.
     pub async fn go_on(&mut self, error: Error) -> Result<(), Error> {
         if is_cut_off(&error) {
-            // The next attempt gets further, because what is stored is not written again.
+            // The next attempt gets further, because stored parts are not uploaded again.
             self.attempts_max = ATTEMPTS_MAX;
-        } else if !may_answer_elsewhere(&error) {
+        } else if !may_succeed_elsewhere(&error) {
             return Err(error);
         }
         if self.attempts >= self.attempts_max {
-            return Err(self.given_up(error));
+            return Err(self.final_error(error));
         }
-        eprintln!("Going on with the next endpoint: {error}");
+        eprintln!("Retrying with the next endpoint: {error}");
         sleep(PAUSE).await;
         let (failed, _) = self.client.endpoint();
         self.options.endpoints.rotate_left(failed + 1);
-        match connect(&self.options, Instant::now() + self.patience).await {
+        match connect(&self.options, Instant::now() + self.timeout).await {
             Ok(client) => self.client = client,
-            // It was told by now why none answers.
-            Err(Error::DeadlineExceeded) => return Err(self.given_up(error)),
+            // `connect` has already printed why no endpoint responds.
+            Err(Error::DeadlineExceeded) => return Err(self.final_error(error)),
             Err(other) => return Err(other),
         }
         self.attempts += 1;
         Ok(())
     }
 
-    fn given_up(&self, error: Error) -> Error {
+    fn final_error(&self, error: Error) -> Error {
         if is_cut_off(&error) { Error::CutOff { attempts: self.attempts, source: Box::new(error) } } else { error }
     }
 }
@@ -95,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn another_member_is_asked_where_that_may_help() {
+    fn another_member_is_tried_when_that_may_help() {
         for (error, expected) in [
             (Error::Backup(Backup::Unfinished), (true, false)),
             (Error::NoChecksum(5), (true, false)),
@@ -105,7 +106,7 @@ mod tests {
             (Status::permission_denied("permission denied").into(), (false, false)),
             (Error::NoBackups, (false, false)),
         ] {
-            assert_eq!((is_cut_off(&error), may_answer_elsewhere(&error)), expected, "{error}");
+            assert_eq!((is_cut_off(&error), may_succeed_elsewhere(&error)), expected, "{error}");
         }
     }
 }

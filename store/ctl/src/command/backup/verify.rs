@@ -31,10 +31,10 @@ type Blocks = BoxStream<'static, Result<StateBlock, Backup>>;
 struct Subject {
     archive: Archive,
     name: String,
-    /// How far they lead.
+    /// The revision and the time that they reach.
     revision: i64,
     time: Timestamp,
-    /// What is wrong with the log.
+    /// The faults found in the log.
     faults: Vec<String>,
     /// The state with the log, if there is any, and that of the backup alone.
     with_log: Option<Blocks>,
@@ -63,7 +63,7 @@ impl Subject {
     }
 }
 
-/// Verifies, and returns what is reported of it.
+/// Verifies, and returns the JSON report.
 pub async fn run(context: &Context) -> Result<String, Error> {
     let (place, key) = opened(context)?;
     let target = context.args().get(1).map_or(Target::Newest, |name| Target::Name(text(name)));
@@ -110,11 +110,11 @@ async fn verify(context: &Context, subject: Subject) -> Result<String, Error> {
     }
     let seconds = began.elapsed().as_secs_f64();
     let verification = Verification { time: Timestamp::now(), seconds, damage };
-    // The destination may be unreachable by now, and signals do not end this process while they are caught.
+    // The destination may be unreachable by now, and signals do not terminate this process while they are caught.
     tokio::select! {
         noted = archive.note(&name, &verification) => match noted {
             // Read-only credentials are enough to see the result.
-            Err(error) if error.is_read_only() || error.is_full() => eprintln!("The list does not show the result: {error}"),
+            Err(error) if error.is_read_only() || error.is_full() => eprintln!("Cannot store the result, so `backup list` will not show it: {error}"),
             noted => noted?,
         },
         () = signals.received() => return Err(Error::Interrupted),
@@ -122,10 +122,11 @@ async fn verify(context: &Context, subject: Subject) -> Result<String, Error> {
     if let Some(damage) = verification.damage {
         return Err(Error::BackupDamaged { name, damage });
     }
-    let log = if has_log { " with the log behind it" } else { "" };
+    let log = if has_log { " with the log after it" } else { "" };
     let verdict = if faults.is_empty() { "is good" } else { "alone is intact" };
     let text = format!(
-        "{name} {verdict}: it was restored in {seconds:.1} s and has the hash of the cluster\nA restore{log} goes up to revision {revision}, of {time:.0}\n"
+        "{name} {verdict}: it was restored in {seconds:.1} s and has the hash of the cluster\nA restore{log} \
+         goes up to revision {revision}, at {time:.0}\n"
     );
     write(text.as_bytes())?;
     if !faults.is_empty() {
@@ -143,10 +144,10 @@ fn corrupt(name: &str) -> impl Fn(Backup) -> Error {
     }
 }
 
-/// Restores a state into a directory with this name, and returns what is wrong with it.
+/// Restores a state into a directory with this name, and returns the corruption that it found.
 ///
 /// # Errors
-/// Also for corrupt or missing parts. They are noted until they are written again.
+/// Corrupt or missing parts are errors too. They stay marked until they are written again.
 async fn restored(name: &str, blocks: Blocks, scratch: &Scratch, directory: &str) -> Result<Option<String>, Error> {
     let mut data = OsString::from("--data-dir=");
     data.push(scratch.path(directory));

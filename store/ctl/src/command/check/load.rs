@@ -1,4 +1,4 @@
-//! How much a check writes, and the clients that write it.
+//! The workloads of `check`, and the clients that write them.
 
 use std::cell::RefCell;
 
@@ -13,7 +13,7 @@ use crate::client::Client;
 /// etcdctl's workloads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Load {
-    /// Puts a second, or keys.
+    /// Puts per second for `perf`, or the number of keys for `datascale`.
     pub amount: u32,
     pub clients: u32,
 }
@@ -39,7 +39,7 @@ impl Load {
     }
 }
 
-/// What is put, and by whom.
+/// The clients, and the keys and values that they put.
 pub struct Puts<'a> {
     pub clients: &'a [Client],
     pub prefix: &'a str,
@@ -49,7 +49,7 @@ pub struct Puts<'a> {
 }
 
 impl Puts<'_> {
-    /// Every client puts one key after the other, each time that `more` lets it, until it says no.
+    /// Every client puts keys one at a time, for as long as `more` returns true.
     pub async fn run(&self, more: impl AsyncFn() -> bool) -> Report {
         let start = Instant::now();
         let value = Bytes::from(vec![0; self.value_bytes]);

@@ -1,4 +1,4 @@
-//! How much memory a member takes, by its own metrics.
+//! Reads a member's memory usage from its metrics.
 
 use crate::Error;
 use crate::client::Options;
@@ -7,7 +7,7 @@ use crate::command::write;
 
 const METRIC: &str = "process_resident_memory_bytes ";
 
-/// Bytes that the first endpoint has in memory. `when` is "before" or "after", for who reads that it did not say.
+/// The resident memory of the first endpoint, in bytes. `when` is "before" or "after", for the failure message.
 pub async fn resident(options: &Options, when: &str) -> Result<f64, Error> {
     let value = match get(options, "/metrics").await {
         Ok(text) => find(&text),

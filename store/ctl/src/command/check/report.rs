@@ -1,20 +1,20 @@
-//! What came of the puts of a check, and whether that is good enough. Texts and limits are etcdctl's.
+//! The results of a check's puts, and whether they pass. Texts and limits are etcdctl's.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tonic::Status;
 
-/// Least share of the wanted rate.
+/// Minimum fraction of the target rate.
 const RATE_SHARE_MIN: f64 = 0.9;
 const SLOWEST_MAX: f64 = 0.5;
 const DEVIATION_MAX: f64 = 0.1;
 
 #[derive(Debug, Default)]
 pub struct Report {
-    /// Of the puts that succeeded, in seconds.
+    /// Latencies of the successful puts, in seconds.
     latencies: Vec<f64>,
-    /// How often each error came.
+    /// The count of each error.
     errors: BTreeMap<String, u64>,
     pub total: Duration,
 }
@@ -33,7 +33,7 @@ impl Report {
         (!self.errors.is_empty()).then(|| format!("FAIL: too many errors\n{}", lines.collect::<String>()))
     }
 
-    /// The lines about a check that was to put `rate` keys a second, and whether it passed.
+    /// The output for a check with a target of `rate` puts per second, and whether it passed.
     pub fn verdict(&self, rate: u32) -> (String, bool) {
         let reached = self.latencies.len() as f64 / self.total.as_secs_f64();
         let slowest = self.latencies.iter().copied().fold(0.0, f64::max);

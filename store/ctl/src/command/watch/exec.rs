@@ -12,7 +12,7 @@ use crate::Error;
 use crate::go::process;
 use crate::go::quote::quote;
 
-/// Runs `command` to its end, with the event in its environment, quoted as in Go. A failure ends the watch.
+/// Runs `command` to completion, with the event in its environment, quoted as in Go. A failure stops the watch.
 pub async fn run(command: &[Bytes], revision: i64, event: &Event) -> Result<(), Error> {
     let Some((program, arguments)) = command.split_first() else { return Ok(()) };
     let kv = event.kv.clone().unwrap_or_default();
@@ -22,7 +22,7 @@ pub async fn run(command: &[Bytes], revision: i64, event: &Event) -> Result<(), 
         .env("ETCD_WATCH_EVENT_TYPE", quote(event.r#type().as_str_name().as_bytes()))
         .env("ETCD_WATCH_KEY", quote(&kv.key))
         .env("ETCD_WATCH_VALUE", quote(&kv.value))
-        // What stands there is for the loop of a shell, or is the next line of an interactive watch.
+        // Standard input belongs to an enclosing shell loop, or holds the next line of an interactive watch.
         .stdin(Stdio::null())
         .status()
         .await;

@@ -9,18 +9,22 @@ use crate::command::{get, text};
 use crate::flags::{Flag, Kind, Parsed, flag};
 use crate::settings::{Environment, PREFIXES};
 
-pub const INTERACTIVE: Flag =
-    Flag { name: "interactive", short: Some('i'), kind: Kind::Bool(false), help: "read watch commands from input" };
-const PREFIX: Flag = flag("prefix", Kind::Bool(false), "watch every key that begins with the given one");
-const REV: Flag = flag("rev", Kind::Int(0), "revision to begin at (0 = from now on)");
-const PREV_KV: Flag = flag("prev-kv", Kind::Bool(false), "show key and value as they were before each event");
+pub const INTERACTIVE: Flag = Flag {
+    name: "interactive",
+    short: Some('i'),
+    kind: Kind::Bool(false),
+    help: "read watch commands from standard input",
+};
+const PREFIX: Flag = flag("prefix", Kind::Bool(false), "watch all keys with the given prefix");
+const REV: Flag = flag("rev", Kind::Int(0), "revision to start watching from (0 = now)");
+const PREV_KV: Flag = flag("prev-kv", Kind::Bool(false), "show the previous key-value pair with each event");
 const PROGRESS_NOTIFY: Flag =
-    flag("progress-notify", Kind::Bool(false), "show now and then how far the watch is while nothing happens");
+    flag("progress-notify", Kind::Bool(false), "get periodic progress notifications while there are no events");
 
 pub const FLAGS: &[Flag] = &[INTERACTIVE, PREFIX, REV, PREV_KV, PROGRESS_NOTIFY];
 
 pub const DETAILS: &str = "\
-A command behind '--' runs once an event, with ETCD_WATCH_REVISION, ETCD_WATCH_EVENT_TYPE, ETCD_WATCH_KEY and
+A command after '--' runs for each event, with ETCD_WATCH_REVISION, ETCD_WATCH_EVENT_TYPE, ETCD_WATCH_KEY and
 ETCD_WATCH_VALUE in its environment. The key can also come from the environment, as QUORATECTL_WATCH_KEY and
 QUORATECTL_WATCH_RANGE_END (or ETCDCTL_...). With -i, lines such as 'watch key --prefix' and 'progress' are read
 from standard input.";
@@ -31,7 +35,7 @@ const BAD_NUMBER: Error = Error::Arguments("bad number of arguments");
 pub struct Target {
     key: Bytes,
     range_end: Bytes,
-    /// Where a new stream begins; 0 until the first answer, if the user named none.
+    /// The start revision of the next stream; 0 until the first response, if the user gave none.
     next_revision: i64,
     prev_kv: bool,
     progress_notify: bool,
@@ -74,7 +78,7 @@ impl Target {
         })
     }
 
-    /// The request that begins or goes on with this watch.
+    /// The request that starts or resumes this watch.
     pub fn create(&self, watch_id: i64) -> WatchRequest {
         let create = WatchCreateRequest {
             key: self.key.clone(),
@@ -89,8 +93,8 @@ impl Target {
         WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) }
     }
 
-    /// Moves on behind what `response` says. A revision that the user named moves only with events, since the answer to
-    /// the creation has the store's revision, which lies ahead of them.
+    /// Advances past `response`. A revision that the user gave advances only with events, because the creation response
+    /// carries the store's revision, which is ahead of them.
     pub fn seen(&mut self, response: &WatchResponse, revision: i64) {
         let last_event = response.events.iter().filter_map(|event| Some(event.kv.as_ref()?.mod_revision)).max();
         self.next_revision = match last_event {
@@ -122,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_come_from_arguments_or_environment_and_the_command_from_behind_the_dashes() {
+    fn keys_come_from_arguments_or_environment_and_the_command_follows_the_dashes() {
         for (line, environment, key, end, command) in [
             ("a", &[][..], "a", "", &[][..]),
             ("a b --rev 3", &[], "a", "b", &[]),
@@ -137,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_arguments_are_refused_as_etcdctl_does() {
+    fn invalid_arguments_are_rejected_as_in_etcdctl() {
         for (line, environment, text) in [
             ("", &[][..], "bad number of arguments"),
             ("-- echo", &[], "bad number of arguments"),
@@ -155,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_stream_goes_on_where_the_old_one_ended() {
+    fn a_new_stream_resumes_where_the_old_one_stopped() {
         let response = |created, revision, events: &[i64]| {
             let kv = |revision| KeyValue { mod_revision: revision, ..KeyValue::default() };
             WatchResponse {

@@ -1,4 +1,4 @@
-//! How far the place is behind the cluster.
+//! Tracks how far continuous backup lags behind the cluster.
 
 use std::collections::VecDeque;
 
@@ -7,31 +7,32 @@ use jiff::Timestamp;
 use crate::command::backup::inventory::Inventory;
 use crate::go::json::Object;
 
-/// Moments that are remembered until everything is in the place that the cluster had then. While there are so many, later ones are left out.
-const MOMENTS_MAX: usize = 64;
-/// Beyond this something is wrong: it is several times what an interval and a slow place take.
+/// Limit on the revision samples that wait for the destination to catch up. Later samples are dropped while the queue
+/// is full.
+const SAMPLES_MAX: usize = 64;
+/// A larger lag indicates a problem: this is several times the batching interval plus a slow upload.
 const SECONDS_MAX: i64 = 60;
-/// Of the names of all metrics.
+/// The prefix of all metric names.
 const PREFIX: &str = "quorate_backup_";
-/// Longest text of a trouble.
+/// Maximum length of an error message.
 const TEXT_CHARS_MAX: usize = 500;
 
-/// See the module.
+/// The progress of `follow`, in revisions and in time.
 #[derive(Debug, Default)]
 pub struct Lag {
-    /// Everything that was written by then can be restored. `None` until this is known of any moment.
+    /// Everything written by this time can be restored. `None` until such a time is known.
     until: Option<Timestamp>,
     /// The newest revision in the log, and the newest one of the cluster.
     shipped: i64,
     newest: i64,
-    /// The newest revision that can be restored. The log has to have a backup to begin with.
+    /// The newest revision that can be restored. It advances only if the log has a backup to start from.
     restorable: i64,
-    /// Which revision the cluster had when, the oldest first, as far as that is not in the place.
-    moments: VecDeque<(Timestamp, i64)>,
-    /// Whether there is a backup with which the log begins.
+    /// Samples of the cluster's revision that are not in the destination yet, oldest first.
+    samples: VecDeque<(Timestamp, i64)>,
+    /// Whether the log has a backup to start from.
     is_backed_up: bool,
-    /// Why it does not go on: a word that never changes, and a text.
-    trouble: Option<(&'static str, String)>,
+    /// Why shipping is stalled: a stable reason code, and a message.
+    failure: Option<(&'static str, String)>,
     /// The last listing of the destination.
     pub(super) inventory: Option<Inventory>,
 }
@@ -40,54 +41,54 @@ impl Lag {
     /// Changes after this revision are shipped from now on.
     pub fn begin(&mut self, after: i64, is_backed_up: bool) {
         (self.shipped, self.newest, self.is_backed_up) = (after, after, is_backed_up);
-        self.moments.clear();
+        self.samples.clear();
         if self.restorable > after {
-            // That was another cluster.
+            // The old value belongs to another cluster.
             self.restorable = 0;
         }
         self.settle();
     }
 
-    /// The cluster has this revision. It is not known yet what of it is in the place.
+    /// Records the cluster's revision, before it is known how much of it is in the destination.
     pub fn found(&mut self, revision: i64) {
         self.newest = self.newest.max(revision);
     }
 
-    /// The log has a backup to begin with.
+    /// Records that the log has a backup to start from.
     pub fn backed_up(&mut self) {
         self.is_backed_up = true;
         self.settle();
     }
 
-    /// The cluster had this revision at this time, or a newer one.
+    /// Records that the cluster had at most this revision at this time.
     pub fn saw(&mut self, at: Timestamp, revision: i64) {
         self.newest = self.newest.max(revision);
-        if self.moments.len() < MOMENTS_MAX {
-            self.moments.push_back((at, revision));
+        if self.samples.len() < SAMPLES_MAX {
+            self.samples.push_back((at, revision));
         }
         self.settle();
     }
 
-    /// Every change up to this revision is in the log.
+    /// Records that every change up to this revision is in the log.
     pub fn shipped(&mut self, revision: i64) {
-        (self.shipped, self.trouble) = (self.shipped.max(revision), None);
+        (self.shipped, self.failure) = (self.shipped.max(revision), None);
         self.newest = self.newest.max(revision);
         self.settle();
     }
 
-    /// Every change up to this revision was stored.
+    /// The revision up to which every change was stored.
     pub fn stored(&self) -> i64 {
         self.shipped
     }
 
-    /// Some of what was stored is gone. What can be restored is not known until it begins anew.
+    /// Records that stored objects have disappeared. The restorable revision is unknown until shipping restarts.
     pub fn lost(&mut self) {
         (self.until, self.restorable, self.is_backed_up) = (None, 0, false);
     }
 
-    /// Something keeps it from going on.
+    /// Records why shipping is stalled.
     pub fn failed(&mut self, reason: &'static str, text: &str) {
-        self.trouble = Some((reason, text.chars().take(TEXT_CHARS_MAX).collect()));
+        self.failure = Some((reason, text.chars().take(TEXT_CHARS_MAX).collect()));
     }
 
     fn settle(&mut self) {
@@ -95,26 +96,26 @@ impl Lag {
             return;
         }
         self.restorable = self.shipped;
-        while let Some((at, revision)) = self.moments.front().copied() {
+        while let Some((at, revision)) = self.samples.front().copied() {
             if revision > self.shipped {
                 return;
             }
-            (self.until, self.trouble) = (Some(at), None);
-            self.moments.pop_front();
+            (self.until, self.failure) = (Some(at), None);
+            self.samples.pop_front();
         }
     }
 
-    /// How old the oldest change may be that is not in the place.
+    /// An upper bound on the age of the oldest change that is not in the destination.
     fn seconds(&self, now: Timestamp) -> Option<i64> {
         self.until.map(|until| now.duration_since(until).as_secs().max(0))
     }
 
-    /// Whether no more is missing than the last changes.
+    /// Whether the lag is within the normal range.
     pub fn is_small(&self, now: Timestamp) -> bool {
         self.seconds(now).is_some_and(|seconds| seconds <= SECONDS_MAX)
     }
 
-    /// The numbers for Prometheus, in its text format.
+    /// The metrics, in the Prometheus text format.
     pub fn metrics(&self, now: Timestamp) -> String {
         let behind = (self.newest - self.restorable).max(0);
         let gauges = [
@@ -129,9 +130,9 @@ impl Lag {
             .collect()
     }
 
-    /// All of it as JSON.
+    /// The whole status as JSON.
     pub fn json(&self, now: Timestamp) -> String {
-        let (reason, text) = self.trouble.as_ref().map_or(("", ""), |(reason, text)| (*reason, text.as_str()));
+        let (reason, text) = self.failure.as_ref().map_or(("", ""), |(reason, text)| (*reason, text.as_str()));
         Object::new()
             .always("revision", self.restorable)
             .always("behindRevisions", (self.newest - self.restorable).max(0))
@@ -152,10 +153,10 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_is_as_old_as_the_last_moment_of_which_everything_is_there() {
+    fn the_lag_is_the_age_of_the_last_fully_shipped_sample() {
         let mut lag = Lag::default();
         lag.begin(5, true);
-        assert_eq!(lag.json(at(0)), r#"{"revision":5,"behindRevisions":0}"#, "nobody has looked at the cluster yet");
+        assert_eq!(lag.json(at(0)), r#"{"revision":5,"behindRevisions":0}"#, "the cluster has not been polled yet");
         assert!(!lag.is_small(at(0)));
         lag.saw(at(0), 5);
         lag.saw(at(1), 7);
@@ -168,11 +169,11 @@ mod tests {
         assert_eq!(lag.seconds(at(4)), Some(0), "nothing was written since");
         assert!(lag.is_small(at(64)) && !lag.is_small(at(65)));
         assert!(lag.metrics(at(65)).ends_with(" gauge\nquorate_backup_behind_seconds 61\n"), "{}", lag.metrics(at(65)));
-        assert!(!Lag::default().metrics(at(65)).contains("seconds"), "nobody knows yet");
+        assert!(!Lag::default().metrics(at(65)).contains("seconds"), "the lag is not known yet");
     }
 
     #[test]
-    fn log_without_a_backup_to_begin_with_restores_nothing() {
+    fn a_log_without_a_backup_restores_nothing() {
         let mut lag = Lag::default();
         lag.found(4);
         assert_eq!(lag.json(at(0)), r#"{"revision":0,"behindRevisions":4}"#);
@@ -191,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_place_has_lost_is_missing_until_it_is_stored_again() {
+    fn lost_objects_count_as_lag_until_they_are_stored_again() {
         let mut lag = Lag::default();
         lag.begin(5, true);
         lag.saw(at(0), 9);
@@ -217,14 +218,14 @@ mod tests {
         for second in 1..10_000 {
             lag.saw(at(second), second);
         }
-        assert_eq!((lag.moments.len(), lag.seconds(at(9_999))), (MOMENTS_MAX, Some(9_999)));
+        assert_eq!((lag.samples.len(), lag.seconds(at(9_999))), (SAMPLES_MAX, Some(9_999)));
         lag.shipped(9_999);
         lag.saw(at(10_000), 9_999);
         assert_eq!(lag.seconds(at(10_000)), Some(0));
     }
 
     #[test]
-    fn trouble_is_told_until_it_goes_on() {
+    fn an_error_is_reported_until_shipping_resumes() {
         let mut lag = Lag::default();
         lag.begin(5, true);
         lag.saw(at(0), 6);

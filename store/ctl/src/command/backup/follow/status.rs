@@ -1,5 +1,5 @@
-//! `--status-address`: tells over HTTP how far the place is behind. `/status` has all of it as JSON, `/metrics` has the numbers for Prometheus, and
-//! `/readyz` says whether that is near enough.
+//! `--status-address`: reports the lag of continuous backup over HTTP. `/status` serves it as JSON, `/metrics` serves
+//! it for Prometheus, and `/readyz` reports whether it is small enough.
 
 use std::convert::Infallible;
 use std::io;
@@ -25,26 +25,26 @@ use tokio::time::{sleep, timeout};
 use super::lag::Lag;
 use crate::command::backup::inventory::Inventory;
 
-/// Clients that are answered at the same time; others wait.
+/// Number of clients that are served concurrently; others wait.
 const CLIENTS_MAX: usize = 16;
-/// How long a client may take for its question and the answer.
-const CLIENT_PATIENCE: Duration = Duration::from_secs(5);
+/// Timeout for a client's request and its response.
+const CLIENT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause after a connection could not be accepted.
 const PAUSE: Duration = Duration::from_secs(1);
 /// Time between two listings of the backups. Buckets charge for each.
 const INVENTORY_INTERVAL: Duration = Duration::from_secs(60);
 
-/// What `follow` writes and its watchers read.
+/// The lag, written by `follow` and read by the status endpoint.
 #[derive(Debug, Clone, Default)]
-pub struct Told(Arc<Mutex<Lag>>);
+pub struct SharedLag(Arc<Mutex<Lag>>);
 
-impl Told {
+impl SharedLag {
     pub fn lag(&self) -> MutexGuard<'_, Lag> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// Listens on an address. `0.0.0.0` stands for all of this machine, those of IPv6 among them, as it does for the server.
+/// Listens on an address. As for the server, `0.0.0.0` means all addresses of this machine, including IPv6.
 pub async fn listen(address: &str) -> io::Result<TcpListener> {
     if let Some(port) = address.strip_prefix("0.0.0.0:")
         && let Ok(listener) = TcpListener::bind(format!("[::]:{port}")).await
@@ -55,7 +55,11 @@ pub async fn listen(address: &str) -> io::Result<TcpListener> {
 }
 
 /// Keeps the inventory in the status current until the process exits. `cluster` identifies the followed cluster, once it has responded.
-pub(super) async fn list_backups(place: Arc<Place>, told: Told, mut cluster: watch::Receiver<Option<StateBegin>>) {
+pub(super) async fn list_backups(
+    place: Arc<Place>,
+    shared: SharedLag,
+    mut cluster: watch::Receiver<Option<StateBegin>>,
+) {
     let mut owned_at = None;
     loop {
         let begin = cluster.borrow().clone();
@@ -63,7 +67,7 @@ pub(super) async fn list_backups(place: Arc<Place>, told: Told, mut cluster: wat
         if let Some((inventory, begin)) = inventory.as_mut().zip(begin.as_ref()) {
             inventory.check_owner(&place, begin, &mut owned_at).await;
         }
-        told.lag().inventory = inventory;
+        shared.lag().inventory = inventory;
         tokio::select! {
             () = sleep(INVENTORY_INTERVAL) => {}
             Ok(()) = cluster.changed(), if begin.is_none() => {}
@@ -71,12 +75,12 @@ pub(super) async fn list_backups(place: Arc<Place>, told: Told, mut cluster: wat
     }
 }
 
-/// Answers for ever.
-pub async fn serve(listener: TcpListener, told: Told) {
+/// Serves requests indefinitely.
+pub async fn serve(listener: TcpListener, shared: SharedLag) {
     let mut clients = JoinSet::new();
     loop {
         match listener.accept().await {
-            Ok((stream, _)) => drop(clients.spawn(timeout(CLIENT_PATIENCE, answer(stream, told.clone())))),
+            Ok((stream, _)) => drop(clients.spawn(timeout(CLIENT_TIMEOUT, serve_client(stream, shared.clone())))),
             Err(_) => sleep(PAUSE).await,
         }
         while clients.try_join_next().is_some() {}
@@ -86,13 +90,13 @@ pub async fn serve(listener: TcpListener, told: Told) {
     }
 }
 
-async fn answer(stream: TcpStream, told: Told) {
+async fn serve_client(stream: TcpStream, shared: SharedLag) {
     let service = service_fn(move |request: Request<Incoming>| {
-        let response = respond(&told.lag(), request.uri().path());
+        let response = respond(&shared.lag(), request.uri().path());
         async move { Ok::<_, Infallible>(response) }
     });
     let connection = http1::Builder::new().keep_alive(false).serve_connection(TokioIo::new(stream), service);
-    // Whoever goes away needs no answer.
+    // A client that disconnects needs no response.
     let _ = connection.await;
 }
 
@@ -121,11 +125,11 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn it_is_told_over_ipv6_too() {
+    async fn the_status_is_also_served_over_ipv6() {
         let listener = listen("0.0.0.0:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();
         TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await.unwrap();
-        // Else this machine has no IPv6.
+        // Skip if this machine has no IPv6.
         if std::net::TcpListener::bind((Ipv6Addr::LOCALHOST, 0)).is_ok() {
             TcpStream::connect((Ipv6Addr::LOCALHOST, port)).await.unwrap();
         }

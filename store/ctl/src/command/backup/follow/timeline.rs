@@ -17,7 +17,10 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tonic::{Code, Streaming};
 
-use super::{Follower, IDLE, KEPT_INTERVAL, LAST_PATIENCE, Outage, PAUSE, SEGMENT_BYTES_MAX, is_asked, look};
+use super::{
+    AUDIT_INTERVAL, Follower, IDLE, LAST_REVISION_TIMEOUT, Outage, PAUSE, SEGMENT_BYTES_MAX, poll_revision,
+    shutdown_requested,
+};
 use crate::Error;
 use crate::client::{Client, may_pass, reconnect};
 use crate::command::backup::changes::{self, is_diverged, lookup};
@@ -47,7 +50,7 @@ impl Follower {
             (builder, is_restorable) = (Builder::new(position, true), false);
         }
         if !is_restorable {
-            // Nobody would ever delete the log of a cluster that has no backup there.
+            // The log of a cluster without a backup in the destination would never be pruned.
             refuse_other(place, begin, None).await?;
         }
         enter(&archive, begin).await?;
@@ -55,16 +58,16 @@ impl Follower {
             head.store(&archive).await;
         }
         let after = builder.committed().revision;
-        self.told.lag().begin(after, is_restorable);
-        self.told.lag().found(begin.revision);
+        self.shared.lag().begin(after, is_restorable);
+        self.shared.lag().found(begin.revision);
         eprintln!("Following cluster {} from revision {after} on, timeline {}", archive.cluster(), head.timeline.id);
         *has_begun = true;
         let (stored, heads) = watch::channel(head);
         let (sign, is_backed_up) = (Sign::new(&archive)?, Cell::new(is_restorable));
-        let looking = look(self.client.clone(), self.options.clone(), self.told.clone(), self.is_watched);
+        let polling = poll_revision(self.client.clone(), self.options.clone(), self.shared.clone(), self.is_watched);
         let maintenance = async {
             let (heads, merges) = (store_heads(&archive, heads.clone()), merge_segments(&archive, head));
-            tokio::join!(looking, sign.renew(), heads, merges, self.note_disks(&archive, begin))
+            tokio::join!(polling, sign.renew(), heads, merges, self.note_disks(&archive, begin))
         };
         // The backup is made while changes are shipped, so that the log has no gap after it.
         let backup = async {
@@ -73,7 +76,7 @@ impl Follower {
                     Client::connect(&self.options.clone().for_transfer()).await.unwrap_or_else(|_| self.client.clone());
                 eprintln!("Made backup {}", back_up((&client, &self.options), place, key, None).await?.name);
                 is_backed_up.set(true);
-                self.told.lag().backed_up();
+                self.shared.lag().backed_up();
             }
             Err(self.until_lost(&archive, &heads).await)
         };
@@ -84,10 +87,10 @@ impl Follower {
         };
         let last = *heads.borrow();
         if last != head {
-            let _ = timeout(LAST_PATIENCE, last.store(&archive)).await;
+            let _ = timeout(LAST_REVISION_TIMEOUT, last.store(&archive)).await;
         }
         sign.remove().await;
-        // Without a backup the log is of no use.
+        // Without a backup the log is useless.
         if is_backed_up.get() { shipped } else { shipped.and(Err(Error::NotShipped)) }
     }
 
@@ -111,7 +114,7 @@ impl Follower {
             let opened = tokio::select! {
                 biased;
                 opened = changes::open(&client, &options, builder.committed()) => opened,
-                () = async { is_asked(&mut ends).await; sleep(LAST_PATIENCE).await } => break,
+                () = async { shutdown_requested(&mut ends).await; sleep(LAST_REVISION_TIMEOUT).await } => break,
             };
             let received = match opened {
                 Ok((_, batches)) => self.receive(archive, batches, &mut builder, stored).await,
@@ -130,7 +133,7 @@ impl Follower {
                     if *ends.borrow() {
                         break;
                     }
-                    self.told.lag().failed("NoAnswer", status.message());
+                    self.shared.lag().failed("NoAnswer", status.message());
                     sleep(PAUSE).await;
                     reconnect(&mut client, &mut options).await;
                 }
@@ -153,8 +156,8 @@ impl Follower {
         while last.is_none_or(|last| builder.committed().sequence < last) {
             tokio::select! {
                 biased;
-                () = is_asked(&mut ends), if last.is_none() => {
-                    let head = timeout(LAST_PATIENCE, async { first_block(&self.logged_in().await).await?.position }).await;
+                () = shutdown_requested(&mut ends), if last.is_none() => {
+                    let head = timeout(LAST_REVISION_TIMEOUT, async { first_block(&self.logged_in().await).await?.position }).await;
                     let head: Option<Position> = head.ok().flatten().filter(|head| head.timeline == builder.committed().timeline);
                     last = Some(head.map_or(0, |head| head.sequence));
                 }
@@ -178,7 +181,7 @@ impl Follower {
     /// Stores the whole entries that have arrived. It retries until the destination accepts them, which delays nothing but the log.
     async fn flush(&self, archive: &Archive, builder: &mut Builder, stored: &watch::Sender<Head>) -> Result<(), Error> {
         let Some(segment) = builder.finish() else { return Ok(()) };
-        let mut outage = Outage::new(&self.told, self.is_supervised);
+        let mut outage = Outage::new(&self.shared, self.is_supervised);
         while let Err(error) = segment.store(archive).await {
             if !matches!(error, Backup::Place(_)) || !outage.retries(&error) {
                 return Err(error.into());
@@ -190,13 +193,13 @@ impl Follower {
         Ok(())
     }
 
-    /// Returns when stored objects have disappeared, or when a copy of the cluster writes another history to the same timeline. Other
-    /// errors are left to the shipping, which meets and reports them too.
+    /// Returns when stored objects have disappeared, or when a copy of the cluster writes another history to the same
+    /// timeline. Other errors are left to the shipper, which also gets and reports them.
     async fn until_lost(&self, archive: &Archive, heads: &watch::Receiver<Head>) -> Error {
         let (mut backup, mut audits) = (None, 0_u32);
         loop {
             let head = *heads.borrow();
-            sleep(KEPT_INTERVAL).await;
+            sleep(AUDIT_INTERVAL).await;
             // Reading all manifests is expensive, so the newest backup is looked up once an hour.
             if audits.is_multiple_of(12) || backup.is_none() {
                 backup = newest_backup(archive, &head).await.ok();
@@ -215,8 +218,8 @@ impl Follower {
         }
     }
 
-    /// Notes the data directories of new members, by which the archive is found after all others were replaced. Where this fails, the
-    /// next backup notes them.
+    /// Records the disk ids of new members, by which the archive is found after all others were replaced. If this
+    /// fails, the next backup records them.
     async fn note_disks(&self, archive: &Archive, begin: &StateBegin) {
         let (mut known, mut client, mut options) = (begin.disks.clone(), self.client.clone(), self.options.clone());
         let timeline = |begin: &StateBegin| begin.position.map(|position| position.timeline);
@@ -259,13 +262,13 @@ async fn merge_segments(archive: &Archive, head: Head) {
     loop {
         let done = async {
             merged = merge(archive, head.timeline.id, merged).await?;
-            // If the bucket keeps objects for a time, another attempt would fail too: `prune` makes one later.
+            // If the bucket enforces a retention period, an immediate retry would fail too. `prune` retries later.
             let after = std::mem::replace(&mut deleted, merged);
             deleted = delete_replaced(archive, head.timeline.id, after).await?;
             Ok::<(), Backup>(())
         };
         if let Err(error) = done.await {
-            eprintln!("Small objects of the log remain for now, which does no harm: {error}");
+            eprintln!("Cannot merge small log segments for now; restores are not affected: {error}");
         }
         sleep(MERGE_INTERVAL).await;
     }
