@@ -1,6 +1,7 @@
-//! Settings of a server: etcd's flags and environment, parsed once into valid values; nothing behind this module sees a flag.
+//! Server configuration: etcd's flags and environment variables, parsed once into validated values. No other module
+//! sees a flag.
 //!
-//! `table` holds every flag, `parse` reads them, `Config::build` checks what they say together.
+//! `table` defines the flags, `parse` reads them, and `Config::build` validates their combination.
 
 mod auth;
 mod build;
@@ -43,17 +44,17 @@ pub enum Request {
     Print(String),
 }
 
-/// Everything a server is started with.
+/// The complete configuration of a server.
 #[derive(Debug, Clone)]
 pub struct Config {
-    /// Name for people; also this member's name in `initial_cluster`.
+    /// Human-readable name; also this member's name in `initial_cluster`.
     pub name: String,
     pub data_dir: PathBuf,
     /// `None`: inside the data directory.
     pub wal_dir: Option<PathBuf>,
     pub listen_peer_urls: Vec<Url>,
     pub listen_client_urls: Vec<Url>,
-    /// Not empty: HTTP is served here and no longer on `listen_client_urls`.
+    /// If not empty, HTTP is served here instead of on `listen_client_urls`.
     pub listen_client_http_urls: Vec<Url>,
     pub listen_metrics_urls: Vec<Url>,
     pub advertise_peer_urls: Vec<Url>,
@@ -62,43 +63,43 @@ pub struct Config {
     pub heartbeat: Duration,
     /// At least five heartbeats, below 50 s.
     pub election: Duration,
-    /// Whether the first election after a start may begin early.
+    /// Whether the first election after startup may start early.
     pub early_election: bool,
-    /// Applied entries that stay in the log for followers; whole segments are cut, so usually more stay.
+    /// Applied entries that stay in the log for followers. Only whole segments are removed, so usually more stay.
     pub snapshot_catchup_entries: u64,
     /// `None`: no limit.
     pub quota_bytes: Option<u64>,
-    /// What of the history is kept when it is compacted by itself; `None`: it never is.
+    /// How much history automatic compaction retains; `None` disables it.
     pub auto_compaction: Option<Keep>,
     pub max_txn_ops: u32,
     pub max_request_bytes: u32,
-    /// What clients and peers may make this member hold in memory; 0 = by the machine.
+    /// Limit on the memory held for clients and peers; 0 derives it from the machine's memory.
     pub memory_budget_bytes: usize,
     pub max_concurrent_streams: u32,
     pub max_learners: u32,
     pub pre_vote: bool,
     pub strict_reconfig_check: bool,
-    /// How long a member that starts waits for a quorum before it serves what can be served without one.
+    /// How long a starting member waits for a quorum before it serves the requests that need none.
     pub wait_cluster_ready: Option<Duration>,
     pub keepalive: Keepalive,
     pub socket_reuse_port: bool,
-    /// Whose pages may read the client listeners' answers to HTTP.
+    /// The CORS origins allowed on the client listeners.
     pub origins: Origins,
-    /// What the client listeners may be called where they speak HTTP without TLS.
+    /// The host names accepted in plaintext HTTP requests to the client listeners.
     pub hosts: Hosts,
-    /// Whether calls are served as JSON, too.
+    /// Whether the JSON gateway is enabled.
     pub gateway: bool,
-    /// `None`: the client listeners speak without TLS.
+    /// `None`: the client listeners do not use TLS.
     pub client_tls: Option<tls::Files>,
     pub access: Access,
-    /// `None`: members talk without TLS.
+    /// `None`: peer connections do not use TLS.
     pub peer_tls: Option<tls::Files>,
     /// Peers are dialled from this address; `None`: the system chooses.
     pub peer_local_address: Option<IpAddr>,
     /// `None`: no admin listener.
     pub admin: Option<Admin>,
     pub log: Log,
-    /// Nothing of the process may be swapped out.
+    /// Locks the process's memory so that it is never swapped out.
     pub memory_lock: bool,
     /// An apply that takes longer is logged.
     pub warning_apply: Duration,
@@ -110,30 +111,33 @@ pub struct Config {
     pub metrics_extensive: bool,
     /// Interval of progress messages to idle watches.
     pub watch_progress_interval: Duration,
-    /// Bytes of the log that stay for followers; `None` = nothing beside the entries.
+    /// Bytes of the log retained for followers; `None`: only `snapshot_catchup_entries` applies.
     pub wal_keep_bytes: Option<u64>,
-    /// How fast a follower is sent a snapshot, and at a quarter of it what it missed of the log; `None` = as fast as it goes.
+    /// Rate limit for sending a snapshot to a follower. Missed log entries are sent at a quarter of it. `None`: no
+    /// limit.
     pub catch_up_bytes_per_second: Option<u64>,
-    /// Rest between two passes of the scrub; `None` = it never runs.
+    /// Pause between two scrub passes; `None` disables the scrub.
     pub scrub_interval: Option<Duration>,
-    /// Whether the cluster uses new features as soon as all members know them. If not, somebody has to ask for it.
+    /// Whether the cluster enables new features as soon as all members support them. Otherwise they must be enabled
+    /// explicitly.
     pub raise_feature_level: bool,
-    /// How often a leader looks whether a downgrade is carried out; `None` = never.
+    /// How often the leader checks whether a downgrade has finished; `None`: never.
     pub downgrade_check: Option<Duration>,
-    /// Syncs of the log are left out; a power cut loses data.
+    /// Skips log syncs, so a power failure loses data.
     pub unsafe_no_fsync: bool,
-    /// Start as the only member of the cluster, whoever else is in it.
+    /// Starts as the only member of the cluster, removing all others.
     pub force_new_cluster: bool,
     /// etcd's feature gates.
     pub gates: Vec<Gate>,
-    /// To be logged once the log runs.
+    /// Logged once logging is initialized.
     pub warnings: Vec<Warning>,
-    /// Variables of the environment that were used.
+    /// The environment variables that were used.
     pub variables: Vec<String>,
 }
 
 impl Config {
-    /// Whether this process was started for an operator, who founds, admits and removes members, and asks for their state.
+    /// Whether this process is managed by an operator, which bootstraps the cluster, admits and removes members, and
+    /// queries their state.
     pub fn is_for_operator(&self) -> bool {
         matches!(self.founding, Founding::Await) && self.admin.is_some()
     }
@@ -148,26 +152,26 @@ pub struct Gate {
     pub is_on: bool,
 }
 
-/// How users prove who they are.
+/// Authentication settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Access {
     pub tokens: Tokens,
-    /// The common name of a client's certificate names its user.
+    /// Whether the common name of a client certificate identifies the user.
     pub certificates: bool,
     /// Doubles the work of a hash with each step; 4 to 31.
     pub bcrypt_cost: u32,
 }
 
-/// What a server with an empty directory does; without meaning afterwards.
+/// How a server with an empty data directory enters a cluster. Ignored on later starts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Founding {
-    /// Found the cluster of these members.
+    /// Bootstrap a cluster of these members.
     New { members: Vec<InitialMember>, token: String },
     /// Join the cluster of these members, to which this one was added.
     Existing { members: Vec<InitialMember>, token: String },
-    /// Found the cluster of those who register at another cluster under the same token.
+    /// Bootstrap a cluster of the members that register at a discovery cluster under the same token.
     Register(Box<Registry>),
-    /// Found or join the cluster of the members that DNS names.
+    /// Bootstrap or join the cluster of the members listed in DNS.
     Dns(DnsCluster),
     /// Wait for `Admin.Found` or `Admin.Admit`.
     Await,
@@ -182,9 +186,9 @@ pub struct InitialMember {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Keepalive {
-    /// Silence after which a client is pinged; `None`: never.
+    /// Idle time after which a client is pinged; `None`: never.
     pub interval: Option<Duration>,
-    /// Wait for the answer before the connection is closed.
+    /// Time to wait for the ping response before the connection is closed.
     pub timeout: Duration,
 }
 
@@ -193,7 +197,7 @@ pub struct Keepalive {
 pub struct Admin {
     pub urls: Vec<Url>,
     pub access: AdminAccess,
-    /// Whose pod this is; `None`: nobody said, and no directory waits for an adoption.
+    /// The owner of this pod. `None`: not configured, so a data directory never waits for adoption.
     pub owner: Option<Owner>,
 }
 
@@ -207,14 +211,14 @@ pub struct Owner {
 
 #[derive(Debug, Clone)]
 pub enum AdminAccess {
-    /// Only certificates of this CA are let in.
+    /// Accepts only client certificates issued by this CA.
     MutualTls(tls::Files),
-    /// Only this token is let in; `tls` encrypts when the URLs are https.
+    /// Accepts only this token. `tls` is set if the URLs are https.
     Token { file: PathBuf, tls: Option<tls::Files> },
 }
 
 impl AdminAccess {
-    /// TLS of the listener; `None` without.
+    /// The listener's TLS settings, if it uses TLS.
     pub fn tls(&self) -> Option<&tls::Files> {
         match self {
             AdminAccess::MutualTls(files) => Some(files),
@@ -229,11 +233,11 @@ pub struct Log {
     pub format: LogFormat,
     /// Never empty.
     pub outputs: Vec<LogOutput>,
-    /// When the file among them is put aside; `None`: never.
+    /// Rotation of the log file among the outputs; `None` disables it.
     pub rotation: Option<Rotation>,
 }
 
-/// How a log file is put aside when it is full, and what becomes of the old ones.
+/// When a log file is rotated, and how rotated files are retained.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Rotation {
     pub bytes_max: u64,
@@ -243,15 +247,15 @@ pub struct Rotation {
     pub compress: bool,
 }
 
-/// Where spans of calls go (OTLP over gRPC), and in whose name.
+/// Where trace spans are exported (OTLP over gRPC), and under which service name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Traces {
     /// `host:port`.
     pub address: String,
     pub service_name: String,
-    /// Empty: it is not told.
+    /// Omitted if empty.
     pub instance_id: String,
-    /// Of the calls whose client does not say whether it traces them.
+    /// Sampling rate for calls whose client sends no sampling decision.
     pub sampled_per_million: u32,
 }
 
@@ -275,12 +279,12 @@ pub enum LogFormat {
 pub enum LogOutput {
     Stderr,
     Stdout,
-    /// systemd's.
+    /// The systemd journal.
     Journal,
     File(PathBuf),
 }
 
-/// Upper and lower case are the same, as in zap.
+/// Case-insensitive, as in zap.
 impl std::str::FromStr for LogLevel {
     type Err = UnknownLevel;
 
@@ -301,17 +305,17 @@ impl std::str::FromStr for LogLevel {
 #[error("unrecognized level: {0:?}; levels are debug, info, warn, error, panic and fatal")]
 pub struct UnknownLevel(pub String);
 
-/// Something that is odd but does not keep the server from starting.
+/// A questionable setting that does not prevent the server from starting.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Warning {
     UnknownVariable {
         variable: String,
     },
-    /// etcd passes over it, too.
+    /// An unknown key in the config file. etcd ignores it too.
     UnknownKey {
         key: String,
     },
-    /// Flags and variables that are set beside `--config-file`. As in etcd, they do not count.
+    /// Flags and variables that are set in addition to `--config-file`. As in etcd, they are ignored.
     BesideFile {
         names: Vec<String>,
     },
@@ -319,7 +323,7 @@ pub enum Warning {
         name: String,
         reason: &'static str,
     },
-    /// It is set, and something else does here what it does in etcd.
+    /// The flag is set, but another mechanism provides what it does in etcd.
     Replaced {
         name: String,
         by: &'static str,
@@ -329,17 +333,17 @@ pub enum Warning {
         plane: &'static str,
         url: Url,
     },
-    /// The flags ask for certificates of callers, but this address has no TLS.
+    /// The flags require client certificates, but this address does not use TLS.
     CallersUnverified {
         plane: &'static str,
         flag: &'static str,
         url: Url,
     },
-    /// The other requested suites are used.
+    /// Some requested cipher suites are insecure. The others are used.
     CipherSuites {
         left_out: String,
     },
-    /// The members' certificates are verified, but no CA was given for it.
+    /// Peer certificates are verified against the system CAs, because no CA was configured.
     MachinesCa {
         path: PathBuf,
         callers: tls::Callers,
@@ -347,7 +351,7 @@ pub enum Warning {
     PeerSocketFile {
         url: Url,
     },
-    /// Files were given where self-signed ones were asked for.
+    /// Both certificate files and self-signed certificates were configured.
     SelfSignedIgnored {
         plane: &'static str,
     },
@@ -362,12 +366,14 @@ impl fmt::Display for Warning {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Warning::UnknownVariable { variable } => write!(f, "unrecognized environment variable {variable}"),
-            Warning::UnknownKey { key } => write!(f, "--config-file: {key} is not known and has no effect"),
+            Warning::UnknownKey { key } => write!(f, "--config-file: unknown key {key} is ignored"),
             Warning::BesideFile { names } => {
-                write!(f, "only --config-file counts, so these are ignored: {}; write them into it", names.join(", "))
+                write!(f, "--config-file is set, so these are ignored: {}; move them into the file", names.join(", "))
             }
             Warning::Inert { name, reason } => write!(f, "--{name} does nothing: {reason}"),
-            Warning::Replaced { name, by } => write!(f, "--{name} is accepted for etcd's sake and has no effect: {by}"),
+            Warning::Replaced { name, by } => {
+                write!(f, "--{name} is accepted for etcd compatibility and has no effect: {by}")
+            }
             Warning::TlsUnused { plane, url } => {
                 write!(
                     f,
@@ -376,24 +382,24 @@ impl fmt::Display for Warning {
             }
             Warning::CallersUnverified { plane, flag, url } => write!(
                 f,
-                "scheme of {plane} url {url} is http or unix while --{flag} is enabled; ignoring it for this URL: whoever reaches it is let in"
+                "scheme of {plane} url {url} is http or unix while --{flag} is enabled; ignoring it for this \
+                 URL, which accepts connections without a certificate"
             ),
-            Warning::CipherSuites { left_out } => write!(
-                f,
-                "--cipher-suites: {left_out} left out, which have no forward secrecy or no authenticated encryption"
-            ),
+            Warning::CipherSuites { left_out } => {
+                write!(f, "--cipher-suites: {left_out} ignored for lack of forward secrecy or authenticated encryption")
+            }
             Warning::MachinesCa { path, callers } => {
                 let path = path.display();
                 match callers {
                     tls::Callers::Anyone => write!(
                         f,
-                        "--peer-trusted-ca-file is not set: whoever reaches the peer listener is taken for a member, and only those that \
-                         this member calls are verified, with the CAs of this machine ({path})"
+                        "--peer-trusted-ca-file is not set: any connection to the peer listener is accepted as a \
+                         member; only outgoing connections are verified, against the system CAs ({path})"
                     ),
                     tls::Callers::WithCertificate => write!(
                         f,
-                        "--peer-trusted-ca-file is not set: whoever has a certificate of any CA that this machine trusts ({path}) is taken \
-                         for a member"
+                        "--peer-trusted-ca-file is not set: a certificate from any system CA ({path}) is \
+                         accepted as a member's"
                     ),
                 }
             }
@@ -401,11 +407,11 @@ impl fmt::Display for Warning {
                 write!(f, "--initial-advertise-peer-urls={url}: members on other machines cannot reach a socket file")
             }
             Warning::SelfSignedIgnored { plane } => write!(f, "ignoring {plane} auto TLS since certs given"),
-            Warning::DefaultName => f.write_str("this member has the default name; set --name to tell members apart"),
+            Warning::DefaultName => f.write_str("this member has the default name; set --name to distinguish members"),
             Warning::LargeRequests { bytes } => {
-                write!(f, "--max-request-bytes is {bytes}: requests above 10 MiB delay everything behind them")
+                write!(f, "--max-request-bytes is {bytes}: requests above 10 MiB delay all subsequent requests")
             }
-            Warning::NoFsync => f.write_str("--unsafe-no-fsync is set: a power cut loses acknowledged writes"),
+            Warning::NoFsync => f.write_str("--unsafe-no-fsync is set: a power failure loses acknowledged writes"),
         }
     }
 }
@@ -413,7 +419,7 @@ impl fmt::Display for Warning {
 /// Reads the process's arguments (without its name) and environment.
 ///
 /// # Errors
-/// What is wrong, for a person; see [`Error::exit_code`].
+/// The configuration is invalid. The message is meant for the user; see [`Error::exit_code`].
 pub fn read(
     arguments: impl IntoIterator<Item = String>,
     environment: impl IntoIterator<Item = (String, String)>,

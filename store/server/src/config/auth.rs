@@ -1,4 +1,5 @@
-//! `--auth-token` in every spelling that etcd takes: `simple`, or `jwt,pub-key=FILE,priv-key=FILE,sign-method=RS256,ttl=10m`.
+//! Parses `--auth-token` in every form that etcd accepts: `simple`, or
+//! `jwt,pub-key=FILE,priv-key=FILE,sign-method=RS256,ttl=10m`.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -7,13 +8,13 @@ use std::time::Duration;
 use super::error::Error;
 use super::value;
 
-/// etcd's.
+/// The same default as in etcd.
 const TTL_DEFAULT: Duration = Duration::from_secs(300);
 
-/// How users prove who they are after they gave their password.
+/// The type of token that users receive after password authentication.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Tokens {
-    /// Random texts that the members remember for so long after they were last used.
+    /// Random tokens, which expire this long after their last use.
     Simple {
         life: Duration,
     },
@@ -24,7 +25,7 @@ pub enum Tokens {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Jwt {
     pub method: SignMethod,
-    /// One of the two is enough to verify.
+    /// Either key is sufficient to verify tokens.
     pub public_key: Option<PathBuf>,
     pub private_key: Option<PathBuf>,
     pub life: Duration,
@@ -32,7 +33,7 @@ pub struct Jwt {
 
 macro_rules! methods {
     ($($name:ident)*) => {
-        /// An algorithm of RFC 7518 by its name there.
+        /// A signing algorithm, named as in RFC 7518.
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
         pub enum SignMethod {
             $($name),*
@@ -63,14 +64,14 @@ impl SignMethod {
     }
 }
 
-/// `simple_ttl_s`: what `--auth-token-ttl` says; 0 is the default.
+/// `simple_ttl_s` is the value of `--auth-token-ttl`; 0 selects the default.
 pub(super) fn tokens(text: &str, simple_ttl_s: u64) -> Result<Tokens, Error> {
-    let refused = |reason: String| Error::AuthToken { text: text.to_owned(), reason };
+    let invalid = |reason: String| Error::AuthToken { text: text.to_owned(), reason };
     let mut parts = text.split(',');
     let kind = parts.next().unwrap_or_default();
     let (mut public_key, mut private_key, mut method, mut life) = (None, None, None, None);
     for part in parts {
-        let (name, value) = part.split_once('=').ok_or_else(|| refused(format!("{part:?} is not name=value")))?;
+        let (name, value) = part.split_once('=').ok_or_else(|| invalid(format!("{part:?} is not name=value")))?;
         let is_new = match name {
             "pub-key" => public_key.replace(PathBuf::from(value)).is_none(),
             "priv-key" => private_key.replace(PathBuf::from(value)).is_none(),
@@ -78,22 +79,20 @@ pub(super) fn tokens(text: &str, simple_ttl_s: u64) -> Result<Tokens, Error> {
                 let known = SignMethod::ALL.iter().copied().find(|known| known.to_string() == value);
                 let known = known.ok_or_else(|| {
                     let all: Vec<String> = SignMethod::ALL.iter().map(SignMethod::to_string).collect();
-                    refused(format!("sign-method {value:?} is none of {}", all.join(", ")))
+                    invalid(format!("sign-method {value:?} is not one of {}", all.join(", ")))
                 })?;
                 method.replace(known).is_none()
             }
             "ttl" => {
-                let ttl = value::go_duration(value).map_err(|error| refused(error.to_string()))?;
+                let ttl = value::go_duration(value).map_err(|error| invalid(error.to_string()))?;
                 life.replace(ttl).is_none()
             }
             _ => {
-                return Err(refused(format!(
-                    "there is no option {name:?}: use pub-key, priv-key, sign-method and ttl"
-                )));
+                return Err(invalid(format!("unknown option {name:?}: use pub-key, priv-key, sign-method and ttl")));
             }
         };
         if !is_new {
-            return Err(refused(format!("{name} stands there twice")));
+            return Err(invalid(format!("{name} is given twice")));
         }
     }
     match kind {
@@ -102,10 +101,10 @@ pub(super) fn tokens(text: &str, simple_ttl_s: u64) -> Result<Tokens, Error> {
             Ok(Tokens::Simple { life })
         }
         "jwt" => {
-            let method = method.ok_or_else(|| refused("sign-method is missing".to_owned()))?;
+            let method = method.ok_or_else(|| invalid("sign-method is missing".to_owned()))?;
             Ok(Tokens::Jwt(Jwt { method, public_key, private_key, life: life.unwrap_or(TTL_DEFAULT) }))
         }
-        _ => Err(refused(format!("{kind:?} is no kind of tokens: use simple or jwt"))),
+        _ => Err(invalid(format!("unknown token type {kind:?}: use simple or jwt"))),
     }
 }
 
@@ -114,7 +113,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_kind_of_tokens_is_read_with_its_options() {
+    fn a_token_type_is_parsed_with_its_options() {
         assert_eq!(tokens("simple", 3), Ok(Tokens::Simple { life: Duration::from_secs(3) }));
         assert_eq!(tokens("simple", 0), Ok(Tokens::Simple { life: TTL_DEFAULT }));
         let jwt = Jwt {
@@ -129,15 +128,15 @@ mod tests {
     }
 
     #[test]
-    fn what_makes_no_tokens_is_refused_by_name() {
+    fn an_invalid_token_setting_is_rejected_with_its_reason() {
         for (text, reason) in [
-            ("", "no kind of tokens"),
+            ("", "unknown token type"),
             ("jwt", "sign-method is missing"),
             ("jwt,sign-method", "not name=value"),
-            ("jwt,sign-method=none", "sign-method \"none\" is none of HS256"),
+            ("jwt,sign-method=none", "sign-method \"none\" is not one of HS256"),
             ("jwt,sign-method=RS256,sign-method=RS256", "twice"),
             ("jwt,sign-method=RS256,ttl=5", "missing unit"),
-            ("jwt,key=x", "no option \"key\""),
+            ("jwt,key=x", "unknown option \"key\""),
         ] {
             let error = tokens(text, 300).unwrap_err().to_string();
             assert!(error.contains(reason), "{text}: {error}");

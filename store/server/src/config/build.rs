@@ -1,4 +1,4 @@
-//! Checks what the flags say together and makes a [`Config`] of them.
+//! Validates the combination of flags and builds a [`Config`] from them.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -26,7 +26,7 @@ const BCRYPT_COST_MIN: u32 = 4;
 const BCRYPT_COST_DEFAULT: u32 = 10;
 const WATCH_PROGRESS_DEFAULT: Duration = Duration::from_secs(600);
 const LOG_MEGABYTES_DEFAULT: u64 = 100;
-/// Requests above this size are warned of, as etcd does.
+/// A larger request limit causes a warning, as in etcd.
 const REQUEST_BYTES_ADVISED: u32 = 10 * 1024 * 1024;
 
 impl Config {
@@ -124,7 +124,8 @@ impl Config {
         })
     }
 
-    /// Checks that this member is in the cluster it is to found or join; only an empty directory asks.
+    /// Checks that this member is listed in the cluster that it will bootstrap or join. Only needed for an empty data
+    /// directory.
     ///
     /// # Errors
     /// [`Error::NameNotInCluster`], [`Error::AdvertisedDiffers`] or [`Error::DuplicateUrl`].
@@ -136,7 +137,7 @@ impl Config {
             return Err(Error::NameNotInCluster(self.name.clone()));
         };
         refuse_duplicate_urls(members)?;
-        // As in etcd, one that joins need not say what it was added with.
+        // As in etcd, a joining member need not advertise the URLs that it was added with.
         if matches!(self.founding, Founding::New { .. }) && own.peer_urls != self.advertise_peer_urls {
             return Err(Error::AdvertisedDiffers {
                 name: self.name.clone(),
@@ -148,7 +149,7 @@ impl Config {
     }
 }
 
-/// Two members at one place would take each other's messages.
+/// Rejects duplicate peer URLs: two members at one URL would receive each other's messages.
 ///
 /// # Errors
 /// [`Error::DuplicateUrl`].
@@ -193,8 +194,8 @@ fn check_urls(values: &Values) -> Result<(), Error> {
     for url in values.urls("advertise-client-urls") {
         url.check_reachable().map_err(|source| Error::AdvertiseClient { url, source })?;
     }
-    let unsaid = !values.is_set("advertise-client-urls") && !values.is_from_file();
-    if values.is_set("listen-client-urls") && unsaid {
+    let is_unset = !values.is_set("advertise-client-urls") && !values.is_from_file();
+    if values.is_set("listen-client-urls") && is_unset {
         return Err(Error::AdvertiseClientRequired);
     }
     for name in ["listen-peer-urls", "listen-client-urls", "initial-advertise-peer-urls", "advertise-client-urls"] {
@@ -216,7 +217,8 @@ fn check_urls(values: &Values) -> Result<(), Error> {
     Ok(())
 }
 
-/// Each is `*`, or what a browser sends: a scheme and a host, with a port if it is not the scheme's own.
+/// Each origin is `*` or has the form that a browser sends: a scheme and a host, with a port unless it is the scheme's
+/// default.
 fn origins(values: &Values) -> Result<Origins, Error> {
     let origins = values.list("cors");
     let is_origin = |text: &str| {
@@ -243,7 +245,7 @@ fn gates(values: &Values) -> Vec<Gate> {
     values.gates().map(|(gate, is_on)| Gate { name: gate.name, stage: stage(gate), is_on }).collect()
 }
 
-/// What etcd takes for it: the first address that is advertised and is not this machine's alone.
+/// As in etcd: the first advertised IP address that is not a loopback address.
 fn peer_local_address(values: &Values) -> Option<IpAddr> {
     values.gates().find(|(gate, is_on)| gate.name == SET_MEMBER_LOCAL_ADDRESS && *is_on)?;
     let urls = values.urls("initial-advertise-peer-urls");
@@ -257,10 +259,10 @@ fn timers(values: &Values) -> Result<(Duration, Duration), Error> {
     check_timers(heartbeat, election)
 }
 
-/// The two timers, in milliseconds, as they may be set together.
+/// Validates the heartbeat interval and the election timeout, both in milliseconds.
 ///
 /// # Errors
-/// One of them is zero, the election timeout is below five heartbeats, or too long.
+/// Either is zero, or the election timeout is below five heartbeats or too long.
 pub fn check_timers(heartbeat: u64, election: u64) -> Result<(Duration, Duration), Error> {
     for (name, millis) in [("heartbeat-interval", heartbeat), ("election-timeout", election)] {
         if millis == 0 {
@@ -278,7 +280,7 @@ pub fn check_timers(heartbeat: u64, election: u64) -> Result<(Duration, Duration
 
 fn access(values: &Values) -> Result<Access, Error> {
     let cost = values.uint32("bcrypt-cost");
-    // As Go's bcrypt: what is too low is the default, what is too high is refused by the table.
+    // As in Go's bcrypt, a cost that is too low means the default. The flag table rejects a cost that is too high.
     let bcrypt_cost = if cost < BCRYPT_COST_MIN { BCRYPT_COST_DEFAULT } else { cost };
     Ok(Access {
         tokens: auth::tokens(&values.text("auth-token"), values.uint("auth-token-ttl"))?,
@@ -320,10 +322,11 @@ fn founding(values: &Values, name: &str) -> Result<Founding, Error> {
     })
 }
 
-/// Parses `name=url,name=url`; a name may repeat with further URLs. A comma too many does no harm, as in etcd: templates leave one at the end.
+/// Parses `name=url,name=url`; a name may repeat with further URLs. Extra commas are ignored, as in etcd, because
+/// templates leave a trailing one.
 ///
 /// # Errors
-/// The first URL that is refused, or is missing.
+/// A URL is invalid or missing.
 pub fn initial_cluster(text: &str) -> Result<Vec<InitialMember>, Error> {
     let mut members: BTreeMap<String, Vec<Url>> = BTreeMap::new();
     for part in text.split(',').filter(|part| !part.is_empty()) {
@@ -370,7 +373,7 @@ fn log(values: &Values) -> Result<Log, Error> {
     Ok(Log { level, format, outputs, rotation })
 }
 
-/// `--log-rotation-config-json`; what it leaves out, or says as 0, is etcd's default.
+/// `--log-rotation-config-json`. Fields that are omitted or 0 get etcd's default.
 #[derive(serde::Deserialize)]
 #[serde(default)]
 struct RotationRules {

@@ -1,4 +1,5 @@
-//! `--auto-compaction-mode` and `--auto-compaction-retention`, in every spelling that etcd takes, and refused in its words.
+//! Parses `--auto-compaction-mode` and `--auto-compaction-retention` in every form that etcd accepts, with etcd's error
+//! messages.
 
 use quorate_core::compactor::Keep;
 
@@ -8,7 +9,7 @@ use crate::clock::millis;
 
 const HOUR_MS: u64 = 3_600_000;
 
-/// What is to be kept; `None` = nothing is compacted by itself.
+/// The history to retain; `None` disables automatic compaction.
 pub(super) fn keep(mode: &str, retention: &str) -> Result<Option<Keep>, Error> {
     let by_number = match mode {
         "periodic" => false,
@@ -16,7 +17,8 @@ pub(super) fn keep(mode: &str, retention: &str) -> Result<Option<Keep>, Error> {
         "" => return Err(Error::CompactionModeEmpty),
         _ => return Err(Error::CompactionMode(mode.to_owned())),
     };
-    // A bare number counts hours or revisions. Everything else is a duration, of which etcd takes the nanoseconds for revisions.
+    // A bare number counts hours or revisions. Anything else is a duration; in revision mode etcd uses its nanoseconds
+    // as the count.
     let count = retention.parse::<i64>().ok().filter(|count| *count >= 0);
     Ok(match count {
         None if retention.is_empty() => None,
@@ -60,7 +62,7 @@ mod tests {
     }
 
     #[test]
-    fn what_etcd_refuses_is_refused_in_its_words() {
+    fn invalid_values_are_rejected_with_etcds_messages() {
         for (mode, retention, text) in [
             ("", "1", "undefined auto-compaction-mode"),
             ("hourly", "1", r#"unknown auto-compaction-mode "hourly""#),

@@ -1,4 +1,4 @@
-//! `--discovery-…`: how a member with an empty directory finds the others when `--initial-cluster` does not say who they are.
+//! The `--discovery-…` flags: how a member with an empty data directory finds its peers without `--initial-cluster`.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -9,32 +9,32 @@ use super::error::Error;
 use super::parse::Values;
 use super::tls::Pair;
 
-/// Another cluster, in which members that do not know each other yet write under a token where they are.
+/// A discovery cluster, in which the new members register their URLs under a shared token.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Registry {
     pub token: String,
-    /// Never empty; the first that answers is used.
+    /// Never empty. The first endpoint that responds is used.
     pub endpoints: Vec<RegistryEndpoint>,
     pub dial_timeout: Duration,
     pub request_timeout: Duration,
-    /// Interval of pings, and how long their answers may take.
+    /// Ping interval and ping timeout.
     pub keepalive: (Duration, Duration),
-    /// To be shown to endpoints with TLS.
+    /// The client certificate for TLS endpoints.
     pub certificate: Option<Pair>,
-    /// `None`: the CAs of this machine.
+    /// `None`: the system CAs.
     pub trusted_ca: Option<PathBuf>,
     pub any_certificate: bool,
     pub user: Option<RegistryUser>,
 }
 
-/// Who asks there.
+/// The credentials for the discovery cluster.
 #[derive(Clone, PartialEq, Eq)]
 pub struct RegistryUser {
     pub name: String,
     pub password: String,
 }
 
-/// Settings go into logs, and passwords do not.
+/// Omits the password, because settings are logged.
 impl fmt::Debug for RegistryUser {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("RegistryUser").field("name", &self.name).finish_non_exhaustive()
@@ -48,19 +48,19 @@ pub struct RegistryEndpoint {
     pub is_tls: bool,
 }
 
-/// Members by their SRV records.
+/// Discovery by DNS SRV records.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DnsCluster {
     pub domain: String,
-    /// What follows the names of the services, for several clusters in one domain; empty: nothing.
+    /// Suffix of the service names, for several clusters in one domain. May be empty.
     pub service_suffix: String,
-    /// Goes into the ids, as for a cluster that is listed.
+    /// An input to the member and cluster ids, as with `--initial-cluster`.
     pub token: String,
-    /// The cluster runs, and this member was added to it.
+    /// The cluster is already running, and this member was added to it.
     pub exists: bool,
 }
 
-/// What the flags say, if they say anything.
+/// The discovery method that the flags select, if any.
 pub(super) fn founding(values: &Values) -> Result<Option<Founding>, Error> {
     if values.text("discovery-fallback") != "exit" {
         return Err(Error::DiscoveryFallback);
@@ -79,7 +79,7 @@ pub(super) fn founding(values: &Values) -> Result<Option<Founding>, Error> {
         let (service_suffix, token) = (values.text("discovery-srv-name"), values.text("initial-cluster-token"));
         return Ok(Some(Founding::Dns(DnsCluster { domain, service_suffix, token, exists })));
     }
-    // As in etcd: whoever joins a cluster is told its members otherwise.
+    // As in etcd, a member that joins an existing cluster does not use the discovery cluster.
     if endpoints.is_empty() || exists {
         return Ok(None);
     }
@@ -112,7 +112,7 @@ fn registry(values: &Values, token: String, endpoints: &[String]) -> Result<Regi
     })
 }
 
-/// `host:port`, with or without a scheme; `is_secure` says what is spoken without one.
+/// Parses `host:port`, with or without a scheme. Without one, `is_secure` decides whether TLS is used.
 fn endpoint(text: &str, is_secure: bool) -> Result<RegistryEndpoint, Error> {
     let wrong = || Error::DiscoveryEndpoint(text.to_owned());
     let (is_tls, authority) = match text.split_once("://") {
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn a_password_stands_behind_the_name_or_in_a_flag_of_its_own() {
+    fn a_password_follows_the_name_or_is_given_in_a_separate_flag() {
         let named = |name: &str, password: &str| user(name, password.to_owned());
         assert_eq!(named("", "x"), None);
         let expected =
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn a_password_is_not_shown_with_the_settings_that_it_belongs_to() {
+    fn debug_output_omits_the_password() {
         let shown = format!("{:?}", user("reader", "hunter2".to_owned()));
         assert!(shown.contains("reader") && !shown.contains("hunter2"), "{shown}");
     }

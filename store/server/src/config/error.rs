@@ -1,4 +1,4 @@
-//! Why a start is refused, in etcd's words where etcd has them, with the exit code that etcd uses.
+//! Configuration errors, with etcd's messages where etcd has them, and with etcd's exit codes.
 
 use super::url::{self, Url};
 use super::value;
@@ -19,7 +19,7 @@ pub enum Error {
     InvalidBool { name: &'static str, text: String },
     #[error("{0:?} is not a valid flag")]
     Positional(String),
-    #[error("Quorate has no command {0}: give clients the endpoints of the members themselves")]
+    #[error("Quorate has no command {0}: connect clients directly to the members' endpoints")]
     NoProxy(String),
     #[error("invalid value {text:?} for {variable}: {source}")]
     InvalidVariable { variable: String, text: String, source: value::Error },
@@ -29,9 +29,9 @@ pub enum Error {
     Shadowed { variable: String },
     #[error("environment variables {0:?} and {1:?} are both set: unset one of them")]
     VariablesConflict(String, String),
-    #[error("environment variable {0:?} is not in UTF-8: set it anew")]
+    #[error("environment variable {0:?} is not valid UTF-8: correct its value")]
     VariableNoText(String),
-    #[error("feature gate {name} is refused: {reason}; leave it at its default ({default})")]
+    #[error("feature gate {name} is not supported: {reason}; leave it at its default ({default})")]
     GateRefused { name: &'static str, reason: &'static str, default: bool },
     #[error("--config-file: {path}: {reason}")]
     File { path: String, reason: String },
@@ -59,7 +59,7 @@ pub enum Error {
     AdvertiseClientRequired,
     #[error("invalid --auth-token {text:?}: {reason}")]
     AuthToken { text: String, reason: String },
-    #[error("--cors={0:?} is no origin: write it as browsers do, like https://example.org, or * for any")]
+    #[error("--cors={0:?} is not a valid origin: use the form https://example.org, or * for any")]
     Origin(String),
     #[error("--{0} must not be empty")]
     Empty(&'static str),
@@ -75,17 +75,18 @@ pub enum Error {
     Pair { name: &'static str, missing: &'static str },
     #[error("--{name} is given but --{missing} is not: set it, or leave --{name} out")]
     Requires { name: &'static str, missing: &'static str },
-    #[error("--{0} and --{1} exclude each other: leave one out")]
+    #[error("--{0} and --{1} are mutually exclusive: remove one")]
     Exclusive(&'static str, &'static str),
     #[error("TLS key/cert (--{cert}, --{key}) must be provided for {plane} url {url} with HTTPS scheme")]
     TlsFilesMissing { plane: &'static str, url: Url, cert: &'static str, key: &'static str },
     #[error(
-        "there are no CAs to verify the members at {0} with: set --peer-trusted-ca-file, or install those of this machine"
+        "no CAs are available to verify the members at {0}: set --peer-trusted-ca-file, or install the system CA \
+         certificates"
     )]
     PeerCaMissing(Url),
     #[error("cannot bind both --listen-client-urls and --listen-client-http-urls on the same url {0}")]
     ClientAndHttp(Url),
-    #[error("--{0} mixes http and https: members talk to each other in one way only")]
+    #[error("--{0} mixes http and https: use the same scheme for all its URLs")]
     MixedSchemes(&'static str),
     #[error(
         "--listen-admin-urls needs either TLS (https with --admin-cert-file, --admin-key-file and --admin-trusted-ca-file) or --admin-token-file"
@@ -131,7 +132,7 @@ pub enum Error {
     LogRotationOutputs,
     #[error("improperly formatted log rotation config: {0}")]
     LogRotation(String),
-    #[error("unknown cipher suite {name:?}; known are {known}")]
+    #[error("unknown cipher suite {name:?}; supported suites are {known}")]
     CipherSuite { name: String, known: String },
     #[error("cipher suites cannot be configured when only TLS1.3 is enabled")]
     CipherSuitesTls13,
@@ -140,7 +141,7 @@ pub enum Error {
 }
 
 impl Error {
-    /// 2 with a usage text for what the command line's syntax forbids, else 1; as etcd.
+    /// As in etcd: 2 for a command-line syntax error, which also prints the usage, and 1 otherwise.
     pub fn exit_code(&self) -> i32 {
         if self.shows_usage() { 2 } else { 1 }
     }

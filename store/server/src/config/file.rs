@@ -1,4 +1,4 @@
-//! `--config-file`: etcd's file of settings, turned into flags.
+//! `--config-file`: converts etcd's configuration file into flags.
 //!
 //! Its keys are the names of the flags in any letter case, except where etcd uses sections. Unknown keys are ignored with a warning, except
 //! in a security section. Keys that etcd knows in a section but that do not exist here are rejected.
@@ -12,32 +12,32 @@ use super::table::{self, Flag};
 use super::value::Kind;
 use super::yaml;
 
-/// What a file says.
+/// The content of a configuration file.
 #[derive(Debug, Default)]
 pub struct Settings {
     pub known: Vec<Setting>,
-    /// Keys without a meaning.
+    /// Keys that match no flag.
     pub unknown: Vec<String>,
 }
 
 /// A flag that the file sets.
 #[derive(Debug)]
 pub struct Setting {
-    /// As the file calls it, after its section.
+    /// The key in the file, prefixed with its section.
     pub key: String,
     pub flag: &'static Flag,
-    /// As it would stand on the command line.
+    /// The value in command-line syntax.
     pub text: String,
 }
 
 struct Section {
-    /// After those that it stands in.
+    /// The name, prefixed with those of the enclosing sections.
     name: &'static str,
-    /// What the flags' names begin with.
+    /// The prefix of the corresponding flags.
     prefix: &'static str,
-    /// Keys whose flags are called otherwise.
+    /// Keys whose flags have a different name.
     renamed: &'static [(&'static str, &'static str)],
-    /// Keys about access for which there is no flag here.
+    /// Security-related keys that have no flag in Quorate.
     missing: &'static [&'static str],
 }
 
@@ -66,16 +66,16 @@ const SECTIONS: &[Section] = &[
     },
 ];
 
-/// How the names of the sections with TLS settings and credentials end.
+/// Name suffixes of the sections with TLS settings and credentials.
 const SECURITY_SECTIONS: [&str; 3] = ["-transport-security", ".secure", ".auth"];
 
-/// Flags that a file of etcd does not set, whatever it says: etcd's own sample has a value that its flag refuses.
+/// Flags that etcd never reads from a file. etcd's own sample file has a value that the flag would reject.
 const NOT_IN_FILES: &[&str] = &["discovery-fallback", "config-file"];
 
 /// Reads a file.
 ///
 /// # Errors
-/// It cannot be read, is neither YAML nor JSON, or says what has no meaning here and may not be passed over.
+/// The file is unreadable, is neither YAML nor JSON, or has an unsupported setting that is unsafe to ignore.
 pub fn read(path: &str) -> Result<Settings, Error> {
     parse(path, &std::fs::read(path).map_err(|error| unreadable(path, &error))?)
 }
@@ -106,7 +106,7 @@ fn settings(top: Mapping) -> Result<Settings, Error> {
             read_section(section, value, &mut settings)?;
             continue;
         }
-        if says_nothing(&value) {
+        if is_unset(&value) {
             continue;
         }
         match table::find(&key).filter(|flag| !NOT_IN_FILES.contains(&flag.name)) {
@@ -133,7 +133,7 @@ fn read_section(section: &Section, value: Yaml, settings: &mut Settings) -> Resu
             continue;
         }
         match flag.filter(|_| !is_missing) {
-            _ if says_nothing(&value) => {}
+            _ if is_unset(&value) => {}
             Some(flag) => settings.known.push(setting(key, flag, &value)?),
             None if value == Yaml::Bool(false) => {}
             None if is_missing => return Err(Error::UnsupportedKey { key }),
@@ -146,8 +146,8 @@ fn read_section(section: &Section, value: Yaml, settings: &mut Settings) -> Resu
     Ok(())
 }
 
-/// Whether etcd would keep the default: it cannot tell an empty text from none.
-fn says_nothing(value: &Yaml) -> bool {
+/// Whether etcd would keep the default, because it cannot distinguish an empty value from a missing one.
+fn is_unset(value: &Yaml) -> bool {
     match value {
         Yaml::Null => true,
         Yaml::String(text) => text.is_empty(),
@@ -191,7 +191,7 @@ fn scalar(value: &Yaml, kind: Option<Kind>) -> Option<String> {
     })
 }
 
-/// Whole numbers are written without a point, also if the file has `1e4`.
+/// Formats a number. Integers have no decimal point, even if the file has `1e4`.
 fn show(number: &Number) -> String {
     match number.as_f64() {
         Some(value) if number.is_f64() && value.fract() == 0.0 => format!("{value:.0}"),
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_are_flags_and_sections_give_them_their_names() {
+    fn keys_map_to_flags_with_the_prefix_of_their_section() {
         let settings = read(
             "name: m1
 data-dir:
@@ -247,7 +247,7 @@ discovery-config:
     }
 
     #[test]
-    fn what_etcd_reads_in_a_file_of_old_is_read_in_the_same_way() {
+    fn yaml_1_1_values_are_read_as_etcd_reads_them() {
         let settings = read(
             "---
 snapshot-count: 1e4
@@ -274,7 +274,7 @@ client-transport-security: {client-cert-auth: yes, ca-file: }
     }
 
     #[test]
-    fn a_section_has_what_it_takes_over_from_another() {
+    fn a_section_includes_the_keys_merged_from_another() {
         let settings = read(
             "
 .callers: &callers {client-cert-auth: true}
@@ -304,7 +304,7 @@ peer-transport-security:
     }
 
     #[test]
-    fn a_section_may_stand_in_another() {
+    fn sections_can_be_nested() {
         let settings = read(
             "
 discovery-config:
@@ -335,9 +335,9 @@ discovery-config:
         assert_eq!(settings.unknown, ["discovery-config.client.max-recv-bytes"]);
     }
 
-    /// A rule of who is let in must not be lost without a word.
+    /// An access rule must never be ignored silently.
     #[test]
-    fn what_a_section_says_and_nothing_here_does_is_refused() {
+    fn an_unsupported_key_in_a_section_is_rejected() {
         for (text, key) in [
             ("discovery-config: {client: {secure: {server-name: a}}}", "discovery-config.client.secure.server-name"),
             ("peer-transport-security: on", "peer-transport-security"),

@@ -1,4 +1,4 @@
-//! `--help`, the usage after an error, and `docs/flags.md`, all made from the table.
+//! Generates `--help`, the usage text and `docs/flags.md` from the flag table.
 
 use std::fmt::Write;
 
@@ -8,12 +8,12 @@ use super::table::{Flag, GROUPS, Standing};
 const WIDTH: usize = 120;
 const INDENT: usize = 6;
 
-/// What is printed after an error of syntax.
+/// Printed after a syntax error.
 pub const USAGE: &str = "\
 Usage:
 
   quorate [flags]
-    Start a server. Without flags it is a working single member on localhost:2379.
+    Start a server. Without flags it runs as a single member on localhost:2379.
 
   quorate --version
     Show the version.
@@ -29,19 +29,19 @@ pub fn help() -> String {
     let mut out = USAGE.to_owned();
     for group in GROUPS {
         let _ = write!(out, "\n{}:\n", group.title);
-        for flag in group.flags.iter().filter(|flag| !is_aside(flag)) {
+        for flag in group.flags.iter().filter(|flag| !is_ignored(flag)) {
             let _ = writeln!(out, "  {}", head(flag));
             wrap(&mut out, flag.help);
         }
     }
-    let aside: Vec<&str> =
-        GROUPS.iter().flat_map(|group| group.flags).filter(|flag| is_aside(flag)).map(|flag| flag.name).collect();
-    out.push_str("\nFlags of etcd that have no meaning here and are accepted with a warning:\n");
-    wrap(&mut out, &aside.join(", "));
+    let ignored: Vec<&str> =
+        GROUPS.iter().flat_map(|group| group.flags).filter(|flag| is_ignored(flag)).map(|flag| flag.name).collect();
+    out.push_str("\netcd flags that have no effect in Quorate and are accepted with a warning:\n");
+    wrap(&mut out, &ignored.join(", "));
     out
 }
 
-fn is_aside(flag: &Flag) -> bool {
+fn is_ignored(flag: &Flag) -> bool {
     matches!(flag.standing, Standing::Inert(_))
 }
 
@@ -81,18 +81,18 @@ pub fn flags_doc() -> String {
     let mut out = String::from(
         "# Flags of `quorate`\n\n\
          This page is generated: `quorate --print-flags-doc > docs/flags.md`.\n\n\
-         Flags are written as in etcd: `--x=v`, `--x v` or `-x v`. A boolean needs no value, and of a flag that is given twice the last one \
-         counts. Each can be set in the environment instead, as `QUORATE_X` or, if it is etcd's, as `ETCD_X`. It is an error to set a flag and \
+         Flags are written as in etcd: `--x=v`, `--x v` or `-x v`. A boolean needs no value. If a flag is given twice, the last value \
+         wins. Each flag can also be set in the environment, as `QUORATE_X` or, for an etcd flag, as `ETCD_X`. It is an error to set a flag and \
          its variable, or both variables. An unknown variable with these prefixes is only logged.\n\n\
-         In a URL to listen on, `0.0.0.0` and `[::]` both stand for all addresses of the machine, those of IPv6 among them, as in etcd. \
-         A member that listens on `0.0.0.0` and is told to advertise nothing but `localhost`, the default, advertises its address on the \
-         network of the default route. `127.0.0.1` is advertised as it stands.\n\n\
-         *etcd*: works as in etcd. *ours*: etcd does not have it. *no meaning*: accepted with a warning, for the reason given.\n",
+         In a listen URL, `0.0.0.0` and `[::]` both mean all addresses of the machine, including IPv6, as in etcd. \
+         A member that listens on `0.0.0.0` and is configured to advertise only `localhost`, the default, advertises its address on the \
+         network of the default route. `127.0.0.1` is advertised unchanged.\n\n\
+         *etcd*: works as in etcd. *Quorate only*: etcd does not have it. *ignored*: accepted with a warning, for the reason given.\n",
     );
     for group in GROUPS {
         let _ = write!(
             out,
-            "\n## {}\n\n| Flag | Variables | Default | Standing | Meaning | Since |\n|---|---|---|---|---|---|\n",
+            "\n## {}\n\n| Flag | Variables | Default | Support | Meaning | Since |\n|---|---|---|---|---|---|\n",
             group.title
         );
         for flag in group.flags {
@@ -100,9 +100,9 @@ pub fn flags_doc() -> String {
             let default = if flag.default.is_empty() { String::new() } else { format!("`{}`", flag.default) };
             let (standing, meaning) = match flag.standing {
                 Standing::Etcd => ("etcd", flag.help.to_owned()),
-                Standing::Ours => ("ours", flag.help.to_owned()),
+                Standing::Ours => ("Quorate only", flag.help.to_owned()),
                 Standing::Inert(reason) | Standing::Replaced(reason) => {
-                    ("no meaning", format!("{} Here {reason}.", flag.help))
+                    ("ignored", format!("{} In Quorate, {reason}.", flag.help))
                 }
             };
             let _ = writeln!(

@@ -1,4 +1,5 @@
-//! From command line and environment to one value per flag, by the rules of Go's `flag` package and of etcd.
+//! Parses the command line and the environment into one value per flag, following the rules of Go's `flag` package and
+//! of etcd.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -27,21 +28,21 @@ struct Set {
     variable: Option<String>,
 }
 
-/// The values that were set; what was not has its default.
+/// The values that were set. All other flags have their defaults.
 #[derive(Debug)]
 pub struct Values {
     set: BTreeMap<&'static str, Set>,
     pub warnings: Vec<Warning>,
-    /// They are those of a file.
+    /// Whether the values come from `--config-file`.
     from_file: bool,
 }
 
 const CONFIG_FILE: &str = "config-file";
 
-/// The variables of a process as text. Those of others may hold anything, also what is none.
+/// Converts the environment to UTF-8. Unrelated variables may contain any bytes, and are skipped if they are not UTF-8.
 ///
 /// # Errors
-/// One of a flag is no text: the flag would have its default, unnoticed.
+/// A flag's variable is not UTF-8. Skipping it would silently leave the flag at its default.
 pub fn environment(variables: impl IntoIterator<Item = (OsString, OsString)>) -> Result<Vec<(String, String)>, Error> {
     let is_flag = |name: &String| table::all().any(|flag| flag.variables().contains(name));
     let mut texts = Vec::new();
@@ -55,10 +56,10 @@ pub fn environment(variables: impl IntoIterator<Item = (OsString, OsString)>) ->
     Ok(texts)
 }
 
-/// Reads arguments (without the program's name) and environment.
+/// Reads the arguments (without the binary's name) and the environment.
 ///
 /// # Errors
-/// The first thing that is wrong; arguments come before the environment, and what a file says replaces both.
+/// The first invalid setting. Arguments are read before the environment, and a configuration file replaces both.
 pub fn parse(
     arguments: impl IntoIterator<Item = String>,
     environment: impl IntoIterator<Item = (String, String)>,
@@ -70,7 +71,7 @@ pub fn parse(
     let environment: Vec<(String, String)> = environment.into_iter().collect();
     match values.config_file(&environment) {
         Some(path) => {
-            let names = values.beside_file(&environment);
+            let names = values.ignored_with_file(&environment);
             values = Values::of_file(&path)?;
             values.warnings.extend((!names.is_empty()).then_some(Warning::BesideFile { names }));
         }
@@ -83,7 +84,8 @@ pub fn parse(
 impl Values {
     fn read_arguments(&mut self, arguments: impl IntoIterator<Item = String>) -> Result<Option<Asked>, Error> {
         let mut arguments = arguments.into_iter().peekable();
-        // etcd's image has no entry point, so commands for it begin with the program's name. Ours has one.
+        // etcd's image has no entrypoint, so commands written for it start with the binary's name. Quorate's image has
+        // one.
         arguments.next_if(|first| !first.starts_with('-') && first.rsplit('/').next() == Some("etcd"));
         if let Some(command) = arguments.next_if(|first| ["gateway", "grpc-proxy"].contains(&first.as_str())) {
             return Err(Error::NoProxy(command));
@@ -120,7 +122,7 @@ impl Values {
         Ok(version.then_some(Asked::Version))
     }
 
-    /// The file that was named, by the flag before its variables.
+    /// The path of the configuration file. The flag takes precedence over its variables.
     fn config_file(&self, environment: &[(String, String)]) -> Option<String> {
         let variable = |name: &str| environment.iter().find(|(known, _)| known == name).map(|(_, value)| value.clone());
         let mut named = vec![self.text(CONFIG_FILE)];
@@ -128,8 +130,8 @@ impl Values {
         named.into_iter().find(|path| !path.is_empty())
     }
 
-    /// The flags and variables that are set, although a file replaces them all.
-    fn beside_file(&self, environment: &[(String, String)]) -> Vec<String> {
+    /// The flags and variables that are set but ignored, because a configuration file replaces them.
+    fn ignored_with_file(&self, environment: &[(String, String)]) -> Vec<String> {
         let is_set = |name: &String| environment.iter().any(|(known, value)| known == name && !value.is_empty());
         let others = || table::all().filter(|flag| flag.name != CONFIG_FILE);
         let flags = others().filter(|flag| self.set.contains_key(flag.name)).map(|flag| format!("--{}", flag.name));
@@ -175,7 +177,7 @@ impl Values {
         Ok(())
     }
 
-    /// Refuses what cannot be had and warns of what does nothing.
+    /// Rejects unsupported settings, and warns about those without effect.
     fn check_standing(&mut self) -> Result<(), Error> {
         for (name, set) in &self.set {
             let flag = flag(name);
@@ -201,7 +203,8 @@ impl Values {
         self.set.contains_key(flag(name).name)
     }
 
-    /// Whether a file says everything, so that etcd's rules for what was left out of the command line do not hold.
+    /// Whether the values come from a configuration file. etcd's checks for flags missing from the command line do not
+    /// apply then.
     pub fn is_from_file(&self) -> bool {
         self.from_file
     }
@@ -215,7 +218,7 @@ impl Values {
         self.set.get(name).map_or_else(|| default(flag(name)), |set| set.value.clone())
     }
 
-    /// Whether the flag has another value than its default.
+    /// Whether the flag differs from its default.
     pub fn is_given(&self, name: &'static str) -> bool {
         self.get(name) != default(flag(name))
     }
@@ -277,7 +280,7 @@ fn flag(name: &str) -> &'static Flag {
 }
 
 fn default(flag: &Flag) -> Value {
-    flag.kind.parse(flag.default).expect("the table's defaults are of their kinds, a test reads them all")
+    flag.kind.parse(flag.default).expect("a test parses every default in the table")
 }
 
 fn read(flag: &'static Flag, text: &str) -> Result<Value, Error> {
@@ -287,7 +290,7 @@ fn read(flag: &'static Flag, text: &str) -> Result<Value, Error> {
     })
 }
 
-/// What a flag sets a gate to; `None` without a word about it. Of one that is given twice the last counts.
+/// The value given for a gate, or `None` if it is not listed. If it is listed twice, the last value wins.
 fn given(gates: &[(String, bool)], name: &str) -> Option<bool> {
     gates.iter().rev().find(|(given, _)| given == name).map(|(_, on)| *on)
 }
@@ -300,7 +303,7 @@ fn is_on(gates: &[(String, bool)], gate: &Gate) -> bool {
     given(gates, gate.name).or(all).unwrap_or(gate.default)
 }
 
-/// Refuses gates that cannot be switched, and warns of those that change nothing.
+/// Rejects gates that cannot be changed, and warns about those without effect.
 fn check_gates(gates: &[(String, bool)]) -> Result<Vec<Warning>, Error> {
     let mut warnings = Vec::new();
     for gate in GATES.iter().filter(|gate| is_on(gates, gate) != gate.default) {
@@ -327,7 +330,7 @@ fn unknown(name: &str) -> Error {
     Error::Unknown { name: name.to_owned(), hint }
 }
 
-/// Levenshtein's distance of two short texts.
+/// The Levenshtein distance between two short strings.
 fn distance(a: &str, b: &str) -> usize {
     let mut row: Vec<usize> = (0..=b.len()).collect();
     for (i, x) in a.bytes().enumerate() {

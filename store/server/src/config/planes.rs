@@ -1,4 +1,4 @@
-//! Who may talk to a server and how: TLS of the client, peer and admin planes, and the operator's token.
+//! Builds the TLS settings of the client, peer and admin planes, and the operator's token setting, from the flags.
 
 use std::path::{Path, PathBuf};
 
@@ -56,7 +56,7 @@ fn unknown_suites(name: &str) -> Error {
     Error::CipherSuite { name: name.to_owned(), known: CIPHER_SUITES.map(|suite| suite.0).join(", ") }
 }
 
-/// Certificate and key of these two flags; one without the other is refused.
+/// The certificate and key from these two flags. Setting only one of them is an error.
 fn pair(values: &Values, cert: &'static str, key: &'static str) -> Result<Option<tls::Pair>, Error> {
     match (values.path(cert), values.path(key)) {
         (Some(certificate), Some(key)) => Ok(Some(tls::Pair { certificate, key })),
@@ -66,7 +66,7 @@ fn pair(values: &Values, cert: &'static str, key: &'static str) -> Result<Option
     }
 }
 
-/// The values of two flags that exclude each other.
+/// The values of two mutually exclusive flags.
 fn allowed_names(
     values: &Values,
     common: &'static str,
@@ -76,28 +76,30 @@ fn allowed_names(
     if names.0.is_empty() || names.1.is_empty() { Ok(names) } else { Err(Error::Exclusive(common, hosts)) }
 }
 
-/// Which certificates of clients are taken; nothing without a CA that signs them.
+/// Flags that restrict client certificates. They have no effect without a CA.
 const CLIENT_CERTIFICATE_RULES: [&str; 3] =
     ["client-crl-file", "client-cert-allowed-cn", "client-cert-allowed-hostname"];
-/// Which certificates of peers are taken, and what is presented to them.
+/// Flags that restrict peer certificates or select the certificate presented to peers.
 const PEER_CERTIFICATE_RULES: [&str; 4] =
     ["peer-crl-file", "peer-cert-allowed-cn", "peer-cert-allowed-hostname", "peer-client-cert-file"];
 
-/// Which peers may call; nothing where they show no certificate.
+/// Flags that restrict incoming peers. They have no effect if peers present no certificate.
 const PEER_CALLER_RULES: [&str; 3] = ["peer-crl-file", "peer-cert-allowed-cn", "peer-cert-allowed-hostname"];
 
-/// Refuses flags that would do nothing without `missing`: who asks for certificates must not be served without.
-fn refuse_without(values: &Values, missing: &'static str, names: &[&'static str]) -> Result<(), Error> {
+/// Rejects flags that would have no effect without `missing`. A server that is configured to require certificates must
+/// never run without them.
+fn reject_without(values: &Values, missing: &'static str, names: &[&'static str]) -> Result<(), Error> {
     match names.iter().find(|name| values.is_given(name)) {
         Some(name) => Err(Error::Requires { name, missing }),
         None => Ok(()),
     }
 }
 
-/// Where this member's self-signed pairs are kept, below its data directory: etcd's places.
+/// The subdirectory of the data directory for self-signed key pairs, as in etcd.
 const SELF_SIGNED: &str = "fixtures";
 
-/// The self-signed pair that `flag` asks for, for the hosts of these URLs; files that are given win.
+/// The self-signed key pair that `flag` requests, for the hosts of these URLs. Explicitly configured files take
+/// precedence.
 fn self_signed(
     values: &Values,
     plane: &'static str,
@@ -124,13 +126,13 @@ fn self_signed(
             hosts.push(host.to_owned());
         }
     }
-    let folder = data_dir.join(SELF_SIGNED).join(plane);
-    let pair = tls::Pair { certificate: folder.join("cert.pem"), key: folder.join("key.pem") };
+    let dir = data_dir.join(SELF_SIGNED).join(plane);
+    let pair = tls::Pair { certificate: dir.join("cert.pem"), key: dir.join("key.pem") };
     Ok(Some((pair, tls::SelfSigned { hosts, validity_years })))
 }
 
 /// TLS flags for a plane without a TLS address have no effect, as in etcd. A warning is logged for each address.
-fn pass_over(
+fn ignore_tls_flags(
     values: &Values,
     plane: &'static str,
     flags: &PlaneFlags,
@@ -153,7 +155,7 @@ fn pass_over(
 /// The flags of a plane that have no effect without TLS.
 struct PlaneFlags {
     self_signed: &'static str,
-    /// The flag that asks callers for certificates.
+    /// The flag that requires client certificates.
     callers: &'static str,
     files: &'static [&'static str],
 }
@@ -194,7 +196,7 @@ pub fn client_tls(
 ) -> Result<Option<tls::Files>, Error> {
     let urls = ["listen-client-urls", "listen-client-http-urls", "listen-metrics-urls"].map(|name| values.urls(name));
     let Some(secure) = urls.iter().flatten().find(|url| url.is_tls()) else {
-        return pass_over(values, "client", &CLIENT_FLAGS, &urls[..2].concat(), warnings).map(|()| None);
+        return ignore_tls_flags(values, "client", &CLIENT_FLAGS, &urls[..2].concat(), warnings).map(|()| None);
     };
     let server = pair(values, "cert-file", "key-file")?;
     let trusted_ca = values.path("trusted-ca-file");
@@ -203,9 +205,10 @@ pub fn client_tls(
     }
     let made = self_signed(values, "client", "auto-tls", server.as_ref(), data_dir, &[&urls[0], &urls[1]], warnings)?;
     if let Some((server, made)) = made {
-        // etcd would let everybody in; who asks for certificates must not be served without.
-        refuse_without(values, "cert-file", &["client-cert-auth", "trusted-ca-file"])?;
-        refuse_without(values, "cert-file", &CLIENT_CERTIFICATE_RULES)?;
+        // etcd would accept every client here. A server that is configured to require certificates must never run
+        // without them.
+        reject_without(values, "cert-file", &["client-cert-auth", "trusted-ca-file"])?;
+        reject_without(values, "cert-file", &CLIENT_CERTIFICATE_RULES)?;
         warn_unused("client", &urls[0], warnings);
         return Ok(Some(tls::Files::self_signed(server, made, protocol)));
     }
@@ -214,7 +217,7 @@ pub fn client_tls(
         return Err(Error::TlsFilesMissing { plane: "client", url: secure.clone(), cert, key });
     };
     if trusted_ca.is_none() {
-        refuse_without(values, "trusted-ca-file", &CLIENT_CERTIFICATE_RULES)?;
+        reject_without(values, "trusted-ca-file", &CLIENT_CERTIFICATE_RULES)?;
     }
     warn_unused("client", &urls[0], warnings);
     let (allowed_common_names, allowed_hostnames) =
@@ -248,7 +251,7 @@ pub fn peer_tls(
         allowed_names(values, "peer-cert-allowed-cn", "peer-cert-allowed-hostname")?;
     let urls = values.urls("listen-peer-urls");
     let Some(secure) = urls.iter().find(|url| url.is_tls()) else {
-        return pass_over(values, "peer", &PEER_FLAGS, &urls, warnings).map(|()| None);
+        return ignore_tls_flags(values, "peer", &PEER_FLAGS, &urls, warnings).map(|()| None);
     };
     let server = pair(values, "peer-cert-file", "peer-key-file")?;
     let client = pair(values, "peer-client-cert-file", "peer-client-key-file")?;
@@ -256,8 +259,8 @@ pub fn peer_tls(
     if let Some((server, made)) =
         self_signed(values, "peer", "peer-auto-tls", server.as_ref(), data_dir, &[&urls], warnings)?
     {
-        refuse_without(values, "peer-cert-file", &["peer-client-cert-auth", "peer-trusted-ca-file"])?;
-        refuse_without(values, "peer-cert-file", &PEER_CERTIFICATE_RULES)?;
+        reject_without(values, "peer-cert-file", &["peer-client-cert-auth", "peer-trusted-ca-file"])?;
+        reject_without(values, "peer-cert-file", &PEER_CERTIFICATE_RULES)?;
         return Ok(Some(tls::Files::self_signed(server, made, protocol)));
     }
     let Some(server) = server else {
@@ -285,14 +288,14 @@ pub fn peer_tls(
     }))
 }
 
-/// Without a CA for the members etcd trusts those of the machine, and asks callers for certificates only if it is told to.
+/// Without a peer CA, etcd trusts the system CAs, and requires certificates from incoming peers only if configured to.
 fn machines_ca(values: &Values, url: &Url) -> Result<(PathBuf, tls::Callers), Error> {
     let callers = match values.bool("peer-client-cert-auth") {
         true => tls::Callers::WithCertificate,
         false => tls::Callers::Anyone,
     };
     if callers == tls::Callers::Anyone {
-        refuse_without(values, "peer-trusted-ca-file", &PEER_CALLER_RULES)?;
+        reject_without(values, "peer-trusted-ca-file", &PEER_CALLER_RULES)?;
     }
     tls::machines_ca().map(|path| (path, callers)).ok_or_else(|| Error::PeerCaMissing(url.clone()))
 }

@@ -1,11 +1,11 @@
-//! The one table of flags: what parsing, `--help` and `docs/flags.md` are made from.
+//! The table of all flags, from which the parser, `--help` and `docs/flags.md` are derived.
 //!
-//! It holds every flag of etcd 3.7. Those that tune parts we do not have are accepted with a warning, so that existing manifests start.
+//! It has every flag of etcd 3.7. Flags for components that Quorate lacks are accepted with a warning, so that existing manifests start.
 
 use super::value::Kind::{self, Bool, Choice, Duration, Gates, Int, Level, List, Text, Uint, Urls};
 use super::value::{Effect, Gate};
 
-/// One flag. Its environment variable is made of its name.
+/// One flag. Its environment variable is derived from its name.
 #[derive(Debug, Clone, Copy)]
 pub struct Flag {
     pub name: &'static str,
@@ -14,20 +14,20 @@ pub struct Flag {
     pub default: &'static str,
     pub help: &'static str,
     pub standing: Standing,
-    /// The version that brought it.
+    /// The version that introduced the flag.
     pub since: &'static str,
 }
 
-/// What setting the flag does.
+/// How a flag is supported.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Standing {
-    /// Works, and is etcd's.
+    /// An etcd flag that works as in etcd.
     Etcd,
-    /// Works, and is ours: its variable is `QUORATE_` only.
+    /// A Quorate-only flag. Its variable has only the `QUORATE_` prefix.
     Ours,
-    /// etcd's, and without meaning here: accepted with a warning that gives this reason.
+    /// An etcd flag without effect, accepted with a warning that gives this reason.
     Inert(&'static str),
-    /// As `Inert`, and warned of also at its default: who sets it wants something that other flags do here.
+    /// Like `Inert`, but warns even at the default value, because other flags control what the user intends to set.
     Replaced(&'static str),
 }
 
@@ -47,27 +47,27 @@ const fn ours(name: &'static str, kind: Kind, default: &'static str, help: &'sta
 }
 
 const fn inert(name: &'static str, kind: Kind, default: &'static str, reason: &'static str) -> Flag {
-    Flag { name, kind, default, help: "Accepted for etcd's sake.", standing: Standing::Inert(reason), since: SINCE }
+    Flag { name, kind, default, help: "Accepted for compatibility.", standing: Standing::Inert(reason), since: SINCE }
 }
 
 const TLS_VERSIONS: &[&str] = &["", "TLS1.2", "TLS1.3"];
-const NO_BBOLT: &str = "the store is RocksDB, there is no bbolt file to tune";
-const OWN_CLIENT: &str = "the JSON gateway calls its own server without a connection";
+const NO_BBOLT: &str = "the storage engine is RocksDB, so there is no bbolt file to tune";
+const OWN_CLIENT: &str = "the JSON gateway calls the server in process, without a connection";
 const GROUP_COMMIT: &str =
-    "whatever waits is committed together as soon as the disk is free, without a timer or a count";
+    "pending writes are committed together as soon as the disk is free, without a timer or a limit";
 
 const COMPARED: &str =
-    "the members compare their data every 5 seconds, and --scrub-interval says how often each checks its disk";
+    "the members compare their data every 5 seconds, and --scrub-interval sets how often each checks its disk";
 
-const WHOLE_TTL: &str =
-    "what a lease has left is known to its leader alone, and a new leader gives every lease its whole time anew";
+const FULL_TTL: &str =
+    "only the leader knows a lease's remaining TTL, and a new leader resets every lease to its full TTL";
 
 /// Peers are dialled from the address that this member advertises.
 pub const SET_MEMBER_LOCAL_ADDRESS: &str = "SetMemberLocalAddr";
 
-/// Sets every gate that is off by default and is not named itself.
+/// Sets every gate that is off by default and is not listed explicitly.
 pub const ALL_ALPHA: &str = "AllAlpha";
-/// Sets every gate that is on by default and is not named itself.
+/// Sets every gate that is on by default and is not listed explicitly.
 pub const ALL_BETA: &str = "AllBeta";
 
 /// etcd's feature gates.
@@ -78,30 +78,26 @@ pub const GATES: &[Gate] = &[
     gate(
         "FastLeaseKeepAlive",
         true,
-        "a lease is renewed without waiting for what is applied, once the leader knows that it leads",
+        "once the leader has confirmed its leadership, it renews a lease without waiting for apply",
     ),
     gate("InitialCorruptCheck", false, COMPARED),
-    Gate { name: "LeaseCheckpoint", default: false, effect: Effect::Refused(WHOLE_TTL) },
-    Gate { name: "LeaseCheckpointPersist", default: false, effect: Effect::Refused(WHOLE_TTL) },
+    Gate { name: "LeaseCheckpoint", default: false, effect: Effect::Refused(FULL_TTL) },
+    Gate { name: "LeaseCheckpointPersist", default: false, effect: Effect::Refused(FULL_TTL) },
     gate(
         "PriorityRequest",
         false,
-        "the end of a lease is proposed until it is applied, however many writes wait before it",
+        "a lease's expiry is proposed until it is applied, however many writes are queued before it",
     ),
     Gate { name: SET_MEMBER_LOCAL_ADDRESS, default: false, effect: Effect::Works },
-    gate(
-        "StopGRPCServiceOnDefrag",
-        false,
-        "a defragmentation runs in the background, and clients are served meanwhile",
-    ),
-    gate("TxnModeWriteWithSharedBuffer", true, "a transaction reads the store as it stands, and copies no buffer"),
+    gate("StopGRPCServiceOnDefrag", false, "defragmentation runs in the background while clients are served"),
+    gate("TxnModeWriteWithSharedBuffer", true, "a transaction reads the store directly and copies no buffer"),
 ];
 
 const fn gate(name: &'static str, default: bool, reason: &'static str) -> Gate {
     Gate { name, default, effect: Effect::Nothing(reason) }
 }
 
-/// Flags of etcd's distant past, which etcd accepts and ignores; so do we.
+/// Obsolete flags that both etcd and Quorate accept and ignore.
 pub const LEGACY: &[&str] = &[
     "cluster-active-size",
     "cluster-remove-delay",
@@ -124,25 +120,25 @@ pub const GROUPS: &[Group] = &[
     Group {
         title: "Member",
         flags: &[
-            etcd("name", Text, "default", "Name of this member, for people."),
-            etcd("data-dir", Text, "", "Directory of the data; ${name}.etcd when empty. Created with mode 0700."),
-            etcd("wal-dir", Text, "", "Directory of the write-ahead log, if it is on a disk of its own."),
-            etcd("listen-peer-urls", Urls, "http://localhost:2380", "Where to listen for the other members."),
+            etcd("name", Text, "default", "Human-readable name of this member."),
+            etcd("data-dir", Text, "", "Path of the data directory; ${name}.etcd when empty. Created with mode 0700."),
+            etcd("wal-dir", Text, "", "Directory of the write-ahead log, if it is on a dedicated disk."),
+            etcd("listen-peer-urls", Urls, "http://localhost:2380", "URLs to listen on for peer traffic."),
             etcd(
                 "listen-client-urls",
                 Urls,
                 "http://localhost:2379",
-                "Where to listen for clients: gRPC, health, version and metrics.",
+                "URLs to listen on for client traffic: gRPC, health, version and metrics.",
             ),
             etcd(
                 "listen-client-http-urls",
                 Urls,
                 "",
-                "Where to listen for HTTP alone. If it is set, --listen-client-urls serve only gRPC.",
+                "URLs to listen on for HTTP only. If set, --listen-client-urls serve only gRPC.",
             ),
             Flag {
                 standing: Standing::Replaced(
-                    "the database is flushed after 32 MiB or 5 minutes, and the log is kept by --snapshot-catchup-entries and --wal-keep-bytes",
+                    "the database is flushed after 32 MiB or 5 minutes, and --snapshot-catchup-entries and --wal-keep-bytes control log retention",
                 ),
                 ..inert("snapshot-count", Uint(u64::MAX), "10000", "")
             },
@@ -151,44 +147,34 @@ pub const GROUPS: &[Group] = &[
                 "election-timeout",
                 Uint(u32::MAX as u64),
                 "1000",
-                "Milliseconds without a leader after which members elect one.",
+                "Milliseconds without a leader after which a member starts an election.",
             ),
             etcd(
                 "quota-backend-bytes",
                 Int,
                 "0",
-                "Size above which writes are refused; 0 is 2 GiB, negative is no limit.",
+                "Database size in bytes above which writes are rejected; 0 is 2 GiB, negative is no limit.",
             ),
-            etcd("max-txn-ops", Uint(u32::MAX as u64), "128", "Operations permitted in one transaction."),
-            etcd(
-                "max-request-bytes",
-                Uint(u32::MAX as u64),
-                "1572864",
-                "Size of a client request above which it is refused.",
-            ),
+            etcd("max-txn-ops", Uint(u32::MAX as u64), "128", "Maximum number of operations in a transaction."),
+            etcd("max-request-bytes", Uint(u32::MAX as u64), "1572864", "Maximum size of a client request, in bytes."),
             etcd(
                 "max-concurrent-streams",
                 Uint(u32::MAX as u64),
                 "4294967295",
-                "Streams that one client connection may have open.",
+                "Maximum number of concurrent streams per client connection.",
             ),
-            etcd("grpc-keepalive-interval", Duration, "2h", "Interval between pings to a silent client; 0 is never."),
+            etcd("grpc-keepalive-interval", Duration, "2h", "Interval between pings to an idle client; 0 is never."),
             etcd(
                 "grpc-keepalive-timeout",
                 Duration,
                 "20s",
-                "Wait for the answer to a ping before the connection is closed.",
+                "Time to wait for a ping response before the connection is closed.",
             ),
-            inert(
-                "grpc-keepalive-min-time",
-                Duration,
-                "5s",
-                "pings of clients are answered at any rate and never punished",
-            ),
+            inert("grpc-keepalive-min-time", Duration, "5s", "client pings are accepted at any rate"),
             etcd("socket-reuse-port", Bool, "false", "Listen with SO_REUSEPORT."),
-            inert("socket-reuse-address", Bool, "false", "listeners have SO_REUSEADDR anyway"),
-            inert("max-wals", Uint(u64::MAX), "5", "log segments are kept by what members need, not by number"),
-            inert("max-snapshots", Uint(u64::MAX), "5", "there are no snapshot files that would pile up"),
+            inert("socket-reuse-address", Bool, "false", "listeners always set SO_REUSEADDR"),
+            inert("max-wals", Uint(u64::MAX), "5", "log segments are kept as long as needed, not by count"),
+            inert("max-snapshots", Uint(u64::MAX), "5", "no snapshot files accumulate"),
             inert("backend-bbolt-freelist-type", Text, "map", NO_BBOLT),
             inert("backend-batch-interval", Duration, "0", GROUP_COMMIT),
             inert("backend-batch-limit", Int, "0", GROUP_COMMIT),
@@ -196,27 +182,27 @@ pub const GROUPS: &[Group] = &[
                 "bootstrap-defrag-threshold-megabytes",
                 Uint(u64::MAX),
                 "0",
-                "a start never waits for defragmentation",
+                "startup never waits for defragmentation",
             ),
-            inert("raft-read-timeout", Duration, "5s", "silent peer connections are found by heartbeats of their own"),
-            inert("raft-write-timeout", Duration, "5s", "silent peer connections are found by heartbeats of their own"),
+            inert("raft-read-timeout", Duration, "5s", "heartbeats detect unresponsive peer connections"),
+            inert("raft-write-timeout", Duration, "5s", "heartbeats detect unresponsive peer connections"),
             etcd(
                 "initial-election-tick-advance",
                 Bool,
                 "true",
-                "Let the first election after a start begin early. Without it a member waits for a whole election timeout to hear of a leader; one that is alone never waits.",
+                "Start the first election early after startup. If false, a member waits a full election timeout for a leader. A single member never waits.",
             ),
             etcd(
                 "memory-mlock",
                 Bool,
                 "false",
-                "Keep the process in RAM, so that nothing of it is swapped out. Needs CAP_IPC_LOCK or a limit of locked memory that is high enough.",
+                "Lock the process's memory so that it is never swapped out. Requires CAP_IPC_LOCK or a sufficient locked-memory limit.",
             ),
             etcd(
                 "feature-gates",
                 Gates(GATES),
                 "",
-                "Switch features of etcd on or off: Gate=true,Gate2=false. SetMemberLocalAddr works as in etcd; a gate that changes nothing here is taken with a warning. LeaseCheckpoint and LeaseCheckpointPersist are refused: a new leader gives every lease its whole time anew.",
+                "Enable or disable etcd features: Gate=true,Gate2=false. SetMemberLocalAddr works as in etcd; a gate without effect is accepted with a warning. LeaseCheckpoint and LeaseCheckpointPersist are rejected: a new leader resets every lease to its full TTL.",
             ),
         ],
     },
@@ -227,120 +213,125 @@ pub const GROUPS: &[Group] = &[
                 "initial-advertise-peer-urls",
                 Urls,
                 "http://localhost:2380",
-                "URLs under which the other members reach this one.",
+                "Peer URLs of this member to advertise to the other members.",
             ),
-            etcd("advertise-client-urls", Urls, "http://localhost:2379", "URLs under which clients reach this member."),
+            etcd("advertise-client-urls", Urls, "http://localhost:2379", "Client URLs of this member to advertise."),
             etcd(
                 "initial-cluster",
                 Text,
                 "",
-                "Members of a cluster that is founded: name=url,name=url. This member alone when empty.",
+                "Members of the cluster to bootstrap: name=url,name=url. Only this member when empty.",
             ),
             etcd(
                 "initial-cluster-state",
                 Choice(&["new", "existing", "await"]),
                 "new",
-                "For an empty directory: found a cluster (new), join one (existing), or wait until the operator founds or admits (await).",
+                "With an empty data directory: bootstrap a cluster (new), join one (existing), or wait for the operator to bootstrap or admit this member (await).",
             ),
             etcd(
                 "initial-cluster-token",
                 Text,
                 "etcd-cluster",
-                "Goes into the ids, so that two clusters with equal URLs do not mix.",
+                "Input to the cluster and member ids, so that two clusters with the same URLs stay separate.",
             ),
-            etcd("strict-reconfig-check", Bool, "true", "Refuse membership changes that would endanger the quorum."),
-            etcd("pre-vote", Bool, "true", "Ask before raising the term, so that a returning member disturbs nobody."),
-            etcd("max-learners", Uint(u32::MAX as u64), "1", "Learners permitted in the cluster."),
+            etcd("strict-reconfig-check", Bool, "true", "Reject membership changes that would endanger the quorum."),
+            etcd("pre-vote", Bool, "true", "Use Raft pre-vote, so that a rejoining member causes no election."),
+            etcd("max-learners", Uint(u32::MAX as u64), "1", "Maximum number of learners in the cluster."),
             ours(
                 "wait-cluster-ready-timeout",
                 Duration,
                 "0s",
-                "After this time a member that has found no quorum since its start serves clients without one; their reads may be old. 0 waits for a quorum, as etcd does.",
+                "Time after startup at which a member without a quorum starts serving clients; their reads may be stale. 0 waits for a quorum, as etcd does.",
             ),
             etcd(
                 "auto-compaction-retention",
                 Text,
                 "0",
-                "Compact automatically and keep this much of the history: hours or a duration, or a number of revisions; 0 is off.",
+                "History to retain with automatic compaction: hours, a duration, or a number of revisions; 0 disables it.",
             ),
             etcd(
                 "auto-compaction-mode",
                 Text,
                 "periodic",
-                "What the retention counts: time (periodic) or revisions (revision).",
+                "Unit of the retention: time (periodic) or revisions (revision).",
             ),
             etcd(
                 "discovery-token",
                 Text,
                 "",
-                "Found the cluster with the members that register under this token at --discovery-endpoints.",
+                "Bootstrap the cluster with the members that register under this token at --discovery-endpoints.",
             ),
             etcd(
                 "discovery-endpoints",
                 List,
                 "",
-                "Another cluster, of etcd or Quorate, where members find each other; /_etcd/registry/TOKEN/_config/size there says how many they are.",
+                "Endpoints of the etcd or Quorate cluster used for discovery. Its key /_etcd/registry/TOKEN/_config/size holds the number of members.",
             ),
-            etcd("discovery-dial-timeout", Duration, "2s", "Time to connect to an endpoint."),
-            etcd("discovery-request-timeout", Duration, "5s", "Time for a request."),
-            etcd("discovery-keepalive-time", Duration, "2s", "Interval of pings while the others are awaited."),
-            etcd("discovery-keepalive-timeout", Duration, "6s", "Wait for the answer to a ping."),
-            etcd("discovery-insecure-transport", Bool, "true", "Speak without TLS to endpoints that do not say https."),
-            etcd("discovery-insecure-skip-tls-verify", Bool, "false", "Take any certificate of an endpoint."),
-            etcd("discovery-cert", Text, "", "Certificate to show to endpoints (PEM)."),
-            etcd("discovery-key", Text, "", "Its private key (PEM)."),
-            etcd("discovery-cacert", Text, "", "CAs of the endpoints' certificates (PEM); the machine's when empty."),
-            etcd("discovery-user", Text, "", "User at the endpoints: name, or name:password."),
-            etcd("discovery-password", Text, "", "Its password."),
+            etcd("discovery-dial-timeout", Duration, "2s", "Timeout for connecting to a discovery endpoint."),
+            etcd("discovery-request-timeout", Duration, "5s", "Timeout for a discovery request."),
+            etcd("discovery-keepalive-time", Duration, "2s", "Ping interval while waiting for the other members."),
+            etcd("discovery-keepalive-timeout", Duration, "6s", "Timeout for a ping to a discovery endpoint."),
+            etcd(
+                "discovery-insecure-transport",
+                Bool,
+                "true",
+                "Use plaintext for endpoints that do not specify https.",
+            ),
+            etcd("discovery-insecure-skip-tls-verify", Bool, "false", "Do not verify the endpoints' certificates."),
+            etcd("discovery-cert", Text, "", "Client certificate for the discovery endpoints (PEM)."),
+            etcd("discovery-key", Text, "", "Private key for --discovery-cert (PEM)."),
+            etcd("discovery-cacert", Text, "", "CAs of the endpoints' certificates (PEM); system CAs when empty."),
+            etcd("discovery-user", Text, "", "User for the discovery endpoints: name, or name:password."),
+            etcd("discovery-password", Text, "", "Password for --discovery-user."),
             etcd(
                 "discovery-srv",
                 Text,
                 "",
-                "Found or join the cluster whose members are the targets of the SRV records _etcd-server-ssl._tcp and _etcd-server._tcp of this domain.",
+                "Bootstrap or join the cluster whose members are the targets of the SRV records _etcd-server-ssl._tcp and _etcd-server._tcp of this domain.",
             ),
             etcd("discovery-srv-name", Text, "", "Suffix X, for records such as _etcd-server-ssl-X._tcp."),
             etcd(
                 "discovery-fallback",
                 Choice(&["exit", "proxy"]),
                 "exit",
-                "When discovery fails the member ends; etcd takes no other value either.",
+                "Action when discovery fails. As in etcd, only exit is accepted.",
             ),
             inert("v2-deprecation", Text, "write-only", "there never was a v2 store"),
             etcd(
                 "snapshot-catchup-entries",
                 Uint(u64::MAX),
                 "5000",
-                "Applied entries that stay in the log for followers that were away, 512 MiB of them at most.",
+                "Number of applied entries retained in the log for lagging followers, up to 512 MiB.",
             ),
             ours(
                 "wal-keep-bytes",
                 Uint(u64::MAX),
                 "0",
-                "Bytes of the log that are kept for followers that were away, while the disk has room. A follower that missed much comes back faster by a snapshot, and clients notice less of it.",
+                "Bytes of the log retained for lagging followers while the disk has free space. A follower that is far behind catches up faster from a snapshot, with less impact on clients.",
             ),
             ours(
                 "catch-up-bytes-per-second",
                 Uint(u64::MAX),
                 "33554432",
-                "How fast a snapshot is sent to a follower that is behind, so that clients do not notice. While clients write, the log is sent at a quarter of this rate. Both are sent faster if the follower could not catch up otherwise, and without a limit while writes wait for it. 0 is as fast as possible.",
+                "Rate limit for sending a snapshot to a lagging follower, to protect client latency. While clients write, the log is sent at a quarter of this rate. Both are sent faster if the follower could not catch up otherwise, and without a limit while writes wait for it. 0 is no limit.",
             ),
         ],
     },
     Group {
         title: "Security of the client listeners",
         flags: &[
-            etcd("cert-file", Text, "", "Certificate of the server (PEM). Read again when it changes."),
-            etcd("key-file", Text, "", "Its private key (PEM)."),
+            etcd("cert-file", Text, "", "Server certificate (PEM). Reloaded when it changes."),
+            etcd("key-file", Text, "", "Private key for --cert-file (PEM)."),
             etcd("trusted-ca-file", Text, "", "CAs of client certificates (PEM). If set, clients must present one."),
-            etcd("client-cert-auth", Bool, "false", "Clients must present a certificate of --trusted-ca-file."),
-            ours("client-cert-allowed-cn", List, "", "Common names of which a client certificate must carry one."),
-            etcd("client-cert-allowed-hostname", List, "", "Names of which a client certificate must carry one (SAN)."),
+            etcd("client-cert-auth", Bool, "false", "Require a client certificate from --trusted-ca-file."),
+            ours("client-cert-allowed-cn", List, "", "Allowed common names (CN) of client certificates."),
+            etcd("client-cert-allowed-hostname", List, "", "Allowed names (SAN) of client certificates."),
             etcd("client-crl-file", Text, "", "Revoked client certificates (PEM or DER)."),
             etcd(
                 "auto-tls",
                 Bool,
                 "false",
-                "Without --cert-file: make a self-signed certificate, kept in the data directory's fixtures/client.",
+                "Without --cert-file, generate a self-signed certificate in the data directory's fixtures/client.",
             ),
             inert("client-cert-file", Text, "", OWN_CLIENT),
             inert("client-key-file", Text, "", OWN_CLIENT),
@@ -349,19 +340,19 @@ pub const GROUPS: &[Group] = &[
     Group {
         title: "Security of the peer listeners (mutual, except with --peer-auto-tls or without a CA)",
         flags: &[
-            etcd("peer-cert-file", Text, "", "Certificate of this member (PEM). Read again when it changes."),
-            etcd("peer-key-file", Text, "", "Its private key (PEM)."),
+            etcd("peer-cert-file", Text, "", "Certificate of this member (PEM). Reloaded when it changes."),
+            etcd("peer-key-file", Text, "", "Private key for --peer-cert-file (PEM)."),
             etcd(
                 "peer-trusted-ca-file",
                 Text,
                 "",
-                "CAs of the members' certificates (PEM). When empty, those of this machine; members that connect are then asked for a certificate only with --peer-client-cert-auth.",
+                "CAs of the members' certificates (PEM). When empty, the system CAs are used, and incoming peers need a certificate only with --peer-client-cert-auth.",
             ),
             etcd(
                 "peer-client-cert-auth",
                 Bool,
                 "false",
-                "Members must present certificates; with --peer-trusted-ca-file they must anyway.",
+                "Require certificates from incoming peers. Implied by --peer-trusted-ca-file.",
             ),
             etcd(
                 "peer-client-cert-file",
@@ -369,15 +360,15 @@ pub const GROUPS: &[Group] = &[
                 "",
                 "Certificate for outgoing connections; --peer-cert-file when empty.",
             ),
-            etcd("peer-client-key-file", Text, "", "Its private key."),
-            etcd("peer-cert-allowed-cn", List, "", "Common names of which a peer's certificate must carry one."),
-            etcd("peer-cert-allowed-hostname", List, "", "Names of which a peer's certificate must carry one (SAN)."),
+            etcd("peer-client-key-file", Text, "", "Private key for --peer-client-cert-file."),
+            etcd("peer-cert-allowed-cn", List, "", "Allowed common names (CN) of peer certificates."),
+            etcd("peer-cert-allowed-hostname", List, "", "Allowed names (SAN) of peer certificates."),
             etcd("peer-crl-file", Text, "", "Revoked peer certificates (PEM or DER)."),
             etcd(
                 "peer-auto-tls",
                 Bool,
                 "false",
-                "Without --peer-cert-file: make a self-signed certificate, kept in fixtures/peer; no peer is verified then.",
+                "Without --peer-cert-file, generate a self-signed certificate in fixtures/peer. Peers are then not verified.",
             ),
             inert(
                 "peer-skip-client-san-verification",
@@ -402,47 +393,42 @@ pub const GROUPS: &[Group] = &[
                 "self-signed-cert-validity",
                 Uint(100),
                 "1",
-                "Years for which the certificates of --auto-tls and --peer-auto-tls are valid. To have a new one made, delete the old one.",
+                "Validity in years of the certificates of --auto-tls and --peer-auto-tls. Delete a certificate to regenerate it.",
             ),
-            etcd(
-                "cors",
-                List,
-                "*",
-                "Origins whose pages may read answers of HTTP in a browser, such as https://example.org; * is any.",
-            ),
+            etcd("cors", List, "*", "Allowed CORS origins, such as https://example.org; * is any."),
             etcd(
                 "host-whitelist",
                 List,
                 "*",
-                "Host names that requests of HTTP without TLS may name, as a protection against DNS rebinding; * is any.",
+                "Allowed host names in plaintext HTTP requests, as a protection against DNS rebinding; * is any.",
             ),
         ],
     },
     Group {
         title: "Admin (the operator's service)",
         flags: &[
-            ours("listen-admin-urls", Urls, "", "Where to listen for the operator; nowhere when empty."),
+            ours("listen-admin-urls", Urls, "", "URLs to listen on for the operator; disabled when empty."),
             ours("admin-cert-file", Text, "", "Certificate of the admin listener (PEM)."),
-            ours("admin-key-file", Text, "", "Its private key (PEM)."),
+            ours("admin-key-file", Text, "", "Private key for --admin-cert-file (PEM)."),
             ours(
                 "admin-trusted-ca-file",
                 Text,
                 "",
-                "CAs of the operator's certificate (PEM); only such a certificate is let in.",
+                "CAs of the operator's certificate (PEM). Only certificates from these CAs are accepted.",
             ),
-            ours("admin-token-file", Text, "", "File with the token that lets the operator in when there is no TLS."),
+            ours("admin-token-file", Text, "", "File with the token that authenticates the operator without mTLS."),
             ours(
                 "owner-uid",
                 Text,
                 "",
-                "UID of the custom resource that this member belongs to. On a data directory of another one it waits until the operator adopts that.",
+                "UID of the custom resource that owns this member. If the data directory has another owner, the member waits until the operator adopts it.",
             ),
-            ours("owner-name", Text, "", "Namespace and name of that resource, as NAMESPACE/NAME."),
+            ours("owner-name", Text, "", "Namespace and name of the owning resource, as NAMESPACE/NAME."),
             ours(
                 "raise-feature-level",
                 Bool,
                 "true",
-                "Use new features as soon as all members know them; after that the previous version can take over only after a downgrade. The operator sets false, and decides itself.",
+                "Enable new features as soon as all members support them. Returning to the previous version then requires a downgrade. The operator sets false and decides itself.",
             ),
         ],
     },
@@ -453,70 +439,70 @@ pub const GROUPS: &[Group] = &[
                 "auth-token",
                 Text,
                 "simple",
-                "Tokens of users: simple, or signed ones with jwt,pub-key=FILE,priv-key=FILE,sign-method=RS256,ttl=10m.",
+                "Type of auth tokens: simple, or jwt,pub-key=FILE,priv-key=FILE,sign-method=RS256,ttl=10m.",
             ),
             etcd("bcrypt-cost", Uint(31), "10", "Cost of hashing passwords; each step doubles it."),
-            etcd(
-                "auth-token-ttl",
-                Uint(u32::MAX as u64),
-                "300",
-                "Seconds that a simple token lives without being used.",
-            ),
+            etcd("auth-token-ttl", Uint(u32::MAX as u64), "300", "Seconds after which an unused simple token expires."),
         ],
     },
     Group {
         title: "Logging and monitoring",
         flags: &[
-            etcd("log-level", Level, "info", "Least severe level that is written."),
-            etcd("log-format", Text, "json", "json or console."),
+            etcd("log-level", Level, "info", "Minimum level that is logged."),
+            etcd("log-format", Text, "json", "Log format: json or console."),
             etcd(
                 "log-outputs",
                 List,
                 "default",
-                "default and stderr are the standard error; stdout, systemd/journal, or paths of files.",
+                "Log targets: default or stderr (standard error), stdout, systemd/journal, or file paths.",
             ),
-            etcd("logger", Text, "zap", "Only zap: the log has its format."),
-            etcd("warning-apply-duration", Duration, "100ms", "A slower apply is logged."),
-            etcd("warning-unary-request-duration", Duration, "300ms", "A slower request is logged."),
+            etcd("logger", Text, "zap", "Only zap is accepted; the log uses its format."),
+            etcd("warning-apply-duration", Duration, "100ms", "Log applies that take longer than this."),
+            etcd("warning-unary-request-duration", Duration, "300ms", "Log requests that take longer than this."),
             etcd(
                 "metrics",
                 Choice(&["basic", "extensive"]),
                 "basic",
-                "extensive adds a histogram of every gRPC method.",
+                "Level of detail of the metrics; extensive adds a histogram for every gRPC method.",
             ),
             etcd(
                 "listen-metrics-urls",
                 Urls,
                 "",
-                "More listeners, for metrics and health alone; https uses the client certificates.",
+                "Additional URLs to listen on, for metrics and health only. https uses the client listeners' certificates.",
             ),
             etcd(
                 "enable-log-rotation",
                 Bool,
                 "false",
-                "Put the log file aside when it is full, and go on in a new one. Needs one file among --log-outputs.",
+                "Rotate the log file when it is full. Requires exactly one file among --log-outputs.",
             ),
             etcd(
                 "log-rotation-config-json",
                 Text,
                 r#"{"maxsize": 100, "maxage": 0, "maxbackups": 0, "localtime": false, "compress": false}"#,
-                "Megabytes after which the file is full; for how many days, and how many, full files are kept (0 is no limit); whether their names have the local time, and whether they are compressed.",
+                "Log rotation settings: the maximum file size in megabytes, the maximum age in days and number of rotated files (0 is no limit), whether their names use local time, and whether they are compressed.",
             ),
             inert(
                 "enable-pprof",
                 Bool,
                 "false",
-                "there is no Go runtime to profile, and a profiler inside this program would read stacks in signal handlers, which can hang it; perf reads it from outside",
+                "there is no Go runtime to profile, and an in-process profiler would read stacks in signal handlers, which can hang the process; use perf instead",
             ),
-            etcd("enable-distributed-tracing", Bool, "false", "Send spans of calls to a collector of OpenTelemetry."),
-            etcd("distributed-tracing-address", Text, "localhost:4317", "Collector that takes OTLP over gRPC, no TLS."),
+            etcd("enable-distributed-tracing", Bool, "false", "Export trace spans to an OpenTelemetry collector."),
+            etcd(
+                "distributed-tracing-address",
+                Text,
+                "localhost:4317",
+                "Address of the collector (OTLP over gRPC, no TLS).",
+            ),
             etcd("distributed-tracing-service-name", Text, "etcd", "Name of the service in traces."),
             etcd("distributed-tracing-instance-id", Text, "", "Name of this member in traces."),
             etcd(
                 "distributed-tracing-sampling-rate",
                 Uint(1_000_000),
                 "0",
-                "Calls in a million that are traced, of those whose client does not say whether it traces them.",
+                "Calls per million that are traced, among those whose client sends no sampling decision.",
             ),
         ],
     },
@@ -539,31 +525,31 @@ pub const GROUPS: &[Group] = &[
                 "scrub-interval",
                 Duration,
                 "1h",
-                "Pause between two checks of all data on the disk against their checksums; 0 is never. Damage raises the alarm CORRUPT.",
+                "Pause between two checksum verifications of all data on disk; 0 disables them. Corruption raises the CORRUPT alarm.",
             ),
-            etcd("enable-grpc-gateway", Bool, "true", "Serve the calls of gRPC as JSON, too, under /v3/."),
+            etcd("enable-grpc-gateway", Bool, "true", "Serve the gRPC API as JSON under /v3/."),
             inert("corrupt-check-time", Duration, "0s", COMPARED),
             inert("compact-hash-check-time", Duration, "1m", COMPARED),
-            inert("compaction-batch-limit", Int, "0", "compaction paces itself"),
-            inert("compaction-sleep-interval", Duration, "0", "compaction paces itself"),
+            inert("compaction-batch-limit", Int, "0", "compaction is throttled automatically"),
+            inert("compaction-sleep-interval", Duration, "0", "compaction is throttled automatically"),
             etcd(
                 "downgrade-check-time",
                 Duration,
                 "5s",
-                "How often the leader checks whether all members run the version of a downgrade, which ends it; 0 is never.",
+                "How often the leader checks whether all members run the downgrade's target version, which completes the downgrade; 0 is never.",
             ),
             etcd(
                 "force-new-cluster",
                 Bool,
                 "false",
-                "Become a cluster of one with the data at hand, when the quorum is lost for ever. Leave it out at the next start.",
+                "Force a single-member cluster from the local data after permanent quorum loss. Remove the flag for the next start.",
             ),
-            etcd("unsafe-no-fsync", Bool, "false", "Do not sync the log: a power cut loses acknowledged writes."),
+            etcd("unsafe-no-fsync", Bool, "false", "Do not sync the log. A power failure loses acknowledged writes."),
             etcd(
                 "config-file",
                 Text,
                 "",
-                "File of settings (YAML or JSON) in etcd's format: the keys are the names of the flags, and etcd's sections for TLS. All other flags and variables are ignored then.",
+                "Configuration file (YAML or JSON) in etcd's format: the keys are the flag names, plus etcd's TLS sections. If set, all other flags and variables are ignored.",
             ),
         ],
     },
@@ -584,7 +570,7 @@ impl Flag {
         self.name.to_uppercase().replace('-', "_")
     }
 
-    /// The variables that set it, ours first.
+    /// The variables that set the flag, with `QUORATE_` first.
     pub fn variables(&self) -> Vec<String> {
         let suffix = self.variable_suffix();
         match self.standing {

@@ -1,4 +1,4 @@
-//! Flags, environment and errors by table; every error text is etcd's where etcd has one.
+//! Table-driven tests of flags, environment variables and errors. Every error text is etcd's where etcd has one.
 
 mod members;
 mod planes;
@@ -41,7 +41,7 @@ fn without_flags_a_single_member_serves_on_etcds_ports() {
 }
 
 #[test]
-fn every_default_of_the_table_is_of_its_kind_and_every_name_is_there_once() {
+fn every_default_parses_and_every_flag_name_is_unique() {
     let mut names = std::collections::BTreeSet::new();
     for flag in table::all() {
         assert!(flag.kind.parse(flag.default).is_ok(), "--{} {:?}", flag.name, flag.default);
@@ -50,7 +50,7 @@ fn every_default_of_the_table_is_of_its_kind_and_every_name_is_there_once() {
 }
 
 #[test]
-fn flags_are_written_in_every_way_of_go_and_the_last_wins() {
+fn every_go_flag_syntax_is_accepted_and_the_last_value_wins() {
     let config = serve(
         &[
             "--name",
@@ -75,7 +75,7 @@ fn flags_are_written_in_every_way_of_go_and_the_last_wins() {
 }
 
 #[test]
-fn a_variable_that_is_no_text_is_refused_only_where_it_sets_a_flag() {
+fn a_non_utf8_variable_is_rejected_only_if_it_sets_a_flag() {
     use std::ffi::OsString;
     use std::os::unix::ffi::OsStringExt;
     let no_text = || OsString::from_vec(b"J\xfcrgen".to_vec());
@@ -125,7 +125,7 @@ fn an_initial_cluster_gathers_the_urls_of_each_name() {
 }
 
 #[test]
-fn founding_is_refused_unless_the_cluster_holds_this_member_as_advertised() {
+fn bootstrap_is_rejected_unless_the_cluster_lists_this_member_as_advertised() {
     for (arguments, text) in [
         (
             ["--name=x", "--initial-cluster=b=http://localhost:2380"],
@@ -143,7 +143,7 @@ fn founding_is_refused_unless_the_cluster_holds_this_member_as_advertised() {
 }
 
 #[test]
-fn wrong_command_lines_are_refused_with_etcds_texts_and_codes() {
+fn invalid_command_lines_are_rejected_with_etcds_texts_and_codes() {
     for (arguments, code, text) in [
         (&["--foo"][..], 2, "flag provided but not defined: -foo"),
         (&["--data-dri=x"], 2, "flag provided but not defined: -data-dri (did you mean --data-dir?)"),
@@ -159,7 +159,7 @@ fn wrong_command_lines_are_refused_with_etcds_texts_and_codes() {
         (
             &["grpc-proxy", "start"],
             1,
-            "Quorate has no command grpc-proxy: give clients the endpoints of the members themselves",
+            "Quorate has no command grpc-proxy: connect clients directly to the members' endpoints",
         ),
         (&["--heartbeat-interval=x"], 2, r#"invalid value "x" for flag -heartbeat-interval: parse error"#),
         (&["--grpc-keepalive-interval=5"], 2, r#"invalid value "5" for flag -grpc-keepalive-interval: parse error"#),
@@ -207,7 +207,7 @@ fn wrong_command_lines_are_refused_with_etcds_texts_and_codes() {
         (
             &["--peer-cert-allowed-cn=a", "--peer-cert-allowed-hostname=b"],
             1,
-            "--peer-cert-allowed-cn and --peer-cert-allowed-hostname exclude each other: leave one out",
+            "--peer-cert-allowed-cn and --peer-cert-allowed-hostname are mutually exclusive: remove one",
         ),
         (
             &["--tls-min-version=TLS1.3", "--cipher-suites=TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256"],
@@ -276,15 +276,15 @@ fn pings_to_clients_are_off_when_either_flag_is_zero() {
 }
 
 #[test]
-fn what_cannot_be_had_is_refused_with_its_reason_and_accepted_at_its_default() {
+fn unsupported_settings_are_rejected_with_a_reason_and_accepted_at_their_defaults() {
     for (argument, text) in [
         (
             "--feature-gates=LeaseCheckpoint=true",
-            "feature gate LeaseCheckpoint is refused: what a lease has left is known to its leader alone",
+            "feature gate LeaseCheckpoint is not supported: only the leader knows a lease's remaining TTL",
         ),
         (
             "--feature-gates=AllAlpha=true",
-            "feature gate LeaseCheckpoint is refused: what a lease has left is known to its leader alone",
+            "feature gate LeaseCheckpoint is not supported: only the leader knows a lease's remaining TTL",
         ),
         ("--compact-hash-check-time=0s", "--compact-hash-check-time must be >0 (set to 0s)"),
     ] {
@@ -306,7 +306,7 @@ fn what_cannot_be_had_is_refused_with_its_reason_and_accepted_at_its_default() {
 }
 
 #[test]
-fn what_has_no_meaning_here_is_accepted_with_a_warning_that_says_why() {
+fn a_flag_without_effect_is_accepted_with_a_warning_that_says_why() {
     let flags = [
         "--name=a",
         "--backend-batch-limit=1",
@@ -327,7 +327,7 @@ fn what_has_no_meaning_here_is_accepted_with_a_warning_that_says_why() {
 
 /// What kubeadm writes for etcd 3.6 and later.
 #[test]
-fn the_flags_of_kubeadms_manifest_are_taken() {
+fn the_flags_of_kubeadms_manifest_are_accepted() {
     let flags = "--advertise-client-urls=https://10.0.0.1:2379 --cert-file=/etc/kubernetes/pki/etcd/server.crt --client-cert-auth=true \
         --data-dir=/var/lib/etcd --feature-gates=InitialCorruptCheck=true --initial-advertise-peer-urls=https://10.0.0.1:2380 \
         --initial-cluster=node=https://10.0.0.1:2380 --key-file=/etc/kubernetes/pki/etcd/server.key \
@@ -343,9 +343,9 @@ fn the_flags_of_kubeadms_manifest_are_taken() {
 }
 
 #[test]
-fn a_file_of_settings_replaces_flags_and_variables() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("etcd.conf.yml").display().to_string();
+fn a_config_file_replaces_flags_and_variables() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("etcd.conf.yml").display().to_string();
     let text = "name: m1\nlisten-client-urls: http://127.0.0.1:1\ngrpc-keepalive-interval: 1000000000\nproxy: 'off'\n";
     std::fs::write(&path, text).unwrap();
     let mut by_flag = serve(&["--config-file", &path, "--name=ignored"], &[("ETCD_DATA_DIR", "ignored")]).unwrap();
@@ -355,7 +355,7 @@ fn a_file_of_settings_replaces_flags_and_variables() {
     for config in [by_flag, by_variable] {
         assert_eq!((config.name.as_str(), config.data_dir), ("m1", PathBuf::from("m1.etcd")));
         assert_eq!(config.keepalive.interval, Some(Duration::from_secs(1)));
-        // Here etcd does not ask for the address to advertise.
+        // With a config file, etcd does not require the advertised address.
         assert_eq!(config.advertise_client_urls, urls("http://localhost:2379"));
         assert_eq!(config.warnings, [Warning::UnknownKey { key: "proxy".to_owned() }]);
     }
@@ -381,7 +381,7 @@ cipher-suites: [TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256, TLS_ECDHE_RSA_WITH_AES_25
 tls-min-version: TLS1.2, tls-max-version: TLS1.3}";
 
 #[test]
-fn a_command_for_etcds_image_is_taken_with_the_name_of_the_program() {
+fn a_command_for_etcds_image_is_accepted_with_the_binary_name() {
     for program in ["etcd", "/usr/local/bin/etcd"] {
         assert_eq!(serve(&[program, "--name=m1"], &[]).unwrap().name, "m1");
     }
@@ -389,9 +389,9 @@ fn a_command_for_etcds_image_is_taken_with_the_name_of_the_program() {
 }
 
 #[test]
-fn the_sample_file_of_etcd_is_taken() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("etcd.conf.yml").display().to_string();
+fn etcds_sample_config_file_is_accepted() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("etcd.conf.yml").display().to_string();
     std::fs::write(&path, SAMPLE).unwrap();
     let config = serve(&["--config-file", &path], &[]).unwrap();
     assert_eq!(config.check_founding(), Ok(()));
@@ -415,7 +415,7 @@ fn a_log_file_is_rotated_by_etcds_rules() {
 }
 
 #[test]
-fn snapshot_count_is_warned_of_whenever_it_is_set_and_the_warning_names_what_counts_instead() {
+fn snapshot_count_always_causes_a_warning_that_names_its_replacements() {
     let texts = |arguments: &[&str], environment: &[(&str, &str)]| -> Vec<String> {
         serve(arguments, environment).unwrap().warnings.iter().map(Warning::to_string).collect()
     };
@@ -426,13 +426,13 @@ fn snapshot_count_is_warned_of_whenever_it_is_set_and_the_warning_names_what_cou
         texts(&["--name=a"], &[("ETCD_SNAPSHOT_COUNT", "10000")]),
     ] {
         let [text] = &found[..] else { panic!("{found:?}") };
-        assert!(text.starts_with("--snapshot-count is accepted for etcd's sake and has no effect: "), "{text}");
+        assert!(text.starts_with("--snapshot-count is accepted for etcd compatibility and has no effect: "), "{text}");
         assert!(text.contains("--snapshot-catchup-entries") && text.contains("--wal-keep-bytes"), "{text}");
     }
 }
 
 #[test]
-fn self_signed_pairs_are_asked_for_by_flag_and_given_files_win() {
+fn flags_request_self_signed_pairs_and_explicit_files_take_precedence() {
     let secure = [
         "--name=a",
         "--data-dir=d",
@@ -466,7 +466,7 @@ fn self_signed_pairs_are_asked_for_by_flag_and_given_files_win() {
             &["--auto-tls", "--self-signed-cert-validity=0"][..],
             "selfSignedCertValidity is invalid,it should be greater than 0",
         ),
-        // etcd forgets the CA and lets everybody in.
+        // etcd ignores the CA and accepts every client.
         (
             &["--auto-tls", "--trusted-ca-file=ca", "--client-cert-auth"],
             "--client-cert-auth is given but --cert-file is not",
@@ -543,7 +543,7 @@ fn tls_flags_become_planes() {
 }
 
 #[test]
-fn version_begins_as_etcds_and_help_names_every_flag_that_works() {
+fn version_starts_like_etcds_and_help_lists_every_flag() {
     let print = |argument: &str| match read([argument.to_owned()], []).unwrap() {
         Request::Print(text) => text,
         Request::Serve(_) => panic!("serves"),

@@ -1,4 +1,4 @@
-//! TLS settings of a plane: which files, who may connect, which versions and ciphers. No file is read here.
+//! TLS settings of a plane: files, allowed peers, versions and cipher suites. No file is read here.
 
 use std::path::PathBuf;
 
@@ -12,26 +12,26 @@ pub struct Files {
     pub trusted_ca: Option<PathBuf>,
     /// Revoked certificates of the other side.
     pub revoked: Option<PathBuf>,
-    /// Common names of which the other side must carry one; empty: any.
+    /// Allowed common names of the other side; empty allows any.
     pub allowed_common_names: Vec<String>,
-    /// Names (SAN) of which the other side must carry one; empty: any.
+    /// Allowed names (SAN) of the other side; empty allows any.
     pub allowed_hostnames: Vec<String>,
     pub protocol: Protocol,
-    /// The server's pair is made where it is missing, and signed by itself.
+    /// If set, a self-signed server key pair is generated when it is missing.
     pub self_signed: Option<SelfSigned>,
-    /// `trusted_ca` holds the CAs of this machine, as no other was given; and who may call then.
+    /// Set if `trusted_ca` holds the system CAs because no CA was configured. The value says who may connect.
     pub machines_ca: Option<Callers>,
 }
 
-/// Who may call a member whose plane has no CA of its own.
+/// Who may connect to a plane that has no dedicated CA.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Callers {
     Anyone,
-    /// Of any CA that the machine trusts.
+    /// Clients with a certificate from any system CA.
     WithCertificate,
 }
 
-/// Where systems keep the CAs that they trust, in the order in which Go's programs look.
+/// Locations of the system CA bundle, in the order in which Go searches them.
 const MACHINES_CAS: [&str; 6] = [
     "/etc/ssl/certs/ca-certificates.crt",
     "/etc/pki/tls/certs/ca-bundle.crt",
@@ -41,14 +41,14 @@ const MACHINES_CAS: [&str; 6] = [
     "/etc/ssl/cert.pem",
 ];
 
-/// The file with the CAs that this machine trusts, if it has one; `SSL_CERT_FILE` names another.
+/// The system CA bundle, if there is one. `SSL_CERT_FILE` overrides it.
 pub fn machines_ca() -> Option<PathBuf> {
     let named = std::env::var_os("SSL_CERT_FILE").map(PathBuf::from);
     named.into_iter().chain(MACHINES_CAS.map(PathBuf::from)).find(|path| path.is_file())
 }
 
 impl Files {
-    /// A plane with a pair that is made here, and nobody verified.
+    /// A plane with a self-signed key pair that does not verify the other side.
     pub fn self_signed(server: Pair, made: SelfSigned, protocol: &Protocol) -> Files {
         Files {
             client: server.clone(),
@@ -64,12 +64,13 @@ impl Files {
     }
 }
 
-/// A pair that is made here: it encrypts, and proves nothing to who has not been given it.
+/// A self-signed key pair. It provides encryption, but authenticates the server only to clients that already have the
+/// certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SelfSigned {
-    /// Names and addresses that it is made for.
+    /// The names and addresses in the certificate.
     pub hosts: Vec<String>,
-    /// At least 1; of 365 days each, as etcd counts.
+    /// At least 1. A year is 365 days, as in etcd.
     pub validity_years: u32,
 }
 
@@ -121,7 +122,7 @@ pub const CIPHER_SUITES: [CipherSuite; 6] = [
 pub const CIPHER_SUITES_TLS13: [&str; 3] =
     ["TLS_AES_128_GCM_SHA256", "TLS_AES_256_GCM_SHA384", "TLS_CHACHA20_POLY1305_SHA256"];
 
-/// Other suites that Go's programs can use: without forward secrecy, or without authenticated encryption.
+/// Other suites that Go supports. They lack forward secrecy or authenticated encryption.
 pub const CIPHER_SUITES_WEAK: [&str; 16] = [
     "TLS_ECDHE_ECDSA_WITH_AES_128_CBC_SHA",
     "TLS_ECDHE_ECDSA_WITH_AES_128_CBC_SHA256",

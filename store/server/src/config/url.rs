@@ -29,7 +29,7 @@ impl Scheme {
     }
 }
 
-/// A URL without path, query or user. `Display` gives back what was parsed.
+/// A URL without path, query or user. `Display` reproduces the parsed text.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Url {
     scheme: Scheme,
@@ -37,7 +37,7 @@ pub struct Url {
     address: String,
 }
 
-/// Why a URL of a flag is refused; the texts are etcd's.
+/// Why a URL in a flag is invalid. The texts are etcd's.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     #[error("URL scheme must be http, https, unix, or unixs: {0}")]
@@ -66,7 +66,7 @@ impl Url {
         &self.address
     }
 
-    /// Whether the other one is at the same address, whatever is spoken there.
+    /// Whether both URLs have the same address, regardless of TLS.
     pub fn is_at(&self, other: &Url) -> bool {
         self.address == other.address && self.socket_file().is_some() == other.socket_file().is_some()
     }
@@ -84,7 +84,7 @@ impl Url {
         }
     }
 
-    /// Refuses a host that cannot be bound for certain: only addresses and `localhost` are.
+    /// Rejects a host that may not be bindable. Only IP addresses and `localhost` are accepted.
     ///
     /// # Errors
     /// [`Error::NotBindable`].
@@ -97,7 +97,7 @@ impl Url {
         }
     }
 
-    /// Refuses an advertised URL that nobody could reach.
+    /// Rejects an advertised URL with an empty host.
     ///
     /// # Errors
     /// [`Error::EmptyHost`].
@@ -156,10 +156,10 @@ impl fmt::Display for Url {
     }
 }
 
-/// Parses `url,url`; sorted and without repetitions, as etcd keeps them. An empty text is an empty list.
+/// Parses `url,url` into a sorted list without duplicates, as etcd does. An empty string is an empty list.
 ///
 /// # Errors
-/// The first URL that is refused.
+/// A URL is invalid.
 pub fn parse_list(text: &str) -> Result<Vec<Url>, Error> {
     if text.is_empty() {
         return Ok(Vec::new());
@@ -175,7 +175,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn urls_are_accepted_and_refused_as_etcd_does() {
+    fn urls_are_accepted_and_rejected_as_in_etcd() {
         for (text, expected) in [
             ("http://127.0.0.1:2379", Ok(Some(("127.0.0.1", 2379)))),
             (" https://[::1]:2379", Ok(Some(("::1", 2379)))),

@@ -1,28 +1,28 @@
-//! Values of flags, read as Go's `flag` package reads them.
+//! Parses flag values as Go's `flag` package does.
 
 use std::time::Duration;
 
 use super::LogLevel;
 use super::url::{self, Url};
 
-/// What a flag takes.
+/// The type of a flag's value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     Bool,
     Int,
     /// Inclusive upper limit.
     Uint(u64),
-    /// `300ms`, `1h30m`; never negative for us.
+    /// `300ms`, `1h30m`. Negative durations are not accepted.
     Duration,
     Text,
-    /// Texts separated by commas.
+    /// Comma-separated strings.
     List,
     Urls,
     /// One of these.
     Choice(&'static [&'static str]),
     /// A log level.
     Level,
-    /// `Gate=true,Gate2=false`, of these.
+    /// `Gate=true,Gate2=false`, with names from this list.
     Gates(&'static [Gate]),
 }
 
@@ -34,13 +34,13 @@ pub struct Gate {
     pub effect: Effect,
 }
 
-/// What switching a gate does here.
+/// The effect of changing a gate in Quorate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Effect {
     Works,
-    /// Nothing, for this reason.
+    /// No effect, for this reason.
     Nothing(&'static str),
-    /// It cannot be switched, for this reason.
+    /// The gate cannot be changed, for this reason.
     Refused(&'static str),
 }
 
@@ -57,7 +57,7 @@ pub enum Value {
     Gates(Vec<(String, bool)>),
 }
 
-/// Why a value is refused; the texts of the first two are Go's and etcd's.
+/// Why a value is invalid. The texts of the first two variants are Go's and etcd's.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     #[error("parse error")]
@@ -76,7 +76,7 @@ impl Kind {
     /// Reads a value of this kind.
     ///
     /// # Errors
-    /// What is wrong with it, without naming the flag.
+    /// The value is invalid. The error does not name the flag.
     pub fn parse(self, text: &str) -> Result<Value, Error> {
         Ok(match self {
             Kind::Bool => Value::Bool(parse_bool(text).ok_or(Error::Parse)?),
@@ -107,7 +107,7 @@ impl Kind {
         })
     }
 
-    /// How the value is written in help texts; empty for booleans, which stand bare.
+    /// The placeholder for the value in help texts; empty for booleans, which need no value.
     pub fn placeholder(self) -> &'static str {
         match self {
             Kind::Bool => "",
@@ -130,7 +130,8 @@ fn split(text: &str) -> Vec<String> {
 const LEVEL_DEFAULT: &str = "info";
 const LEVELS: &[&str] = &["debug", "info", "warn", "error", "panic", "fatal"];
 
-/// Parses a number like Go's `strconv` with base 0: the prefix `0x`, `0o`, `0b` or 0 selects the base, and `_` may stand between digits.
+/// Parses a number like Go's `strconv` with base 0: the prefix `0x`, `0o`, `0b` or 0 selects the base, and `_` may
+/// separate digits.
 fn parse_number(text: &str) -> Result<u64, Error> {
     let lower = text.to_ascii_lowercase();
     let (digits, base) = match lower.as_bytes() {
@@ -168,7 +169,7 @@ fn parse_gates(text: &str, known: &[Gate]) -> Result<Vec<(String, bool)>, Error>
     Ok(gates)
 }
 
-/// Why a text is no duration, in Go's words.
+/// Why a string is not a valid duration, with Go's messages.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DurationError {
     #[error("time: invalid duration {0:?}")]
@@ -184,10 +185,10 @@ pub fn parse_duration(text: &str) -> Option<Duration> {
     go_duration(text).ok()
 }
 
-/// Go's `time.ParseDuration` for what is not negative: a sequence of decimal numbers with units, or a bare `0`.
+/// Go's `time.ParseDuration` for non-negative durations: a sequence of decimal numbers with units, or a bare `0`.
 ///
 /// # Errors
-/// What is wrong with it; a negative one is invalid.
+/// The duration is malformed or negative.
 pub fn go_duration(text: &str) -> Result<Duration, DurationError> {
     if text == "0" {
         return Ok(Duration::ZERO);
@@ -217,7 +218,7 @@ pub fn go_duration(text: &str) -> Result<Duration, DurationError> {
             };
         rest = &rest[end..];
     }
-    // To Go a sign is no fault: whatever else is wrong is told first.
+    // Go accepts a sign, so any other error is reported first.
     if text.starts_with('-') && nanos > 0.0 {
         return Err(invalid());
     }
@@ -273,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_gate_is_refused_by_name() {
+    fn an_unknown_gate_is_rejected_by_name() {
         let kind = Kind::Gates(&[Gate { name: "A", default: true, effect: Effect::Works }]);
         assert_eq!(kind.parse("A=false"), Ok(Value::Gates(vec![("A".to_owned(), false)])));
         assert_eq!(kind.parse("B=true"), Err(Error::UnknownGate("B".to_owned())));

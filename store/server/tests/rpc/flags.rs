@@ -85,7 +85,7 @@ fn an_unrelated_environment_variable_may_be_invalid_utf8() {
     let output = command.output().unwrap();
     let text = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(1), "{text}");
-    assert!(text.starts_with("environment variable \"ETCD_DATA_DIR\" is not in UTF-8"), "{text}");
+    assert!(text.starts_with("environment variable \"ETCD_DATA_DIR\" is not valid UTF-8"), "{text}");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! How members find each other and talk to each other, by flags.
+//! Tests of the flags for discovery and peer connections.
 
 use std::net::IpAddr;
 
@@ -9,7 +9,7 @@ fn warnings(config: &Config) -> Vec<String> {
 }
 
 #[test]
-fn one_way_to_find_the_others_is_chosen_in_etcds_words() {
+fn conflicting_bootstrap_flags_are_rejected_with_etcds_messages() {
     let conflict = "multiple discovery or bootstrap flags are set. Choose one of \"initial-cluster\", \"discovery-endpoints\" or \"discovery-srv\"";
     let half = "both --discovery-token and --discovery-endpoints must be set";
     for (flags, text) in [
@@ -45,17 +45,17 @@ fn peers_are_dialled_from_the_first_advertised_address_that_others_reach_if_its_
 }
 
 #[test]
-fn members_may_talk_over_socket_files_and_by_the_cas_of_the_machine_with_a_warning() {
+fn peer_socket_files_and_system_cas_are_accepted_with_a_warning() {
     let files = ["--name=a", "--listen-peer-urls=unix:///run/a", "--initial-advertise-peer-urls=unix:///run/a"];
     let found = warnings(&serve(&files, &[]).unwrap());
     assert!(found.len() == 1 && found[0].contains("unix:///run/a"), "{found:?}");
     let secure = ["--name=a", "--listen-peer-urls=https://127.0.0.1:1", "--peer-cert-file=c", "--peer-key-file=k"];
     let with = |more: &[&str]| serve(&[&secure, more].concat(), &[]);
-    // A machine without CAs can verify nobody.
+    // A machine without system CAs cannot verify peers.
     if tls::machines_ca().is_some() {
         let config = with(&[]).unwrap();
         assert_eq!(config.peer_tls.as_ref().unwrap().machines_ca, Some(tls::Callers::Anyone));
-        assert!(warnings(&config)[0].contains("whoever reaches the peer listener"), "{:?}", config.warnings);
+        assert!(warnings(&config)[0].contains("any connection to the peer listener"), "{:?}", config.warnings);
         let config = with(&["--peer-client-cert-auth"]).unwrap();
         assert_eq!(config.peer_tls.unwrap().machines_ca, Some(tls::Callers::WithCertificate));
     } else {

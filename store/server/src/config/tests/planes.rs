@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn tls_flags_that_contradict_each_other_are_refused_where_tls_is_spoken() {
+fn contradictory_tls_flags_are_rejected_on_tls_listeners() {
     let clients = ["--listen-client-urls=https://127.0.0.1:1", "--advertise-client-urls=https://127.0.0.1:1"];
     let peers = ["--listen-peer-urls=https://127.0.0.1:2", "--initial-advertise-peer-urls=https://127.0.0.1:2"];
     for (listeners, flags, text) in [
@@ -30,7 +30,7 @@ fn tls_flags_that_contradict_each_other_are_refused_where_tls_is_spoken() {
 }
 
 #[test]
-fn tls_flags_beside_listeners_without_tls_are_passed_over_with_a_warning_as_in_etcd() {
+fn tls_flags_for_plaintext_listeners_are_ignored_with_a_warning_as_in_etcd() {
     let unused = "while key and cert files are present; ignoring key and cert files";
     for (flags, expected) in [
         (&["--cert-file=x"][..], &[unused][..]),
@@ -48,7 +48,7 @@ fn tls_flags_beside_listeners_without_tls_are_passed_over_with_a_warning_as_in_e
 }
 
 #[test]
-fn cipher_suites_that_cannot_be_had_are_left_out_while_others_stay() {
+fn unsupported_cipher_suites_are_ignored_while_others_stay() {
     let suites = |names: &str| {
         let config = serve(&["--name=a", &format!("--cipher-suites={names}")], &[])?;
         Ok::<_, Error>(config.warnings.iter().map(Warning::to_string).collect::<Vec<_>>())
@@ -57,7 +57,7 @@ fn cipher_suites_that_cannot_be_had_are_left_out_while_others_stay() {
     assert_eq!(suites(&format!("{good},TLS_AES_128_GCM_SHA256")), Ok(vec![]));
     assert_eq!(suites("TLS_AES_128_GCM_SHA256"), Ok(vec![]), "then TLS 1.2 is not spoken");
     let warned = suites(&format!("{good},TLS_RSA_WITH_AES_128_GCM_SHA256")).unwrap();
-    assert!(warned.len() == 1 && warned[0].contains("TLS_RSA_WITH_AES_128_GCM_SHA256 left out"), "{warned:?}");
+    assert!(warned.len() == 1 && warned[0].contains("TLS_RSA_WITH_AES_128_GCM_SHA256 ignored"), "{warned:?}");
     for refused in ["TLS_RSA_WITH_AES_128_GCM_SHA256", &format!("{good},TLS_FOO")] {
         assert!(matches!(suites(refused), Err(Error::CipherSuite { .. })), "{refused}");
     }
