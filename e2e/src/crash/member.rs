@@ -189,7 +189,7 @@ impl Member {
         let told = last.contains(&disk)
             && (says("ead-only file system", "ount it")
                 || says("Input/output error", "recovers from what is on disk")
-                || says("Input/output error", "see to the disk"));
+                || says("Input/output error", "check the disk"));
         match status.code() {
             Some(1) if told => Ok(()),
             Some(1) => Err(self.refusal("it does not say for which file, what cause, or with what remedy".to_owned())),

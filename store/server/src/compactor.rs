@@ -1,4 +1,5 @@
-//! Compacts the history by itself, as `--auto-compaction-mode` and `--auto-compaction-retention` say; `quorate_core::compactor` decides when.
+//! Automatic history compaction, as configured by `--auto-compaction-mode` and `--auto-compaction-retention`.
+//! `quorate_core::compactor` decides when to compact.
 
 use std::time::{Duration, Instant};
 
@@ -10,7 +11,7 @@ use quorate_core::compactor::{Compactor, Keep};
 use crate::clock::millis;
 use crate::store::Store;
 
-/// Looks until the server stops; one compaction at a time, of which the sweep is paced.
+/// Polls until the server stops. Runs one compaction at a time; its sweep is throttled.
 pub async fn run(store: Store, keep: Keep) {
     let began = Instant::now();
     let now_ms = || millis(began.elapsed());
@@ -21,12 +22,12 @@ pub async fn run(store: Store, keep: Keep) {
             let compaction = pb::CompactionRequest { revision, physical: false };
             match store.propose_own(Request::Compact(compaction)).await {
                 Ok(_) => {
-                    tracing::info!(revision, "compacted by itself");
+                    tracing::info!(revision, "automatic compaction completed");
                     compactor.compacted(now_ms(), revision);
                 }
-                // Somebody else did it.
+                // The history is already compacted up to this revision.
                 Err(ApiError::Compacted) => compactor.compacted(now_ms(), revision),
-                Err(error) => tracing::warn!(revision, %error, "cannot compact by itself, trying again"),
+                Err(error) => tracing::warn!(revision, %error, "automatic compaction failed; will retry"),
             }
         }
         tokio::select! {

@@ -1,7 +1,8 @@
-//! Builds the index for counts and brings it up to date (`quorate_core::mvcc::CountIndex`), on a thread for blocking work.
+//! Builds and refreshes the count index (`quorate_core::mvcc::CountIndex`) on a blocking thread.
 //!
-//! Only counts cause this, and only after they have read as many rows for want of a newer index as it costs to make one. So writes never pay
-//! for it, and while nobody counts there is none. Until then counts visit the keys.
+//! Only count requests trigger a refresh, and only after a missing or stale index has cost them as many row reads as
+//! the refresh would. So writes never pay for the index, and it does not exist while no client counts. Without it,
+//! counts scan the keys.
 
 use std::sync::Arc;
 
@@ -13,22 +14,23 @@ use crate::memory::Budget;
 use crate::paced::Paced;
 use crate::store::Store;
 
-/// The index may take this part of the memory budget, within these bounds. With less memory its blocks are larger, and a count visits more keys.
+/// The index may use this fraction of the memory budget, within these bounds. With less memory its blocks are larger,
+/// and a count visits more keys.
 const BUDGET_PART: usize = 64;
 const BYTES_MIN: usize = 64 << 10;
 const BYTES_MAX: usize = 32 << 20;
 
-/// To take a snapshot and to copy what has changed costs as much as to read so many rows.
+/// The fixed cost of a refresh, in row reads: taking a snapshot and copying what has changed.
 const RENEWAL_ROWS: usize = 1_024;
 
-/// Renewals rest so many times as long as they have worked before.
-const REST: u32 = 4;
+/// A refresh sleeps this many times as long as it has worked.
+const SLEEP_FACTOR: u32 = 4;
 
 fn limits(budget: &Budget) -> CountLimits {
     CountLimits::within((budget.bytes_max() / BUDGET_PART).clamp(BYTES_MIN, BYTES_MAX))
 }
 
-/// Begins to renew the index if that is worth its cost by now. To be called after reads that may have counted.
+/// Starts a refresh if it is now worth its cost. Call it after reads that may have counted.
 pub fn renew_if_worth(store: &Store) {
     let backend = store.0.backend.load();
     let counts = backend.counts();
@@ -43,7 +45,8 @@ pub fn renew_if_worth(store: &Store) {
     }
 }
 
-/// The earlier revision that the index is to learn, because counts at it have visited as many keys as there are revisions to take back.
+/// An older revision that the index should learn, because counts at it have visited as many keys as there are revisions
+/// to undo.
 fn worth_recalling(counts: &Counts, index: &CountIndex) -> Option<i64> {
     let (revision, visited) = counts.unknown();
     let back = index.revisions_back(revision).filter(|_| revision > 0)?;
@@ -53,7 +56,8 @@ fn worth_recalling(counts: &Counts, index: &CountIndex) -> Option<i64> {
     })
 }
 
-/// The number of rows to read for a new index of so many keys. An index that exists may also be continued by the newer changes.
+/// The number of rows that a refresh reads: all `keys`, or only the `newer` changes if an index exists and they are
+/// fewer.
 fn cost(keys: usize, newer: Option<usize>) -> usize {
     RENEWAL_ROWS.saturating_add(newer.map_or(keys, |newer| newer.min(keys)))
 }
@@ -62,8 +66,9 @@ fn to_rows(number: i64) -> usize {
     usize::try_from(number).unwrap_or(0)
 }
 
-/// To be called when these compactions are written, and `revision` is the newest, before anything is swept. The sweep deletes changes that the
-/// index may not have yet. So they are read now, or the index is dropped if it has counted too little for that.
+/// Call it after these compactions are written and before the sweep starts; `revision` is the current revision. The
+/// sweep deletes changes that the index may not contain yet. So they are read now, or the index is dropped if it has
+/// been used too little to justify that.
 pub fn compacted(store: &Store, backend: &Arc<Backend>, compactions: &[Compaction], revision: i64) {
     let (Some(first), Some(last)) = (compactions.first(), compactions.last()) else { return };
     let counts = backend.counts();
@@ -84,24 +89,24 @@ pub fn compacted(store: &Store, backend: &Arc<Backend>, compactions: &[Compactio
 
 fn start(store: &Store, backend: &Arc<Backend>) {
     let (store, backend) = (store.clone(), Arc::clone(backend));
-    // Taken here and not on the other thread, because the sweep may begin at once.
+    // The snapshot is taken here and not on the other thread, because the sweep may start immediately.
     let rows = backend.snapshot().past_the_cache();
     store.0.runtime.clone().spawn_blocking(move || run(&store, &backend, &rows));
 }
 
 fn run(store: &Store, backend: &Backend, rows: &Snapshot) {
     let index = renew(store, backend, rows);
-    let goes_on = index.is_some();
+    let is_renewed = index.is_some();
     backend.counts().set(index, store.budget());
-    // Otherwise the task is not given back, so nobody tries again with this database.
-    if goes_on {
+    // After a failure the task is not released, so the refresh is never retried for this database.
+    if is_renewed {
         backend.counts().end();
     }
 }
 
-/// `None` if the index has to be given up.
+/// `None` if the index must be abandoned.
 fn renew(store: &Store, backend: &Backend, rows: &Snapshot) -> Option<CountIndex> {
-    let (view, known) = (Paced::new(rows, store, |_| REST), backend.counts().index());
+    let (view, known) = (Paced::new(rows, store, |_| SLEEP_FACTOR), backend.counts().index());
     let limits = limits(store.budget());
     let renewed = CountIndex::renew(known.as_deref(), &view, limits).and_then(|index| {
         let Some(index) = index else { return Ok(None) };
@@ -114,13 +119,14 @@ fn renew(store: &Store, backend: &Backend, rows: &Snapshot) -> Option<CountIndex
         Ok(Some(index)) => Some(index),
         Ok(None) => {
             tracing::warn!(
-                "the index for counts contradicts the keys or their changes; until the next start counts are slow"
+                "the count index is inconsistent with the keys or their changes; counts are slow until the next \
+                 restart"
             );
             None
         }
         Err(error) => {
             if !view.is_over() && !store.report_damage_of(&error) {
-                tracing::warn!(%error, "the keys cannot be indexed; until the next start counts are slow");
+                tracing::warn!(%error, "cannot build the count index; counts are slow until the next restart");
             }
             None
         }
@@ -134,14 +140,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_index_costs_what_has_to_be_read_for_it() {
+    fn the_cost_of_a_refresh_is_the_number_of_rows_that_it_reads() {
         assert_eq!(cost(1_000_000, None), RENEWAL_ROWS + 1_000_000, "all keys");
         assert_eq!(cost(1_000_000, Some(300)), RENEWAL_ROWS + 300, "the newer changes");
         assert_eq!(cost(1_000, Some(300_000)), RENEWAL_ROWS + 1_000, "all keys, because there are fewer of them");
     }
 
     #[test]
-    fn what_counts_read_for_want_of_an_index_is_added_up_until_somebody_renews_it() {
+    fn rows_read_for_lack_of_an_index_are_summed_until_a_refresh_starts() {
         let counts = Counts::default();
         counts.visited(100);
         assert_eq!(counts.missed(), 0, "few keys are visited in any case");

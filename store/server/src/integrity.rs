@@ -1,8 +1,9 @@
-//! The leader compares the members' rolling hashes (`core/integrity`) and raises CORRUPT for a member that has come to another state.
-//! That member then serves no client until `quoratectl member rebuild` gives it the leader's data. While no majority agrees on the right
-//! data the alarm names no member (`integrity::NOBODY`), and no member serves clients.
+//! Corruption detection across members. The leader compares the members' rolling hashes (`core/integrity`) and raises
+//! CORRUPT for a member whose state has diverged. That member serves no clients until `quoratectl member rebuild` gives
+//! it the leader's data. While no majority agrees on the correct data, the alarm names no member (`integrity::NOBODY`),
+//! and no member serves clients.
 //!
-//! The leader also lowers the alarms of removed members, NOSPACE among them.
+//! The leader also disarms the alarms of removed members, including NOSPACE.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -17,14 +18,14 @@ use crate::clock::millis;
 use crate::peer::{Call, Reply};
 use crate::store::Store;
 
-/// Between two comparisons; each costs a frame and its answer per member.
+/// Time between two comparisons. Each costs one request and one response per member.
 const COMPARE_INTERVAL: Duration = Duration::from_secs(5);
-/// How often a member that found damage looks whether to raise its alarm again.
-const CONFESS_LOOK: Duration = Duration::from_secs(1);
-/// A member that does not answer is compared the next time.
+/// How often a member that found corruption checks whether to raise its alarm again.
+const ALARM_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// A member that does not respond in time is compared in the next round.
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Compares while this member leads; ends with the server.
+/// Compares the hashes while this member is leader. Runs until the server stops.
 pub async fn watch(store: Store) {
     let mut interval = tokio::time::interval(COMPARE_INTERVAL);
     interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -36,7 +37,8 @@ pub async fn watch(store: Store) {
     }
 }
 
-/// Raises this member's own CORRUPT alarm when it found damage (`store/damage`), until the cluster knows; ends with the server.
+/// Raises this member's own CORRUPT alarm after it found corruption (`store/damage`), retrying until the alarm is
+/// applied. Runs until the server stops.
 pub async fn confess(store: Store) {
     let (began, mut confession, mut changes) = (Instant::now(), Confession::default(), store.changes());
     while !store.0.inbox.is_closed() {
@@ -44,13 +46,13 @@ pub async fn confess(store: Store) {
         if confession.is_due(now_ms, store.is_damaged(), store.is_corrupt(store.identity().member_id))
             && let Err(error) = store.set_corrupt(true).await
         {
-            tracing::warn!(%error, "cannot confirm that the CORRUPT alarm is raised, trying again");
+            tracing::warn!(%error, "cannot confirm that the CORRUPT alarm is raised; will retry");
         }
-        // The timeouts are for a try that came to nothing, and for the end of the server.
+        // The timeouts cover a failed attempt and server shutdown.
         if !store.is_quarantined() {
-            // Damage quarantines the member. Waiting for any change would wake a thread for each write.
-            let _ = tokio::time::timeout(CONFESS_LOOK, store.quarantined()).await;
-        } else if let Ok(Err(_)) = tokio::time::timeout(CONFESS_LOOK, changes.changed()).await {
+            // Corruption quarantines the member. Waiting for any change would wake a thread for each write.
+            let _ = tokio::time::timeout(ALARM_CHECK_INTERVAL, store.quarantined()).await;
+        } else if let Ok(Err(_)) = tokio::time::timeout(ALARM_CHECK_INTERVAL, changes.changed()).await {
             return;
         }
     }
@@ -65,26 +67,27 @@ async fn compare_once(store: &Store) {
             (Verdict::Diverged { revision, .. }, AlarmAction::Activate) => tracing::error!(
                 member,
                 revision,
-                "a member's data differ from the majority's; rebuild it: quoratectl member rebuild"
+                "a member's data differs from the majority's; rebuild it: quoratectl member rebuild"
             ),
             (Verdict::Undecided { revision }, AlarmAction::Activate) => tracing::error!(
                 revision,
-                "members' data differ and no majority of the voters says whose are right, so nobody serves them: start the members \
-                 that do not answer, or rebuild those that you know to be wrong: quoratectl member rebuild"
+                "the members' data differs and no majority of the voters agrees, so no member serves clients: \
+                 start the members that do not respond, or rebuild those that you know to be wrong: quoratectl \
+                 member rebuild"
             ),
             _ => tracing::info!(
                 member,
                 alarm = alarm.alarm().as_str_name(),
-                "an alarm is lowered: a majority agrees again, or the member was removed"
+                "disarming an alarm: a majority agrees again, or the member was removed"
             ),
         }
         if let Err(error) = store.propose_own(Request::Alarm(alarm)).await {
-            tracing::warn!(member, %error, "cannot raise or lower an alarm, trying again");
+            tracing::warn!(member, %error, "cannot raise or disarm an alarm; will retry");
         }
     }
 }
 
-/// What every member says that can be asked now, this one included.
+/// Collects the reports of all reachable members, including this one.
 async fn reports(store: &Store) -> BTreeMap<MemberId, Report> {
     let this = store.identity().member_id;
     let others: Vec<MemberId> = store.membership().members().map(|member| member.id).filter(|id| *id != this).collect();

@@ -1,5 +1,5 @@
-//! Views for walks over everything that nobody waits for. Their cursors leave the processor and the disk to others most of the time, and fail
-//! when the result is not needed any more.
+//! Throttled views for background scans of the whole database. Their cursors sleep most of the time to leave CPU and
+//! disk to other work, and fail when the result is no longer needed.
 
 use std::time::{Duration, Instant};
 
@@ -9,12 +9,12 @@ use quorate_core::backend::{Cursor, Error, Family, Row, View};
 use crate::backend::Snapshot;
 use crate::store::Store;
 
-/// Rows between two rests: about a millisecond of work.
+/// Rows between two sleeps: about a millisecond of work.
 const ROWS: u32 = 2_048;
-/// Longest rest, however long a slow disk took.
-const REST_MAX: Duration = Duration::from_secs(1);
+/// The longest sleep, however slow the disk was.
+const SLEEP_MAX: Duration = Duration::from_secs(1);
 
-/// See the module.
+/// A snapshot whose cursors are throttled.
 pub struct Paced<'a> {
     view: &'a Snapshot,
     store: &'a Store,
@@ -22,12 +22,12 @@ pub struct Paced<'a> {
 }
 
 impl<'a> Paced<'a> {
-    /// A rest is as many times as long as the work before it as `rest` says then.
+    /// `rest` is called before each sleep, and returns its length as a multiple of the preceding work.
     pub fn new(view: &'a Snapshot, store: &'a Store, rest: fn(&Store) -> u32) -> Paced<'a> {
         Paced { view, store, rest }
     }
 
-    /// Whether nobody needs the result any more: the member stops, or another database has replaced this one.
+    /// Whether the result is no longer needed, because the member is stopping or the database was replaced.
     pub fn is_over(&self) -> bool {
         self.store.0.inbox.is_closed() || self.view.is_replaced()
     }
@@ -48,7 +48,7 @@ struct PacedRows<'a> {
     rows: Box<dyn Cursor + 'a>,
     family: Family,
     view: &'a Paced<'a>,
-    /// Until the next rest.
+    /// Rows until the next sleep.
     left: u32,
     since: Instant,
 }
@@ -58,10 +58,10 @@ impl PacedRows<'_> {
         self.left -= 1;
         if self.left == 0 {
             let rest = self.since.elapsed() * (self.view.rest)(self.view.store);
-            std::thread::sleep(rest.min(REST_MAX));
+            std::thread::sleep(rest.min(SLEEP_MAX));
             (self.left, self.since) = (ROWS, Instant::now());
             if self.view.is_over() {
-                let reason = "the member stops, or its database was replaced".to_owned();
+                let reason = "the member is stopping, or its database was replaced".to_owned();
                 return Err(Error { operation: "cursor", family: self.family.name(), reason });
             }
         }

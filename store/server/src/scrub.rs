@@ -1,6 +1,7 @@
-//! Rereads everything that this member holds, slowly and again and again (`quorate_core::mvcc::scrub`). Damage raises CORRUPT.
+//! The scrub: slowly and repeatedly rereads all data of this member to verify it (`quorate_core::mvcc::scrub`).
+//! Corruption raises the CORRUPT alarm.
 //!
-//! Only a step's views are held, never one of a whole pass: what is compacted meanwhile can be freed.
+//! A snapshot is held only for one step, never for a whole pass, so rows that are compacted during a pass can be freed.
 
 use std::time::Duration;
 
@@ -8,13 +9,13 @@ use quorate_core::mvcc::{Revision, Scrub, ScrubLimits, scrub};
 
 use crate::store::Store;
 
-/// One step, of well under a millisecond without the disk.
+/// The limits of one step, which takes well under a millisecond excluding disk reads.
 const STEP: ScrubLimits = ScrubLimits { versions: 256, bytes: 1 << 20 };
-/// Between two steps: at most 4 MiB and a thousand versions a second.
+/// Pause between two steps, which limits the rate to 4 MiB and a thousand versions a second.
 const STEP_PAUSE: Duration = Duration::from_millis(250);
 
-/// A walk over all data. It ends at the newest revision of its beginning. Clients may write faster than it reads, and then it would never come back
-/// to the old data.
+/// A scan of all data. It stops at the revision that was current when it started. Otherwise clients that write faster
+/// than it reads would keep it from ever returning to the old data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Pass {
     next: Revision,
@@ -22,19 +23,19 @@ struct Pass {
 }
 
 impl Pass {
-    /// `None` if that was all.
+    /// The rest of the pass after this step; `None` if the pass is complete.
     fn after(self, step: &Scrub) -> Option<Pass> {
         let next = step.next.filter(|next| next.main <= self.last)?;
         Some(Pass { next, ..self })
     }
 }
 
-/// Scrubs until the server stops, with this long a rest between two passes. Begins with a pass.
+/// Scrubs until the server stops, pausing for `rest` between two passes. The first pass starts immediately.
 pub async fn run(store: Store, rest: Duration) {
     let mut unfinished: Option<Pass> = None;
     while !store.0.inbox.is_closed() {
         let pass = unfinished.unwrap_or_else(|| Pass { next: Revision::default(), last: store.status().revision });
-        // What is damaged stays so until the member is rebuilt.
+        // Corrupt data stays corrupt until the member is rebuilt.
         let step = if store.is_quarantined() { None } else { step(&store, pass.next).await };
         unfinished = step.and_then(|step| pass.after(&step));
         let metrics = &store.0.metrics.disk;
@@ -47,7 +48,7 @@ pub async fn run(store: Store, rest: Duration) {
     }
 }
 
-/// `None` when the step could not be made, or found damage.
+/// `None` if the step failed or found corruption.
 async fn step(store: &Store, from: Revision) -> Option<Scrub> {
     let view = store.backend().snapshot().past_the_cache();
     let stepped = tokio::task::spawn_blocking(move || scrub(&view, from, STEP)).await.ok()?;
@@ -59,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pass_ends_at_the_newest_revision_of_its_beginning_however_much_is_written_meanwhile() {
+    fn a_pass_stops_at_its_starting_revision_regardless_of_later_writes() {
         let pass = Pass { next: Revision::default(), last: 7 };
         let step = |main| Scrub { next: Some(Revision { main, sub: 1 }), versions: 256, bytes: 1 };
         let next = Revision { main: 7, sub: 1 };

@@ -1,7 +1,8 @@
-//! Hashes each compaction, and keeps the last of these hashes (`quorate_core::mvcc::Witness`). That walks all rows, so it is done beside
-//! everything else, on views that were taken before the sweep, for a sixteenth of a processor; for a fifth while somebody waits for it.
+//! Computes the hash of each history compaction and keeps the most recent hashes (`quorate_core::mvcc::Witness`).
+//! Hashing scans all rows, so it runs in the background on snapshots taken before the sweep. It uses a sixteenth of a
+//! CPU core, or a fifth while a client waits for the hash.
 //!
-//! As with etcd the list begins anew with each start; what is replayed then was compacted before.
+//! As in etcd, the list is empty after each start. Compactions that are replayed at startup are not hashed.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -15,16 +16,17 @@ use crate::backend::{Backend, Snapshot};
 use crate::paced::Paced;
 use crate::store::Store;
 
-/// Compactions that wait: with more, the oldest would not stay in the list.
+/// The maximum number of queued compactions. With more, the oldest hash would not stay in the list anyway.
 const WAITING_MAX: usize = 10;
-/// A rest is so many times as long as the work before it. All members hash at the same time, right after the compaction.
-const REST: u32 = 15;
-/// The same while somebody waits for the hash.
-const REST_AWAITED: u32 = 4;
+/// A sleep lasts this many times as long as the preceding work. All members hash at the same time, right after the
+/// compaction.
+const SLEEP_FACTOR: u32 = 15;
+/// The same factor while a client waits for the hash.
+const SLEEP_FACTOR_AWAITED: u32 = 4;
 
-/// See the module.
+/// The hashes of recent compactions, and the queue of those still to be hashed.
 pub struct Witness {
-    /// What is applied up to here was compacted before this start.
+    /// Entries up to this index are replayed: their compactions happened before this start.
     replayed: Index,
     state: Mutex<State>,
     /// Changes when a compaction is hashed.
@@ -54,7 +56,7 @@ impl Witness {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// These were just written to the database, with the entry at `index`; nothing of them is swept yet.
+    /// Queues compactions that the entry at `index` has just written. Call it before any of their rows are swept.
     pub fn compacted(&self, store: &Store, index: Index, compactions: &[Compaction], backend: &Backend) {
         if compactions.is_empty() || index <= self.replayed {
             return;
@@ -86,14 +88,14 @@ impl Witness {
             let is_over = paced.is_over();
             drop(view);
             let mut state = self.state();
-            // Unless it was given up meanwhile.
+            // The compaction may have been dropped from the queue while it was hashed.
             if state.waiting.pop_front_if(|first| first.compaction == compaction).is_some() {
                 match hash {
                     Ok(hash) => state.kept.keep(hash),
                     Err(error) => {
                         drop(state);
                         if !is_over && !store.report_damage_of(&error) {
-                            tracing::warn!(%error, revision, "a compaction was not hashed");
+                            tracing::warn!(%error, revision, "cannot hash a compaction");
                         }
                     }
                 }
@@ -102,7 +104,7 @@ impl Witness {
         }
     }
 
-    /// The hash of the compaction at this revision, when it is among the last; waits until it is made.
+    /// The hash of the compaction at this revision, if it is recent enough. Waits until the hash is computed.
     pub async fn at(&self, revision: i64) -> Option<HashKv> {
         let mut hashed = self.hashed.subscribe();
         loop {
@@ -113,17 +115,17 @@ impl Witness {
                     return state.kept.at(revision);
                 }
             }
-            // The sender lives as long as this.
+            // The sender lives as long as `self`.
             let _ = hashed.changed().await;
         }
     }
 
-    /// How many times as long as the work before it a rest is now.
+    /// The current length of a sleep, as a multiple of the preceding work.
     fn rest(&self) -> u32 {
-        if self.hashed.receiver_count() > 0 { REST_AWAITED } else { REST }
+        if self.hashed.receiver_count() > 0 { SLEEP_FACTOR_AWAITED } else { SLEEP_FACTOR }
     }
 
-    /// Another state took the place of this member's: what was hashed may have been damaged.
+    /// Discards all hashes after a snapshot has replaced this member's state, which may have been corrupt.
     pub fn reset(&self) {
         let mut state = self.state();
         state.kept = mvcc::Witness::default();
@@ -139,18 +141,18 @@ mod tests {
     use crate::backend::Options;
 
     #[tokio::test]
-    async fn a_hash_is_made_faster_while_somebody_waits_for_it() {
-        let folder = tempfile::tempdir().unwrap();
-        let backend = Backend::open(&folder.path().join("db"), Options::default()).unwrap();
+    async fn a_hash_is_computed_faster_while_a_client_waits_for_it() {
+        let dir = tempfile::tempdir().unwrap();
+        let backend = Backend::open(&dir.path().join("db"), Options::default()).unwrap();
         let witness = Witness::new(0);
         let compaction = Compaction { previous: -1, revision: 7 };
         witness.state().waiting.push_back(Waiting { compaction, view: Arc::new(backend.snapshot()) });
-        assert_eq!(witness.rest(), REST);
+        assert_eq!(witness.rest(), SLEEP_FACTOR);
         {
             let mut hash = std::pin::pin!(witness.at(7));
             assert!(futures::poll!(&mut hash).is_pending());
-            assert_eq!(witness.rest(), REST_AWAITED);
+            assert_eq!(witness.rest(), SLEEP_FACTOR_AWAITED);
         }
-        assert_eq!(witness.rest(), REST, "nobody waits any more");
+        assert_eq!(witness.rest(), SLEEP_FACTOR, "nobody waits any more");
     }
 }

@@ -1,8 +1,9 @@
-//! Keeps merges small while writes arrive faster than RocksDB merges them.
+//! Keeps RocksDB compactions small while writes arrive faster than RocksDB compacts them.
 //!
-//! Each merge of flushed files rewrites the whole level below them. RocksDB prefers it to passing that level's rows further down by the number of
-//! these files over the number that starts a merge. So with 60 waiting files the level grows to many gigabytes, and is rewritten again and again.
-//! While a family has that backlog, many more files start a merge; then the sizes decide. Otherwise few do, because every seek looks into each.
+//! Each L0 compaction rewrites the whole base level. Its priority over compacting the base level further down is the
+//! number of L0 files divided by the L0 compaction trigger. So with 60 L0 files the base level grows to many gigabytes
+//! and is rewritten repeatedly. While a column family has such a backlog, the trigger is raised, so that level sizes
+//! decide the priority. Otherwise the trigger is low, because every seek reads each L0 file.
 
 use std::sync::{Mutex, PoisonError};
 
@@ -10,33 +11,34 @@ use quorate_core::backend::Family;
 
 use super::Database;
 
-/// The size of the level below the flushed files. So many bytes of these start a merge, whatever their number.
+/// The target size of the base level. This many bytes in L0 trigger a compaction regardless of the file count.
 pub(super) const BASE_BYTES: u64 = 256 << 20;
-/// So many flushed files start a merge: usually, and while they have `BASE_BYTES` anyway.
+/// The number of L0 files that triggers a compaction: normally, and while L0 holds at least `BASE_BYTES`.
 pub(super) const FILES_USUAL: i32 = 4;
 const FILES_BEHIND: i32 = 24;
 
-/// Which families are behind, as RocksDB was told last.
+/// The column families for which the raised trigger is currently set.
 #[derive(Default)]
 pub(super) struct Behind(Mutex<[bool; Family::ALL.len()]>);
 
 impl Database {
-    /// Tells RocksDB of families whose flushed files have come to `behind_bytes`, or have fallen below. It may write a file.
+    /// Updates the trigger of column families whose L0 size has crossed `behind_bytes` in either direction. May write a
+    /// file.
     pub(super) fn order_merges(&self, behind_bytes: u64) {
-        let mut told = self.behind.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut raised = self.behind.0.lock().unwrap_or_else(PoisonError::into_inner);
         let Ok(files) = self.rocks.live_files() else { return };
-        for (family, was_behind) in Family::ALL.into_iter().zip(told.iter_mut()) {
+        for (family, was_behind) in Family::ALL.into_iter().zip(raised.iter_mut()) {
             let flushed = files.iter().filter(|file| file.level == 0 && file.column_family_name == family.name());
             let is_behind = flushed.map(|file| file.size as u64).sum::<u64>() >= behind_bytes;
             if std::mem::replace(was_behind, is_behind) == is_behind {
                 continue;
             }
             let files = if is_behind { FILES_BEHIND } else { FILES_USUAL }.to_string();
-            // It holds even if RocksDB's record of its options, which nobody reads, cannot be written.
+            // The option takes effect even if RocksDB cannot write its options file, which is never read.
             if let Err(error) =
                 self.rocks.set_options_cf(self.family(family), &[("level0_file_num_compaction_trigger", &files)])
             {
-                tracing::debug!(%error, family = family.name(), "RocksDB has not recorded when it merges");
+                tracing::debug!(%error, family = family.name(), "cannot persist the L0 compaction trigger in RocksDB's options file");
             }
         }
     }

@@ -1,4 +1,4 @@
-//! RocksDB's own figures, summed over the families.
+//! RocksDB's own metrics, summed over the column families.
 
 use std::sync::atomic::Ordering;
 
@@ -7,30 +7,30 @@ use rocksdb::properties::{self, PropName};
 
 use super::Database;
 
-/// One reading. Sizes are bytes.
+/// One sample of the metrics. Sizes are in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Metrics {
     pub live_file_bytes: u64,
-    /// All files that still exist, also those that only snapshots or cursors keep.
+    /// All existing files, including those that only snapshots or cursors keep alive.
     pub total_file_bytes: u64,
     pub memtable_bytes: u64,
-    /// Written since the last flush that this member asked for.
+    /// Bytes written since the last flush that this member requested.
     pub unflushed_bytes: u64,
-    /// Flushed files that wait to be merged, of the family with most of them.
+    /// The largest number of L0 files in any column family.
     pub unmerged_files: u64,
     pub block_cache_bytes: u64,
     pub block_cache_pinned_bytes: u64,
     pub table_reader_bytes: u64,
-    /// What compactions still have to rewrite; RocksDB slows writers down when it grows too large.
+    /// Bytes that compactions still have to rewrite. RocksDB throttles writers when this grows too large.
     pub pending_compaction_bytes: u64,
     pub running_compactions: u64,
     pub running_flushes: u64,
     pub immutable_memtables: u64,
-    /// Bytes per second to which RocksDB slows writers down; 0 = it does not.
+    /// The rate in bytes per second to which RocksDB throttles writers; 0 if it does not.
     pub delayed_write_rate: u64,
     /// 1 while RocksDB stops writers.
     pub write_stopped: u64,
-    /// Failed flushes and compactions since the start; each is tried again.
+    /// Failed flushes and compactions since startup. Each is retried.
     pub background_errors: u64,
     pub snapshots: u64,
     pub estimated_keys: u64,

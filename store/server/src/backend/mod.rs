@@ -1,7 +1,7 @@
-//! The ordered store on RocksDB. Its own log is off: the raft log is the write-ahead log, and all families are flushed atomically, so
-//! that after a crash they stand at one point of it. Design: `docs/design/mvcc.md`, "MVCC on RocksDB".
+//! The ordered key-value store on RocksDB. RocksDB's WAL is disabled: the Raft log is the write-ahead log, and all column families are flushed atomically, so
+//! that after a crash they are at the same log index. Design: `docs/design/mvcc.md`, "MVCC on RocksDB".
 //!
-//! Invariant: every family holds the same applied row (`APPLIED_KEY`), in memory and on disk; opening asserts it.
+//! Invariant: every column family holds the same applied row (`APPLIED_KEY`), in memory and on disk. Opening the database verifies this.
 
 mod counts;
 mod merges;
@@ -44,20 +44,20 @@ pub use view::{Live, Newest, Snapshot};
 
 use options::{LEVEL0_FILES_MAX, MEMTABLES_MAX, Tuning};
 
-/// Between two tries of a flush that failed.
-const FLUSH_AGAIN: Duration = Duration::from_secs(1);
-/// The same for a flush that lacked space, while the disk has no more free space than then.
-const FLUSH_ANYWAY: Duration = Duration::from_secs(10);
-/// Between two looks whether a flush is done; a flush writes for longer than that.
-const FLUSH_LOOK: Duration = Duration::from_millis(2);
-/// Between two tries of a write that was not taken.
+/// Retry interval for a failed flush.
+const FLUSH_RETRY: Duration = Duration::from_secs(1);
+/// Retry interval for a flush that ran out of space, while free space has not increased.
+const FLUSH_RETRY_FULL: Duration = Duration::from_secs(10);
+/// Poll interval for the completion of a flush. A flush takes longer than this.
+const FLUSH_POLL: Duration = Duration::from_millis(2);
+/// Retry interval for a stalled write.
 pub const WRITE_AGAIN: Duration = Duration::from_millis(5);
 /// How long a restore waits for a disk that accepts no data.
 const STALL_MAX: Duration = Duration::from_secs(2);
-/// After so many bytes written it is looked whether too much waits to be flushed; a memtable holds at least as much.
-const LOOK_BYTES: u64 = 4 << 20;
+/// The amount of unflushed data is checked each time this many bytes were written. A memtable holds at least this much.
+const CHECK_BYTES: u64 = 4 << 20;
 
-/// The most that a batch of RocksDB has before each row, and once before all rows: kind, family and two lengths.
+/// Maximum overhead of a RocksDB batch per row, and once per batch: type, column family and two lengths.
 const ROW_HEAD_BYTES: usize = 16;
 
 /// The number of databases that this process has opened.
@@ -66,9 +66,9 @@ static OPENED: AtomicU64 = AtomicU64::new(0);
 /// Why a database cannot be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    #[error("database {}: {reason}; if the disk is sound, rebuild this member from the others", .path.display())]
+    #[error("database {}: {reason}; if the disk is healthy, rebuild this member from the others", .path.display())]
     RocksDb { path: PathBuf, reason: String },
-    #[error("database {} is damaged: {reason}; rebuild this member from the others", .path.display())]
+    #[error("database {} is corrupt: {reason}; rebuild this member from the others", .path.display())]
     Damaged { path: PathBuf, reason: String },
     #[error("database {} is used by another process ({reason}): two members must not share a directory", .path.display())]
     Locked { path: PathBuf, reason: String },
@@ -76,16 +76,15 @@ pub enum OpenError {
     NoSpace { path: PathBuf, reason: String },
     #[error("database {}: {reason}; {}", .path.display(), remedy(reason))]
     Disk { path: PathBuf, reason: String },
-    #[error("database {} holds family {family:?}, which this version does not know: start the version that wrote it", .path.display())]
+    #[error("database {} has column family {family:?}, which this version does not know: start the version that wrote it", .path.display())]
     UnknownFamily { path: PathBuf, family: String },
     #[error(
-        "database {}: the families stand at different points of the log ({points}); rebuild this member from the others",
+        "database {}: the column families are at different log indexes ({points}); rebuild this member from the others",
         .path.display()
     )]
     FamiliesDiffer { path: PathBuf, points: String },
     #[error(
-        "database {}: the system has no thread for it: {source}; raise the limit of tasks (TasksMax= of a systemd unit, pids.max of a container, \
-         ulimit -u)",
+        "database {}: cannot start a background thread: {source}; raise the limit of tasks (TasksMax= of a systemd unit, pids.max of a container, ulimit -u)",
         .path.display()
     )]
     Thread { path: PathBuf, source: std::io::Error },
@@ -109,7 +108,7 @@ impl OpenError {
         }
     }
 
-    /// Whether what the database holds is refused for good.
+    /// Whether the database's content is permanently unusable.
     pub fn is_refusal(&self) -> bool {
         match self {
             OpenError::Damaged { .. } | OpenError::UnknownFamily { .. } | OpenError::FamiliesDiffer { .. } => true,
@@ -122,13 +121,13 @@ impl OpenError {
         }
     }
 
-    /// Whether the same call may be repeated after space was made.
+    /// Whether the call can be retried after space was freed.
     pub fn is_no_space(&self) -> bool {
         matches!(self, OpenError::NoSpace { .. })
     }
 }
 
-/// A database; clones share it. It closes when the last clone, view and snapshot is gone.
+/// A database handle; clones share the database. It closes when the last clone, view and snapshot is dropped.
 #[derive(Clone)]
 pub struct Backend {
     database: Arc<Database>,
@@ -139,44 +138,44 @@ pub(crate) struct Database {
     parts: parts::Parts,
     /// The snapshot that reads share.
     shared: shared::Shared,
-    /// By which keys are counted.
+    /// The count index.
     counts: Counts,
-    /// Rows in which `Live` finds keys sooner.
+    /// Cache of recently written key rows, used by `Live`.
     written: written::Written,
-    /// Rows in which readers find values sooner.
+    /// Cache of recently written values, used by readers.
     values: values::Values,
-    /// Families with much to merge.
+    /// Column families with a compaction backlog.
     behind: merges::Behind,
     rocks: DB,
     path: PathBuf,
-    /// So many were opened before it.
+    /// The number of databases that this process opened before this one.
     serial: u64,
-    /// Invariant: declared after `rocks`, so that the files go when the database is closed and not before.
+    /// Invariant: declared after `rocks`, so that the files are removed only after the database is closed.
     removal: Removal,
-    /// The data directory that it is in, if a member runs on it. Invariant: declared after `rocks`, so that the directory stays locked until the
-    /// database is closed, whoever closes it.
+    /// The enclosing data directory, if a member runs on it. Invariant: declared after `rocks`, so that the directory stays locked until the database is
+    /// closed, regardless of which thread closes it.
     directory: OnceLock<Directory>,
     write_options: WriteOptions,
     /// Owns the block cache and memtable budget that the database was opened with.
     tuning: Tuning,
-    /// The database is closing: nobody waits for room any more.
+    /// Set when the database is closing: writes and flushes stop waiting for free space.
     abandoned: AtomicBool,
-    /// Bytes of the batches written since the last flush that this type asked for.
+    /// Bytes of the batches written since the last flush that this type requested.
     unflushed: AtomicU64,
-    /// Bytes written since the last look at what waits to be flushed.
+    /// Bytes written since the amount of unflushed data was last checked.
     unseen: AtomicU64,
 }
 
-/// What the database has to catch up on, as parts of that with which it takes no write.
+/// The flush and compaction backlog, as fractions of the limits at which writes stall.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Backlog {
-    /// Written and not flushed.
+    /// Written but not flushed.
     pub memory: f64,
-    /// Flushed and not merged.
+    /// Flushed but not compacted.
     pub files: f64,
 }
 
-/// Removes the files of a database that was replaced, once nobody uses it any more.
+/// Removes the files of a replaced database once it is no longer in use.
 struct Removal {
     path: PathBuf,
     wanted: AtomicBool,
@@ -188,8 +187,8 @@ impl Drop for Removal {
             return;
         }
         if let Err(error) = std::fs::remove_dir_all(&self.path) {
-            // The next start removes what the pointer does not name.
-            tracing::warn!(path = %self.path.display(), %error, "the replaced database was not removed");
+            // The next start removes every database that the pointer file does not name.
+            tracing::warn!(path = %self.path.display(), %error, "cannot remove the replaced database");
         }
     }
 }
@@ -204,7 +203,7 @@ impl Database {
         }
         let descriptors = Family::ALL.map(|family| ColumnFamilyDescriptor::new(family.name(), tuning.family(family)));
         if directory.join("CURRENT").exists() {
-            refuse_unknown_families(directory, &DB::list_cf(&tuning.database(), directory).map_err(failed)?)?;
+            reject_unknown_families(directory, &DB::list_cf(&tuning.database(), directory).map_err(failed)?)?;
         }
         let opened = if read_only {
             DB::open_cf_descriptors_read_only(&tuning.database(), directory, descriptors, false)
@@ -241,7 +240,7 @@ impl Database {
     }
 
     pub(crate) fn family(&self, family: Family) -> &ColumnFamily {
-        self.rocks.cf_handle(family.name()).expect("opening created every family")
+        self.rocks.cf_handle(family.name()).expect("opening the database creates every column family")
     }
 }
 
@@ -249,29 +248,29 @@ impl Backend {
     /// Opens the database in `directory`, creating it when there is none (its parent must exist).
     ///
     /// # Errors
-    /// A database that is corrupt, locked, of a later version, or whose families do not stand at one point of the log.
+    /// The database is corrupt, locked or from a newer version, or its column families are at different log indexes.
     pub fn open(directory: &Path, options: Options) -> Result<Backend, OpenError> {
         let backend = Backend { database: Arc::new(Database::open(directory, options, false)?) };
         backend.assert_one_point()?;
         Ok(backend)
     }
 
-    /// Opens a database for reading alone: nothing in its directory changes.
+    /// Opens a database read-only: nothing in its directory changes.
     ///
     /// # Errors
-    /// As `open`, and where there is no database.
+    /// As `open`, or the database does not exist.
     pub fn inspect(directory: &Path, options: Options) -> Result<Live, OpenError> {
         let backend = Backend { database: Arc::new(Database::open(directory, options, true)?) };
         backend.assert_one_point()?;
         Ok(backend.live())
     }
 
-    /// Keeps the data directory locked until the last clone, view and snapshot is gone: the next process must not find it half in use.
+    /// Keeps the data directory locked until the last clone, view and snapshot is dropped, so that the next process never finds it in use.
     pub fn keep_locked(&self, directory: &Directory) {
         self.database.directory.get_or_init(|| directory.clone());
     }
 
-    /// Removes the files as soon as the last clone, view and snapshot is gone: another database has taken this one's place.
+    /// Marks the database as replaced: its files are removed when the last clone, view and snapshot is dropped.
     pub fn remove_when_closed(&self) {
         self.database.removal.wanted.store(true, Ordering::Relaxed);
     }
@@ -292,7 +291,7 @@ impl Backend {
         Err(OpenError::FamiliesDiffer { path: self.database.path.clone(), points })
     }
 
-    /// The applied row of a family: as it is, or as it is on disk, memory ignored.
+    /// The applied row of a column family: the current one or the one on disk, depending on `tier`.
     fn read_applied(&self, family: Family, tier: ReadTier) -> Result<Option<(Index, Term)>, Error> {
         let failed = |reason: String| Error { operation: "read of the applied row", family: family.name(), reason };
         let mut options = ReadOptions::default();
@@ -304,28 +303,27 @@ impl Backend {
         Ok(Some((applied.index, applied.term)))
     }
 
-    /// Index and term up to which the log is in the database *on disk*; (0, 0) in a new one. The log may be cut below it.
+    /// Index and term of the last applied entry *on disk*; (0, 0) in a new database. The log may be truncated below it.
     pub fn durable_applied(&self) -> Result<(Index, Term), Error> {
         Ok(self.read_applied(Family::Meta, ReadTier::Persisted)?.unwrap_or((0, 0)))
     }
 
-    /// Applies the batch at once. Visible on return; durable after the next flush, or from the raft log. Waits while the database takes
-    /// nothing.
+    /// Applies the batch atomically. It is visible on return, and durable after the next flush or through the Raft log. Blocks during a write stall.
     pub fn write(&self, batch: &WriteBatch) -> Result<(), Error> {
         while !self.try_write(batch)? {
-            self.refuse_abandoned("write")?;
+            self.fail_if_abandoned("write")?;
             std::thread::sleep(WRITE_AGAIN);
         }
         Ok(())
     }
 
-    /// Like `write`, but fails if the disk accepts no data. This is for a restore, where nobody else would free space.
+    /// Like `write`, but fails if the disk accepts no data. Used by a restore, where nothing else would free space.
     pub fn write_or_fail(&self, batch: &WriteBatch) -> Result<(), Error> {
         let began = Instant::now();
         while !self.try_write(batch)? {
-            // A failed flush is not repeated by anybody else.
+            // Nothing else retries a failed flush.
             self.flush_or_fail()?;
-            self.refuse_stalled("write", began)?;
+            self.fail_if_stalled("write", began)?;
             std::thread::sleep(WRITE_AGAIN);
         }
         Ok(())
@@ -334,10 +332,10 @@ impl Backend {
     /// Like `flush`, but fails like `write_or_fail`.
     pub fn flush_or_fail(&self) -> Result<(), Error> {
         let began = Instant::now();
-        self.flush_unless(|| self.refuse_stalled("flush", began).map(|()| false))
+        self.flush_unless(|| self.fail_if_stalled("flush", began).map(|()| false))
     }
 
-    fn refuse_stalled(&self, operation: &'static str, began: Instant) -> Result<(), Error> {
+    fn fail_if_stalled(&self, operation: &'static str, began: Instant) -> Result<(), Error> {
         match self.trouble() {
             Some(Trouble::Full(reason) | Trouble::Corrupt(reason) | Trouble::Failed(reason))
                 if began.elapsed() >= STALL_MAX =>
@@ -348,14 +346,14 @@ impl Backend {
         }
     }
 
-    fn refuse_abandoned(&self, operation: &'static str) -> Result<(), Error> {
+    fn fail_if_abandoned(&self, operation: &'static str) -> Result<(), Error> {
         if self.database.abandoned.load(Ordering::Relaxed) {
             return Err(Error { operation, family: "all", reason: "the database is closing".to_owned() });
         }
         Ok(())
     }
 
-    /// As `write`, but never waits: returns false when nothing is taken before something is flushed or merged.
+    /// Like `write`, but never blocks: returns false if writes are stalled until a flush or compaction finishes.
     pub fn try_write(&self, batch: &WriteBatch) -> Result<bool, Error> {
         if !self.has_memory_left() {
             return Ok(false);
@@ -368,7 +366,7 @@ impl Backend {
                 Write::Delete { family, key } => rocks.delete_cf(self.database.family(*family), key),
             }
         }
-        // Held until both have the batch, so that nobody finds a row here that is not in the database.
+        // Held until both the cache and the database have the batch, so that the cache never returns a row that is not in the database.
         let mut written = self.database.written.lock();
         if let Err(error) = self.database.rocks.write_opt(rocks, &self.database.write_options) {
             written.forget();
@@ -387,7 +385,7 @@ impl Backend {
     }
 
     fn has_memory_left(&self) -> bool {
-        if self.database.unseen.load(Ordering::Relaxed) < LOOK_BYTES {
+        if self.database.unseen.load(Ordering::Relaxed) < CHECK_BYTES {
             return true;
         }
         let has_left = self.unflushed_part() < 1.0;
@@ -397,13 +395,12 @@ impl Backend {
         has_left
     }
 
-    /// A view that sees each write as soon as it returned; for the thread that writes.
+    /// A view that sees each write as soon as it returns. For the writer thread.
     pub fn live(&self) -> Live {
         Live::new(Arc::clone(&self.database))
     }
 
-    /// The rows as they are now, for any thread and any time; old rows stay on disk while it lives. Of a turn that is written in parts it shows
-    /// nothing before the end.
+    /// A point-in-time view, usable from any thread. Old rows stay on disk while it exists. A turn that is written in parts is invisible until it is complete.
     pub fn snapshot(&self) -> Snapshot {
         Snapshot::new(Arc::clone(&self.database))
     }
@@ -418,40 +415,39 @@ impl Backend {
         &self.database.counts
     }
 
-    /// Why jobs in the background fail now, if they do.
+    /// The current error of background flushes and compactions, if any.
     pub fn trouble(&self) -> Option<Trouble> {
         self.database.tuning.troubles().current()
     }
 
-    /// Whether the database accepts no writes until the disk has room, because the disk is full and memory can hold no more.
+    /// Whether writes are stalled until space is freed, because both the disk and the memtables are full.
     pub fn is_stuck(&self) -> bool {
         matches!(self.trouble(), Some(Trouble::Full(_))) && self.unflushed_part() >= 1.0
     }
 
-    /// What is free on its volume; more than any has if the system does not say.
+    /// Free bytes on the database's volume; `u64::MAX` if the system does not report them.
     pub fn free_bytes(&self) -> u64 {
         Volume::of(&self.database.path).map_or(u64::MAX, |volume| volume.free_bytes)
     }
 
-    /// Tells the same without holding the database open.
+    /// A handle to the background error that does not keep the database open.
     pub fn troubles(&self) -> Troubles {
         self.database.tuning.troubles().clone()
     }
 
-    /// Ends jobs in the background, those that wait for room too, so that the database can close. What they had to do is left to
-    /// the raft log.
+    /// Cancels background jobs, including those waiting for free space, so that the database can close. Unflushed data remains in the Raft log.
     pub fn abandon(&self) {
         self.database.abandoned.store(true, Ordering::Relaxed);
         self.database.rocks.cancel_all_background_work(false);
     }
 
-    /// Makes everything written before the call durable, all families at one point of the log. On a full disk it waits for room,
-    /// trying again each second: RocksDB itself forgets a flush that failed.
+    /// Makes all earlier writes durable, with all column families at the same log index. On a full disk it waits for free space and retries every second,
+    /// because RocksDB does not retry a failed flush.
     pub fn flush(&self) -> Result<(), Error> {
         self.flush_unless(|| Ok(false))
     }
 
-    /// Like `flush`, but does not wait for a disk that is full, fails or is gone. What cannot be flushed is still in the raft log.
+    /// Like `flush`, but does not wait for a full, failing or missing disk. Unflushed data remains in the Raft log.
     pub fn flush_into_room(&self) -> Result<(), Error> {
         self.flush_unless(|| Ok(self.trouble().is_some()))
     }
@@ -465,27 +461,27 @@ impl Backend {
         self.database.order_merges(merges::BASE_BYTES);
         let mut began = Instant::now();
         let mut looked = began;
-        // In a burst something always waits: it is done, too, when the disk has a later point of the log. Bounded by `abandon`, and by the driver,
-        // which ends the process over a trouble that is not lack of space.
+        // During a burst there is always an immutable memtable, so the flush also counts as done once the disk has a later log index. The loop is bounded by
+        // `abandon`, and by the driver, which exits on any background error other than lack of space.
         while self.immutable_memtables() > 0 && self.durable_applied()? <= written {
             if gives_up()? {
                 return Ok(());
             }
-            self.refuse_abandoned("flush")?;
-            if looked.elapsed() >= FLUSH_AGAIN
+            self.fail_if_abandoned("flush")?;
+            if looked.elapsed() >= FLUSH_RETRY
                 && let Some(trouble) = self.trouble()
             {
                 looked = Instant::now();
                 let free = self.free_bytes();
-                // Each try seals the present memtable, and the number of memtables is limited.
-                if matches!(trouble, Trouble::Full(_)) && free <= room && began.elapsed() < FLUSH_ANYWAY {
+                // Each attempt seals the active memtable, and the number of memtables is limited.
+                if matches!(trouble, Trouble::Full(_)) && free <= room && began.elapsed() < FLUSH_RETRY_FULL {
                     self.database.tuning.troubles().lasts();
                 } else {
                     self.begin_flush()?;
                     (began, room) = (looked, free);
                 }
             }
-            std::thread::sleep(FLUSH_LOOK);
+            std::thread::sleep(FLUSH_POLL);
         }
         fail::fail_point!("backend::after_flush");
         self.database.unflushed.fetch_sub(before, Ordering::Relaxed);
@@ -493,7 +489,7 @@ impl Backend {
         Ok(())
     }
 
-    /// Seals what is in memory and has it flushed, and what an earlier flush that failed left behind; waits for nothing.
+    /// Seals the memtables and starts flushing them, along with those left by a failed flush. Does not wait.
     pub fn begin_flush(&self) -> Result<(), Error> {
         let mut options = FlushOptions::default();
         options.set_wait(false);
@@ -503,16 +499,16 @@ impl Backend {
         begun.map_err(|error| Error { operation: "flush", family: "all", reason: error.to_string() })
     }
 
-    /// For a writer that has waited since `tried`: begins a flush each second, because RocksDB does not repeat one that failed.
+    /// For a writer stalled since `tried`: starts a flush every second, because RocksDB does not retry a failed one.
     pub fn flush_again(&self, tried: &mut Instant) -> Result<(), Error> {
-        if tried.elapsed() >= FLUSH_AGAIN {
+        if tried.elapsed() >= FLUSH_RETRY {
             self.begin_flush()?;
             *tried = Instant::now();
         }
         Ok(())
     }
 
-    /// What is written and sealed, but not yet on disk.
+    /// The number of memtables that are sealed but not yet on disk.
     fn immutable_memtables(&self) -> u64 {
         self.of_families(properties::NUM_IMMUTABLE_MEM_TABLE).sum()
     }
@@ -524,8 +520,8 @@ impl Backend {
         })
     }
 
-    /// Bytes of batches that a crash now would have to replay from the raft log, at most: RocksDB also flushes by itself when its
-    /// memory budget is used up, which this does not see.
+    /// Upper bound on the batch bytes that would be replayed from the Raft log after a crash. It ignores the flushes that RocksDB starts automatically when its
+    /// memory budget is used up.
     pub fn unflushed_bytes(&self) -> u64 {
         self.database.unflushed.load(Ordering::Relaxed)
     }
@@ -536,7 +532,7 @@ impl Backend {
         Backlog { memory: self.unflushed_part(), files }
     }
 
-    /// What is in memory alone counts in bytes; memtables too, as RocksDB can only have so many.
+    /// The larger of two fractions: memtable bytes over the memory budget, and immutable memtables over their limit.
     fn unflushed_part(&self) -> f64 {
         let bytes = self.of_families(properties::CUR_SIZE_ALL_MEM_TABLES).sum::<u64>();
         let memtables = self.of_families(properties::NUM_IMMUTABLE_MEM_TABLE).max().unwrap_or(0);
@@ -544,8 +540,8 @@ impl Backend {
         part.max(memtables as f64 / f64::from(MEMTABLES_MAX))
     }
 
-    /// Flushes and writes a copy of the database, by hard links, to `directory`, which must not exist and lie on the same file
-    /// system. What it stands for must be read out of the copy: the database goes on meanwhile.
+    /// Flushes and creates a hard-link copy of the database in `directory`, which must not exist and must be on the same file system. Writes continue
+    /// concurrently, so the caller must read the applied index from the copy.
     pub fn checkpoint(&self, directory: &Path) -> Result<(), Error> {
         let _whole = self.whole()?;
         self.flush()?;
@@ -555,14 +551,13 @@ impl Backend {
             .map_err(|error| Error { operation: "checkpoint", family: "all", reason: error.to_string() })
     }
 
-    /// Rewrites one family so that deleted rows give their space back. Blocks its caller, not readers or writers; its pace is
-    /// the rate limiter's.
+    /// Compacts one column family to reclaim the space of deleted rows. Blocks the caller, but not readers or writers. The rate limiter applies.
     pub fn compact(&self, family: Family) -> Result<(), Error> {
         let mut options = CompactOptions::default();
         options.set_exclusive_manual_compaction(false);
-        // First all rows come to the last level, piece by piece, where deleted ones end. Then the other files of that level are rewritten. RocksDB
-        // ends this at the first piece that it has just written: what is left there can only be rows that a reader still saw when they were
-        // deleted, and it merges such files by itself.
+        // RocksDB first moves all rows to the last level, range by range, which drops deleted rows. It then rewrites the other files of that level, and stops
+        // at the first range that it has just written. Any garbage left there was still visible to a reader when it was deleted, and RocksDB compacts such
+        // files automatically.
         options.set_bottommost_level_compaction(rocksdb::BottommostLevelCompaction::ForceOptimized);
         let handle = self.database.family(family);
         self.database.rocks.compact_range_cf_opt(handle, None::<&[u8]>, None::<&[u8]>, &options);
@@ -574,18 +569,18 @@ impl Backend {
         }
     }
 
-    /// What RocksDB says about itself.
+    /// RocksDB's own metrics.
     pub fn metrics(&self) -> Metrics {
         Metrics::read(&self.database)
     }
 
-    /// Where the database lies.
+    /// The database's directory.
     pub fn path(&self) -> &Path {
         &self.database.path
     }
 }
 
-fn refuse_unknown_families(path: &Path, found: &[String]) -> Result<(), OpenError> {
+fn reject_unknown_families(path: &Path, found: &[String]) -> Result<(), OpenError> {
     let known =
         |name: &String| name == rocksdb::DEFAULT_COLUMN_FAMILY_NAME || Family::ALL.iter().any(|f| f.name() == name);
     match found.iter().find(|name| !known(name)) {

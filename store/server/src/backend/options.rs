@@ -1,4 +1,4 @@
-//! How RocksDB is set up: one memory budget, atomic flushes, few and quiet background threads.
+//! RocksDB configuration: a single memory budget, atomic flushes, and a few low-priority background threads.
 
 use std::io;
 use std::thread::Builder;
@@ -11,36 +11,38 @@ use super::trouble::Troubles;
 use crate::priority::on_thread_with_lower_priority;
 use crate::{descriptors, memory};
 
-/// What the machine gives the database.
+/// The resources that the database may use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Options {
     /// Block cache, filters, indexes and memtables together. Default: 256 MiB. Minimum: 16 MiB.
     pub memory_bytes: usize,
     /// Threads for compactions. Default: one on machines of up to four cores, else a quarter of the cores.
     pub compaction_threads: usize,
-    /// What flushes and compactions may write, bytes per second; flushes come first. Default: 200 MiB.
+    /// Write rate limit for flushes and compactions, in bytes per second. Flushes have priority. Default: 200 MiB.
     pub write_bytes_per_second: u64,
 }
 
 const MEMORY_BYTES_MIN: usize = 16 << 20;
 
-/// No write is taken while what is not flushed takes the whole memory budget, or so many memtables of a family wait for it, or so many of its files
-/// to be merged. `storage/pace` slows writers down before: RocksDB would do it too, but it counts a write that it refuses as one that it took.
+/// Writes stall while unflushed data fills the memory budget, or a column family has this many immutable memtables or
+/// L0 files. `storage/pace` throttles writers earlier. RocksDB could throttle too, but it counts a rejected write as if
+/// it had been accepted.
 pub(super) const MEMTABLES_MAX: i32 = 8;
 pub(super) const LEVEL0_FILES_MAX: i32 = 64;
-/// RocksDB's own limit of memtables is never reached. Near it a flush does not begin before those under way are done, and one that failed for lack
-/// of space is not under way any more: nothing would ever be flushed again.
+/// High enough that RocksDB's own memtable limit is never reached. Near that limit a new flush waits for the running
+/// ones, and a flush that failed for lack of space is no longer running, so nothing would ever be flushed again.
 const ROCKSDB_MEMTABLES_MAX: i32 = 4 * MEMTABLES_MAX;
 
-/// Deleted keys that are still in memory slow down each list of their range, so this many cause a flush. Fewer cost less than a flush of every family.
+/// Tombstones in memtables slow down every list of their range, so this many trigger a flush. Fewer cost less than
+/// flushing every column family.
 pub(crate) const FLUSHED_FROM_DELETED_KEYS: i64 = 32_768;
 
-/// What one merge rewrites, as far as RocksDB can choose: the old files stay until it is done. By default it would be 1.6 GB, so a
-/// defragmentation would need as much free space again as the whole database of most clusters takes.
+/// Limit on the input of one compaction, as far as RocksDB can choose. The input files remain until it finishes. With
+/// the default of 1.6 GB, a defragmentation would need as much free space as the whole database of most clusters.
 const MERGE_BYTES_MAX: u64 = 256 << 20;
 
-/// RocksDB appends each change of its files to a list, and begins a new one when the list is so long and six times what it needs. By default that is
-/// 1 GiB, which takes months. A start reads all of it, and a snapshot copies it.
+/// RocksDB starts a new MANIFEST when the current one reaches this size and six times its minimal size. The default is
+/// 1 GiB, which takes months to reach. Startup reads the whole MANIFEST, and a snapshot copies it.
 const MANIFEST_BYTES: usize = 1 << 20;
 
 /// The last level is compressed with ZSTD at its cheapest level. RocksDB ignores the other two for it.
@@ -56,7 +58,7 @@ impl Default for Options {
 }
 
 impl Options {
-    /// The default. On a small machine, or in a small container, the database leaves memory for everything else.
+    /// The default options, scaled down on a small machine or container to leave memory for everything else.
     pub fn of_this_machine() -> Options {
         Options::within(memory::default_part_bytes())
     }
@@ -75,7 +77,7 @@ impl Options {
     }
 }
 
-/// The shared parts from which the options of the database and its families are made.
+/// The shared state from which the options of the database and its column families are built.
 pub(super) struct Tuning {
     options: Options,
     cache: Cache,
@@ -88,15 +90,15 @@ impl Tuning {
     pub fn new(options: Options) -> Tuning {
         assert!(options.memory_bytes >= MEMORY_BYTES_MIN, "the configuration checks the memory budget");
         let cache = Cache::new_lru_cache(options.memory_bytes);
-        // Memtables are charged to the cache. They may take half of it before RocksDB flushes by itself; what comes until that is done may take
-        // the other half.
+        // Memtables are charged to the cache. RocksDB flushes automatically when they fill half of it. Writes that
+        // arrive during that flush may use the other half.
         let memtables =
             WriteBufferManager::new_write_buffer_manager_with_cache(options.memory_bytes / 2, false, cache.clone());
         let environment = Env::new().expect("the default environment is a static of RocksDB");
         Tuning { options, cache, memtables, environment, troubles: Troubles::default() }
     }
 
-    /// Starts the threads for flushes and compactions. They belong to the process, so only the database in use may do it.
+    /// Starts the flush and compaction threads. They are process-wide, so only the active database may call this.
     ///
     /// # Errors
     /// The system cannot start another thread.
@@ -124,9 +126,9 @@ impl Tuning {
 
     /// Options of the database as a whole.
     pub fn database(&self) -> rocksdb::Options {
-        // Closing flushes nothing, as that would wait for room on a full disk; who wants a flush asks for it.
+        // Closing does not flush, because that would block on a full disk. Callers flush explicitly.
         let text = rocksdb::Options::default().get_options_from_string("avoid_flush_during_shutdown=true");
-        let mut options = text.expect("an option of this version of RocksDB");
+        let mut options = text.expect("this version of RocksDB supports the option");
         options.create_if_missing(true);
         options.create_missing_column_families(true);
         options.set_env(&self.environment);
@@ -134,53 +136,55 @@ impl Tuning {
         options.set_write_buffer_manager(&self.memtables);
         options.set_max_background_jobs(c_int(self.options.compaction_threads + 1));
         options.set_max_subcompactions(1);
-        // Fixed: tuned by RocksDB, it falls to a twentieth within ten quiet seconds, flushes included, and rises by 5 % each ten seconds. The
-        // next burst of writes then filled the memtables, and a write waited until one was on disk.
+        // The rate is fixed. Auto-tuned, it falls to a twentieth within ten idle seconds, for flushes too, and rises by
+        // only 5 % every ten seconds. The next burst of writes then filled the memtables and stalled until one was
+        // flushed.
         let rate = i64::try_from(self.options.write_bytes_per_second).unwrap_or(i64::MAX);
-        // Short, so that little is written at a time and the raft log's syncs come between.
+        // A short period keeps each write small, so that Raft log syncs can interleave.
         const REFILL_MICROSECONDS: i64 = 10_000;
         const FAIRNESS: i32 = 10;
         options.set_ratelimiter(rate, REFILL_MICROSECONDS, FAIRNESS);
-        // Dirty pages are written out as they come, so that the sync at a file's end is short and does not stall the raft log's.
+        // Write back dirty pages incrementally, so that the final sync of a file is short and does not stall Raft log
+        // syncs.
         options.set_bytes_per_sync(1 << 20);
         options.set_max_open_files(descriptors::tables());
         options.set_max_manifest_file_size(MANIFEST_BYTES);
         options.set_skip_stats_update_on_db_open(true);
         options.set_stats_dump_period_sec(0);
         options.set_info_logger(self.troubles.logger());
-        // See `trouble`: a full disk must not close the database.
+        // A full disk must not make the database read-only; see `trouble`.
         options.set_paranoid_checks(false);
         options
     }
 
-    /// Options of one family.
+    /// Options of one column family.
     pub fn family(&self, family: Family) -> rocksdb::Options {
-        // Files full of deletions are compacted at once (below), but what is in memory is no file yet: a cursor that passed so many deleted
-        // rows there has it flushed.
+        // Files with many tombstones are compacted immediately (below), but that does not cover memtables. A cursor
+        // that skips this many tombstones in a memtable triggers a flush.
         let flush = format!("memtable_op_scan_flush_trigger={FLUSHED_FROM_DELETED_KEYS}");
-        // The search for a row's place in a memtable begins at the last row with the same first byte. Every batch writes the same rows of `meta`, the
-        // applied row of each family, and the end of `log`; and its other rows are in order.
+        // A memtable insert starts its search at the last row with the same first byte. Every batch writes the same
+        // rows of `meta`, the applied row of each column family, and the end of `log`, and its other rows are sorted.
         let hints = "memtable_insert_with_hint_prefix_extractor=capped:1";
         let text = rocksdb::Options::default().get_options_from_string(format!("{flush};{hints}"));
-        let mut options = text.expect("an option of this version of RocksDB");
+        let mut options = text.expect("this version of RocksDB supports the option");
         options.set_write_buffer_size(self.write_buffer_bytes(family));
         options.set_max_write_buffer_number(ROCKSDB_MEMTABLES_MAX);
         options.set_level_zero_file_num_compaction_trigger(merges::FILES_USUAL);
         options.set_max_bytes_for_level_base(merges::BASE_BYTES);
         options.set_level_zero_slowdown_writes_trigger(LEVEL0_FILES_MAX);
         options.set_level_zero_stop_writes_trigger(LEVEL0_FILES_MAX);
-        // Never: a database of hundreds of gigabytes may have that much to merge.
+        // No limit: a database of hundreds of gigabytes may legitimately have that much pending compaction.
         options.set_soft_pending_compaction_bytes_limit(0);
         options.set_hard_pending_compaction_bytes_limit(0);
         options.set_level_compaction_dynamic_level_bytes(true);
         options.set_max_compaction_bytes(MERGE_BYTES_MAX);
         options.set_compression_type(DBCompressionType::Lz4);
         options.set_bottommost_compression_type(DBCompressionType::Zstd);
-        // At ZSTD's default level a merge spent a third of its time on this.
+        // At ZSTD's default level a compaction spent a third of its time compressing.
         options.set_bottommost_compression_options(ZSTD_WINDOW_BITS, ZSTD_LEVEL, ZSTD_STRATEGY, 0, true);
-        // A hot key is overwritten in place: a cursor that meets its old versions in a memtable seeks past them early.
+        // A hot key is overwritten repeatedly, so let a cursor seek past its old memtable versions early.
         options.set_max_sequential_skip_in_iterations(4);
-        // Files full of deletions, as a sweep leaves them, are compacted before they slow cursors down.
+        // Compact files with many tombstones, such as those a sweep leaves, before they slow down cursors.
         options.add_compact_on_deletion_collector_factory(16 << 10, 4 << 10, 0.5);
         options.set_memtable_whole_key_filtering(family == Family::Keys);
         if family == Family::Keys {
@@ -195,8 +199,8 @@ impl Tuning {
     fn write_buffer_bytes(&self, family: Family) -> usize {
         let most = match family {
             Family::Values => 64 << 20,
-            // Some have few rows, but those are written anew with every batch, and a memtable keeps each version: with 4 MiB one was full,
-            // and everything flushed, after 12 000 batches.
+            // Some column families have few rows, but every batch rewrites them and a memtable keeps each version. With
+            // 4 MiB, a memtable filled up and forced a full flush after 12 000 batches.
             _ => 32 << 20,
         };
         most.min(self.options.memory_bytes / 4)
@@ -237,7 +241,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_database_takes_no_more_than_its_part_of_little_memory() {
+    fn the_database_uses_only_its_share_of_a_small_memory() {
         let usual = Options::default();
         assert_eq!(Options::within(1 << 30), usual);
         assert_eq!(Options::within(64 << 20), Options { memory_bytes: 64 << 20, ..usual });

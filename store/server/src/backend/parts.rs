@@ -1,5 +1,6 @@
-//! A turn that is written in parts (`quorate_core::apply::Parts`): readers go on with the rows from before it until all of them are there, and no copy of
-//! the files is made meanwhile. What is left of one that did not come to its end is taken back before anything is applied again.
+//! Isolation for a turn that is written in several batches (`quorate_core::apply::Parts`). Until all parts are written,
+//! readers see the state before the turn and checkpoints wait. An unfinished turn is rolled back before anything else
+//! is applied.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
@@ -12,24 +13,24 @@ use quorate_core::backend::Error;
 use super::view::Pinned;
 use super::{Backend, OpenError, Trouble, WRITE_AGAIN};
 
-/// Changes of keys that are taken back in one batch.
-const TAKEN_BACK_AT_ONCE: usize = 4_096;
-/// `Parts::claims` while a turn is written in parts.
+/// The number of key changes rolled back in one batch.
+const ROLLBACK_BATCH_KEYS: usize = 4_096;
+/// The value of `Parts::claims` while a turn is written in parts.
 const WRITTEN: i64 = -1;
 
-/// Who needs the rows to be whole.
+/// Coordinates a turn that is written in parts with readers and checkpoints.
 #[derive(Default)]
 pub(super) struct Parts {
     /// What readers see while a turn is written in parts.
     shown: ArcSwapOption<Pinned>,
-    /// How often a turn began to be.
+    /// The number of turns in parts that have started.
     begun: AtomicU64,
-    /// Copies of the files that are being made, or `WRITTEN`.
+    /// The number of checkpoints in progress, or `WRITTEN`.
     claims: AtomicI64,
 }
 
 impl Parts {
-    /// What a reader who comes now may see.
+    /// The snapshot for a read that starts now.
     pub fn show(&self, pin: impl Fn() -> Arc<Pinned>) -> Arc<Pinned> {
         loop {
             let begun = self.begun.load(Ordering::SeqCst);
@@ -37,7 +38,7 @@ impl Parts {
                 return shown;
             }
             let now = pin();
-            // Else it may hold the first parts of a turn that began since.
+            // Otherwise the snapshot may contain the first parts of a turn that has started since.
             if self.begun.load(Ordering::SeqCst) == begun {
                 return now;
             }
@@ -46,7 +47,8 @@ impl Parts {
 }
 
 impl Backend {
-    /// From now on readers see the rows as they are, whatever is written, until `end_parts`. False while the files are copied: then try again.
+    /// Freezes what readers see until `end_parts`. Returns false while a checkpoint is in progress; the caller must
+    /// retry.
     pub fn begin_parts(&self) -> bool {
         let Parts { shown, begun, claims } = &self.database.parts;
         if claims.compare_exchange(0, WRITTEN, Ordering::SeqCst, Ordering::SeqCst).is_err() {
@@ -57,7 +59,7 @@ impl Backend {
         true
     }
 
-    /// Everything is written: readers see it. Does nothing when there were no parts.
+    /// Makes the completed turn visible to readers. Does nothing if it was not written in parts.
     pub fn end_parts(&self) {
         let Parts { shown, claims, .. } = &self.database.parts;
         if self.is_in_parts() {
@@ -67,31 +69,33 @@ impl Backend {
         }
     }
 
-    /// Whether the rows are half written. An older version could not go on with them.
+    /// Whether a turn is partially written. An older version could not start from this state.
     pub fn is_in_parts(&self) -> bool {
         self.database.parts.claims.load(Ordering::SeqCst) == WRITTEN
     }
 
-    /// Another database takes this one's place, which is never written to again: its files may be copied, and its readers go on with what they see.
+    /// Called when this database is replaced and will never be written again. Unblocks checkpoints; readers keep their
+    /// current view.
     pub fn leave_parts(&self) {
         let _ = self.database.parts.claims.compare_exchange(WRITTEN, 0, Ordering::SeqCst, Ordering::SeqCst);
     }
 
-    /// Waits until the rows are whole, and keeps them so until what is returned is dropped.
+    /// Waits until no turn is partially written, and blocks new turns in parts until the guard is dropped.
     pub(super) fn whole(&self) -> Result<Whole<'_>, Error> {
         let claims = &self.database.parts.claims;
         let add = |claims: i64| (claims != WRITTEN).then_some(claims + 1);
         while claims.fetch_update(Ordering::SeqCst, Ordering::SeqCst, add).is_err() {
-            self.refuse_abandoned("checkpoint")?;
+            self.fail_if_abandoned("checkpoint")?;
             std::thread::sleep(WRITE_AGAIN);
         }
         Ok(Whole(claims))
     }
 
-    /// Takes back what a turn left that did not come to its end, as when the process was killed. Before anything is read, or when nobody reads any more.
+    /// Rolls back an unfinished turn, for example after the process was killed. Call it only while there are no
+    /// readers.
     ///
     /// # Errors
-    /// A full or failing disk, or damaged rows.
+    /// The disk is full or failing, or rows are corrupt.
     pub fn take_back_unfinished(&self) -> Result<(), OpenError> {
         let path = self.path();
         let damaged = |error: quorate_core::mvcc::Error| match error {
@@ -99,7 +103,7 @@ impl Backend {
             error => OpenError::Damaged { path: path.to_owned(), reason: error.to_string() },
         };
         let (mut unfinished, mut batches) = (Unfinished::default(), 0_u64);
-        while let Some(batch) = unfinished.take_back(&self.live(), TAKEN_BACK_AT_ONCE).map_err(damaged)? {
+        while let Some(batch) = unfinished.take_back(&self.live(), ROLLBACK_BATCH_KEYS).map_err(damaged)? {
             let mut tried = Instant::now();
             while !self.try_write(&batch)? {
                 if let Some(Trouble::Full(reason)) = self.trouble() {
@@ -113,14 +117,15 @@ impl Backend {
         if batches > 0 {
             tracing::info!(
                 batches,
-                "took back what was written of a large request when this member ended; it is carried out anew"
+                "rolled back a large request that was partially written when this member stopped; it will be \
+                 applied again"
             );
         }
         Ok(())
     }
 }
 
-/// The rows are whole as long as this lives.
+/// A guard that prevents turns from being written in parts.
 pub(super) struct Whole<'a>(&'a AtomicI64);
 
 impl Drop for Whole<'_> {

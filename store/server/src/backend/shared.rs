@@ -10,10 +10,10 @@ use quorate_core::mvcc::{Error, State};
 
 use super::view::Pinned;
 
-/// The present shared snapshot.
+/// The current shared snapshot.
 #[derive(Default)]
 pub(super) struct Shared {
-    /// The number of visible changes. It is increased when a change becomes visible, before anybody is told about it.
+    /// The number of visible changes. Incremented when a change becomes visible, before any client is notified of it.
     changes: AtomicU64,
     last: ArcSwapOption<Seen>,
 }
@@ -27,7 +27,7 @@ pub(super) struct Seen {
 }
 
 impl Seen {
-    /// The newest revision and the compacted one. `view` must show the same rows.
+    /// The current and the compacted revision. `view` must show the same rows.
     pub fn state(&self, view: &dyn View) -> Result<State, Error> {
         if let Some(state) = self.state.get() {
             return Ok(*state);
@@ -41,8 +41,8 @@ fn address(seen: &Option<Arc<Seen>>) -> Option<*const Seen> {
 }
 
 impl Shared {
-    /// Lets a read look at the snapshot for reads that begin now. It may not keep anything of it, so that it needs no reference count, which
-    /// all threads would change.
+    /// Runs `read` on the current snapshot. The read only borrows it, which avoids a reference count that all threads
+    /// would contend on.
     pub fn glance<T>(&self, pin: impl Fn() -> Arc<Pinned>, read: impl FnOnce(&Seen) -> T) -> T {
         let changes = self.changes.load(Ordering::SeqCst);
         let last = self.last.load();
@@ -63,7 +63,7 @@ impl Shared {
         }
     }
 
-    /// The snapshot for a read that begins now. It contains everything that was written before.
+    /// The snapshot for a read that starts now. It contains all earlier writes.
     ///
     /// Invariant: every read uses the shared snapshot, so no client sees older rows than another client has seen before.
     pub fn look(&self, pin: impl Fn() -> Arc<Pinned>) -> Arc<Seen> {
@@ -77,7 +77,7 @@ impl Shared {
             }
             let seen = Arc::new(Seen { rocks: pin(), changes, state: OnceLock::new() });
             let before = self.last.compare_and_swap(&last, Some(Arc::clone(&seen)));
-            // Otherwise another read or a write came first, and its result counts.
+            // Otherwise another read or a write won the race: retry with its result.
             if address(&before) == address(&last) {
                 return seen;
             }

@@ -1,4 +1,4 @@
-//! The database against an ordered map, and against crashes.
+//! Tests the database against an ordered map as a model, and its state after crashes.
 
 use std::collections::BTreeMap;
 
@@ -31,7 +31,8 @@ fn batch(index: Index, rows: &[(Family, &str, &str)]) -> WriteBatch {
     batch
 }
 
-/// What a crash at this moment leaves: a copy of the files, without the memory. Nothing writes meanwhile.
+/// The state that a crash would leave now: a copy of the files, without the memtables. There must be no concurrent
+/// writes.
 fn crash_image(backend: &Backend) -> TempDir {
     backend.database.rocks.wait_for_compact(&rocksdb::WaitForCompactOptions::default()).unwrap();
     let image = TempDir::new().unwrap();
@@ -47,7 +48,7 @@ fn crash_image(backend: &Backend) -> TempDir {
 }
 
 #[test]
-fn a_family_that_is_behind_collects_more_files_for_a_merge_until_it_has_caught_up() {
+fn a_column_family_with_a_backlog_has_a_higher_l0_trigger_until_it_has_caught_up() {
     let directory = TempDir::new().unwrap();
     let backend = open(&directory);
     let database = &backend.database;
@@ -63,12 +64,12 @@ fn a_family_that_is_behind_collects_more_files_for_a_merge_until_it_has_caught_u
     assert!(unmerged_after(7, merges::BASE_BYTES) <= 1);
 }
 
-/// A start reads the whole list, and a snapshot copies it.
+/// Startup reads the whole MANIFEST, and a snapshot copies it.
 #[test]
-fn the_list_of_files_begins_anew_instead_of_growing_with_every_flush() {
+fn the_manifest_is_rotated_instead_of_growing_with_every_flush() {
     let directory = TempDir::new().unwrap();
     let backend = open(&directory);
-    // The list names the first and the last key of each file.
+    // The MANIFEST contains the first and the last key of each file.
     let long_key = "k".repeat(256 << 10);
     let list_after_flush = |index| {
         backend.write(&batch(index, &[(Family::Values, long_key.as_str(), "v")])).unwrap();
@@ -80,7 +81,7 @@ fn the_list_of_files_begins_anew_instead_of_growing_with_every_flush() {
 }
 
 #[test]
-fn after_a_crash_all_families_stand_at_the_last_flush() {
+fn after_a_crash_all_column_families_are_at_the_last_flush() {
     let directory = TempDir::new().unwrap();
     let backend = open(&directory);
     assert_eq!(backend.durable_applied().unwrap(), (0, 0));
@@ -120,7 +121,7 @@ fn each_database_has_its_own_recent_values() {
 }
 
 #[test]
-fn flushes_while_writing_leave_the_families_at_one_point() {
+fn flushes_during_writes_leave_the_column_families_at_the_same_index() {
     let directory = TempDir::new().unwrap();
     let backend = open(&directory);
     std::thread::scope(|scope| {
@@ -140,7 +141,7 @@ fn flushes_while_writing_leave_the_families_at_one_point() {
 }
 
 #[test]
-fn a_flush_ends_while_writes_come_faster_than_they_are_flushed() {
+fn a_flush_finishes_while_writes_arrive_faster_than_they_are_flushed() {
     let directory = TempDir::new().unwrap();
     let options = Options { write_bytes_per_second: 16 << 20, ..SMALL };
     let backend = Backend::open(&directory.path().join("db"), options).unwrap();
@@ -169,7 +170,7 @@ fn a_flush_ends_while_writes_come_faster_than_they_are_flushed() {
 }
 
 #[test]
-fn a_look_shows_what_a_new_snapshot_shows() {
+fn a_short_read_sees_the_same_rows_as_a_new_snapshot() {
     let directory = TempDir::new().unwrap();
     let backend = open(&directory);
     let write = |index: Index| {
@@ -213,7 +214,7 @@ fn a_snapshot_sees_neither_later_writes_nor_later_deletes_and_outlives_the_backe
 }
 
 #[test]
-fn who_reads_between_two_writes_shares_a_snapshot_and_nobody_misses_a_write() {
+fn reads_between_two_writes_share_a_snapshot_and_never_miss_a_write() {
     let directory = TempDir::new().unwrap();
     let backend = open(&directory);
     backend.write(&batch(1, &[(Family::Keys, "a", "1")])).unwrap();
@@ -267,7 +268,7 @@ fn a_later_write_of_a_batch_wins() {
 
 #[test]
 fn keys_are_the_same_from_memory_as_from_the_database() {
-    /// Twice as many as are kept, of this length.
+    /// Twice as many keys of this length as the cache holds.
     const KEYS: u32 = 8_192;
     let key_of = |number: u32| (number % KEYS).to_be_bytes().repeat(40);
     for seed in 0..3 {
@@ -300,7 +301,7 @@ fn keys_are_the_same_from_memory_as_from_the_database() {
 }
 
 #[test]
-fn a_checkpoint_is_a_database_of_its_own_at_the_point_it_was_taken() {
+fn a_checkpoint_is_an_independent_database_at_the_index_it_was_taken() {
     let directory = TempDir::new().unwrap();
     let backend = open(&directory);
     backend.write(&batch(7, &[(Family::Values, "a", "1")])).unwrap();
@@ -367,7 +368,7 @@ fn a_compaction_in_pieces_leaves_nothing_of_deleted_rows() {
     let directory = TempDir::new().unwrap();
     let backend = open(&directory);
     let rocks = &backend.database.rocks;
-    // So small that there are many files on several levels, and rows and their deletes lie on both sides of every border.
+    // Small sizes produce many files on several levels, with rows and their tombstones on both sides of every boundary.
     let small = [
         ("target_file_size_base", "16384"),
         ("max_bytes_for_level_base", "65536"),
@@ -406,7 +407,7 @@ fn a_compaction_in_pieces_leaves_nothing_of_deleted_rows() {
 }
 
 #[test]
-fn what_waits_to_be_flushed_and_to_be_merged_is_counted() {
+fn the_flush_and_compaction_backlogs_are_reported() {
     let directory = TempDir::new().unwrap();
     let backend = open(&directory);
     let waits = || {
@@ -424,7 +425,7 @@ fn what_waits_to_be_flushed_and_to_be_merged_is_counted() {
 }
 
 #[test]
-fn families_at_different_points_are_refused() {
+fn column_families_at_different_indexes_are_rejected() {
     let directory = TempDir::new().unwrap();
     let backend = open(&directory);
     backend.write(&batch(5, &[])).unwrap();
@@ -438,7 +439,7 @@ fn families_at_different_points_are_refused() {
 }
 
 #[test]
-fn an_unknown_family_is_refused_before_it_is_touched() {
+fn an_unknown_column_family_is_rejected_before_it_is_touched() {
     let directory = TempDir::new().unwrap();
     let path = directory.path().join("db");
     let mut options = rocksdb::Options::default();
@@ -474,7 +475,7 @@ fn step() -> impl Strategy<Value = Step> {
     prop_oneof![key().prop_map(Step::Seek), key().prop_map(Step::SeekBack), Just(Step::Next), Just(Step::Back)]
 }
 
-/// The rows between the bounds and a place among them: `2 * i + 1` is row i, even numbers lie between rows.
+/// The rows between the bounds and a position among them: `2 * i + 1` is row i, and even numbers are between rows.
 struct Model {
     rows: Vec<(Vec<u8>, Vec<u8>)>,
     place: Option<usize>,
@@ -486,7 +487,7 @@ impl Model {
         let row = match step {
             Step::Seek(key) => self.rows.iter().position(|(at, _)| at >= key),
             Step::SeekBack(key) => self.rows.iter().rposition(|(at, _)| at <= key),
-            // Where the cursor was never moved, it stands before the first row for `next` and behind the last for `back`.
+            // An unmoved cursor is before the first row for `next` and after the last row for `back`.
             Step::Next => Some(self.place.map_or(0, |place| place.div_ceil(2))),
             Step::Back => self.place.map_or(count, |place| place / 2).checked_sub(1),
         };
@@ -558,9 +559,9 @@ fn take(cursor: &mut dyn Cursor, step: &Step) -> Option<(Vec<u8>, Vec<u8>)> {
 }
 
 #[test]
-fn a_database_on_a_disk_that_fails_is_not_said_to_need_a_rebuild() {
+fn the_error_for_a_failing_disk_does_not_advise_a_rebuild() {
     for (reason, remedy) in [
-        ("IO error: While fsync: a directory: Input/output error", "see to the disk"),
+        ("IO error: While fsync: a directory: Input/output error", "check the disk"),
         ("IO error: Read-only file system: While open a file for appending: /db/000044.dbtmp", "mount it again"),
     ] {
         let error = OpenError::of(Path::new("/db"), reason.to_owned());
@@ -571,7 +572,7 @@ fn a_database_on_a_disk_that_fails_is_not_said_to_need_a_rebuild() {
 }
 
 #[test]
-fn a_database_that_another_process_uses_is_not_said_to_need_a_rebuild() {
+fn the_error_for_a_locked_database_does_not_advise_a_rebuild() {
     let reason = "IO error: While lock file: /db/LOCK: Resource temporarily unavailable";
     let error = OpenError::of(Path::new("/db"), reason.to_owned());
     assert!(matches!(&error, OpenError::Locked { .. }) && !error.is_refusal());

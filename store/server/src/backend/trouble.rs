@@ -1,9 +1,8 @@
-//! What goes wrong in RocksDB's background: flushes and compactions that fail are tried again each second, and this is how the member
-//! hears of it.
+//! Detects RocksDB background errors by parsing its log. Failed flushes and compactions are retried every second.
 //!
-//! With RocksDB's paranoid checks on, one full disk would close the database to writes until it is opened anew, as the crate gives
-//! no way to resume it. They are off, so that a failed job is only reported and tried again; what they add when a database is opened
-//! is made up for by `missing_file`. A checksum is verified at every read whatever they are.
+//! With RocksDB's paranoid checks enabled, a full disk would make the database read-only until it is reopened, because
+//! the crate has no way to resume it. They are disabled, so a failed job is only reported and retried. `missing_file`
+//! replaces the checks that they add when a database is opened. Checksums are verified on every read either way.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -17,23 +16,23 @@ use rocksdb::{DB, InfoLogger, LogLevel};
 use crate::descriptors;
 use crate::volume::MADE_READ_ONLY;
 
-/// How RocksDB 11 begins its report of a failed job; `backend/tests.rs` fails if another version says it otherwise.
+/// How RocksDB 11 starts its report of a failed job. `backend/tests.rs` fails if another version words it differently.
 const REPORTS: [&str; 2] = ["Waiting after background flush error", "Waiting after background compaction error"];
-/// A failed job is reported again after a second; silence for this long says that it was done.
+/// A failing job is reported every second, so no report for this long means that it has succeeded.
 const SILENCE: Duration = Duration::from_secs(3);
 
-/// Why jobs in the background fail. The texts are RocksDB's.
+/// The cause of a background error. The texts are RocksDB's.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Trouble {
-    /// The disk is full, or no further file can be opened; nothing is lost, and they go on by themselves when that is over.
+    /// The disk is full or file descriptors are exhausted. No data is lost, and the jobs resume automatically.
     Full(String),
-    /// What is on disk is not what was written.
+    /// Data on disk is corrupt.
     Corrupt(String),
-    /// The disk fails.
+    /// The disk is failing.
     Failed(String),
 }
 
-/// The last report; shared with RocksDB's logger.
+/// The most recent background error; shared with RocksDB's logger.
 #[derive(Debug, Clone, Default)]
 pub struct Troubles {
     last: Arc<Mutex<Option<(Instant, Trouble)>>>,
@@ -43,33 +42,33 @@ pub struct Troubles {
 }
 
 impl Troubles {
-    /// The one that there is now.
+    /// The current background error, if any.
     pub fn current(&self) -> Option<Trouble> {
         let last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
         last.as_ref().filter(|(at, _)| at.elapsed() < SILENCE).map(|(_, trouble)| trouble.clone())
     }
 
-    /// A flush was done, so the disk has room: no need to wait for silence.
+    /// Clears a disk-full error after a successful flush, without waiting for `SILENCE`.
     pub(super) fn flushed(&self) {
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
         last.take_if(|(_, trouble)| matches!(trouble, Trouble::Full(_)));
         drop(last);
         let left_out = self.full_lines.swap(0, Ordering::Relaxed).saturating_sub(1);
         if left_out > 0 {
-            tracing::info!(target: "rocksdb", left_out, "flushed again; more lines about the full disk were left out");
+            tracing::info!(target: "rocksdb", left_out, "flushes succeed again; repeated disk-full messages were suppressed");
         }
     }
 
     /// Whether a message is logged, or only counted.
     fn is_logged(&self, message: &str) -> bool {
-        // RocksDB says so for each family, of options that only writes need.
+        // RocksDB logs this for each column family, about options that only writes need.
         if message.contains("for read only DB") {
             return false;
         }
         !is_no_space(message) || self.full_lines.fetch_add(1, Ordering::Relaxed) == 0
     }
 
-    /// Notes that the trouble that was reported last is not over.
+    /// Records that the last reported error persists.
     pub(super) fn lasts(&self) {
         if let Some((at, _)) = self.last.lock().unwrap_or_else(PoisonError::into_inner).as_mut() {
             *at = Instant::now();
@@ -82,7 +81,7 @@ impl Troubles {
         }
     }
 
-    /// RocksDB's messages go to our log, and reports are noted.
+    /// A logger that forwards RocksDB's messages to the member's log and records background errors.
     pub(super) fn logger(&self) -> InfoLogger {
         let troubles = self.clone();
         InfoLogger::new_callback_logger(LogLevel::Warn, move |level, message| {
@@ -106,42 +105,42 @@ fn read(message: &str) -> Option<Trouble> {
     })
 }
 
-/// Whether RocksDB says that the disk, or the user's share of it, is full.
+/// Whether RocksDB reports a full disk or an exceeded disk quota.
 pub fn is_no_space(text: &str) -> bool {
     ["No space left on device", "Disk quota exceeded"].iter().any(|cause| text.contains(cause))
 }
 
-/// Whether RocksDB says that it is the disk that fails, so that the database may be sound.
+/// Whether RocksDB reports a disk failure, in which case the database itself may be intact.
 pub(super) fn is_failing_disk(text: &str) -> bool {
     is_read_only(text) || text.contains("Input/output error")
 }
 
-/// Whether RocksDB says that the file system takes no writes.
+/// Whether RocksDB reports a read-only file system.
 fn is_read_only(text: &str) -> bool {
     text.contains("Read-only file system")
 }
 
 /// What to do when the database cannot write for this reason.
 pub fn remedy(reason: &str) -> &'static str {
-    if is_read_only(reason) { MADE_READ_ONLY } else { "see to the disk, then start again" }
+    if is_read_only(reason) { MADE_READ_ONLY } else { "check the disk, then start again" }
 }
 
-/// Whether RocksDB says that the database is open elsewhere, in another process or in this one.
+/// Whether RocksDB reports that the database is already open, in another process or in this one.
 pub(super) fn is_locked(text: &str) -> bool {
     text.contains("LOCK: Resource temporarily unavailable") || text.contains("lock hold by current process")
 }
 
-/// Whether RocksDB says that a file which it counts on is not there.
+/// Whether RocksDB reports that a required file is missing.
 pub(super) fn is_missing(text: &str) -> bool {
     text.contains("No such file or directory")
 }
 
-/// Whether RocksDB says that what it read is not what was written.
+/// Whether RocksDB reports corruption.
 pub fn is_corruption(text: &str) -> bool {
     text.contains("Corruption")
 }
 
-/// A file that the database counts on and that is not there, or has another size.
+/// Describes a live file of the database that is missing or has the wrong size, if there is one.
 pub(super) fn missing_file(rocks: &DB, directory: &Path) -> Result<Option<String>, rocksdb::Error> {
     let live = || {
         let files = rocks.live_files()?.into_iter();
@@ -150,8 +149,9 @@ pub(super) fn missing_file(rocks: &DB, directory: &Path) -> Result<Option<String
     missing(live, |name| Ok(std::fs::metadata(directory.join(name))?.len()))
 }
 
-/// `live` tells the files that are counted on now, each with its size; `size` looks at one. Compactions begin as soon as a database is
-/// open, and what they replace is removed after it is no longer counted on: a file is missing if it still is, after it was not found.
+/// `live` lists the live files with their expected sizes, and `size` returns a file's actual size. Compactions start as
+/// soon as a database is open and delete files that are no longer live. So a file counts as missing only if it is still
+/// live after the failed check.
 fn missing<E>(
     live: impl Fn() -> Result<Vec<(String, u64)>, E>,
     size: impl Fn(&str) -> io::Result<u64>,
@@ -187,8 +187,8 @@ mod tests {
 
     use super::*;
 
-    /// What is said of file 1 when it is of this size, and counted on at the first look, and at the second or not.
-    fn said(size: Option<u64>, still_live: bool) -> Option<String> {
+    /// The result for file 1 with this size, which is live at the first check and, if `still_live`, at the second.
+    fn reason_for(size: Option<u64>, still_live: bool) -> Option<String> {
         let looks = Cell::new(0);
         let live = || {
             let is_live = looks.replace(looks.get() + 1) == 0 || still_live;
@@ -203,15 +203,15 @@ mod tests {
     }
 
     #[test]
-    fn a_file_is_missing_when_it_is_counted_on_after_it_was_not_found() {
-        assert_eq!(said(Some(10), true), None);
-        assert!(said(None, true).is_some_and(|reason| reason.starts_with("file 1.sst: ")));
-        assert_eq!(said(Some(9), true).as_deref(), Some("file 1.sst has 9 bytes instead of 10"));
+    fn a_file_is_missing_if_it_is_still_live_after_it_was_not_found() {
+        assert_eq!(reason_for(Some(10), true), None);
+        assert!(reason_for(None, true).is_some_and(|reason| reason.starts_with("file 1.sst: ")));
+        assert_eq!(reason_for(Some(9), true).as_deref(), Some("file 1.sst has 9 bytes instead of 10"));
     }
 
     #[test]
-    fn a_file_that_a_compaction_replaced_meanwhile_is_not_missing() {
-        assert_eq!(said(None, false), None);
+    fn a_file_replaced_by_a_concurrent_compaction_is_not_missing() {
+        assert_eq!(reason_for(None, false), None);
     }
 
     #[test]
@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn reports_are_told_apart_by_their_cause() {
+    fn background_errors_are_classified_by_cause() {
         let flush = "[JOB 7] Waiting after background flush error: IO error: No space left on device: While appending to file: \
                      /d/000012.sst: No space left on device, Accumulated background error counts: 3";
         let Some(Trouble::Full(text)) = read(flush) else { panic!("{:?}", read(flush)) };

@@ -1,8 +1,9 @@
-//! The newest values of the keys that were written last (`quorate_core::mvcc::RecentValues`), for reads on all threads.
+//! A cache of the latest values of recently written keys (`quorate_core::mvcc::RecentValues`), for reads on all
+//! threads.
 //!
-//! Nobody waits here. A reader who meets a writer searches the database instead, and what a writer cannot keep because of a reader is not kept. So a
-//! value may be missing, or stay longer than in the database. It is never a wrong one, because readers ask by its revision, and each database has its
-//! own memory.
+//! The cache never blocks. On lock contention a reader falls back to the database, and a writer skips the update. So a
+//! value may be missing, or outlive its row in the database. It is never wrong, because readers look values up by
+//! revision and each database has its own cache.
 
 use std::sync::RwLock;
 
@@ -10,18 +11,19 @@ use bytes::Bytes;
 use quorate_core::backend::{Family, Write, WriteBatch};
 use quorate_core::mvcc::RecentValues;
 
-/// The part of the database's memory that the values take beside it: 64 MiB with 256 MiB. A large Kubernetes cluster writes 30 000 objects of 1 KB again
-/// and again. They take 40 MB. The rest is for what is written once, such as events.
+/// The cache uses this fraction of the database's memory, in addition to it: 64 MiB for 256 MiB. A large Kubernetes
+/// cluster repeatedly writes 30 000 objects of 1 KB, which take 40 MB. The rest is for objects that are written once,
+/// such as events.
 const MEMORY_PART: usize = 4;
-/// Each has a lock of its own, and an equal part of the memory. With so many, readers and the writer hardly ever meet, and each still has room for
-/// values of 100 KB.
+/// Each shard has its own lock and an equal share of the memory. With this many, contention is rare and a shard can
+/// still hold values of 100 KB.
 const SHARDS: usize = 64;
 
-/// See the module.
+/// The sharded cache.
 pub(super) struct Values([RwLock<RecentValues>; SHARDS]);
 
 impl Values {
-    /// For a database with so much memory.
+    /// Creates the cache for a database with this memory budget.
     pub fn new(memory_bytes: usize) -> Values {
         let bytes_max = memory_bytes / MEMORY_PART / SHARDS;
         Values(std::array::from_fn(|_| RwLock::new(RecentValues::new(bytes_max))))
@@ -36,7 +38,7 @@ impl Values {
         self.shard(row_key).try_read().ok()?.get(row_key)
     }
 
-    /// The database has taken this batch.
+    /// Updates the cache with a batch that the database has accepted.
     pub fn wrote(&self, batch: &WriteBatch) {
         for write in batch.writes() {
             let (Write::Put { family, key, .. } | Write::Delete { family, key }) = write;
@@ -56,7 +58,7 @@ impl Values {
 mod tests {
     use super::*;
 
-    /// As in the database: the key, its end, and the revision with its bits turned.
+    /// A row key in the database's format: the key, its terminator, and the bitwise complement of the revision.
     fn row_key(revision: u64) -> Vec<u8> {
         [&b"key\0\x01"[..], &(!revision).to_be_bytes(), &[0xff; 4]].concat()
     }
@@ -69,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn a_writer_and_a_reader_who_meet_do_not_wait() {
+    fn a_writer_and_a_reader_never_block_each_other() {
         let values = Values::new(16 << 20);
         put(&values, 2);
         assert_eq!(values.get(&row_key(2)).as_deref(), Some(&b"2"[..]));

@@ -50,12 +50,13 @@ pub(super) struct Pinned {
 }
 
 impl Pinned {
-    /// The rows as they are now. Invariant: it goes before the database that it is of.
+    /// Takes a snapshot. Invariant: it is dropped before its database.
     pub fn new(database: &Database) -> Arc<Pinned> {
         let rocks = database.rocks.snapshot();
-        // SAFETY: the snapshot borrows the `DB` inside an `Arc<Database>`, which does not move. Whoever holds it holds that `Arc` too, and lets go of
-        // it later (`Snapshot`), borrows the database for longer (`Newest`), or is the database itself, whose `DB` goes later (`Database::parts`).
-        // The lifetime does not leave this type.
+        // SAFETY: the snapshot borrows the `DB` inside an `Arc<Database>`, which does not move. Every holder of the
+        // snapshot either holds that `Arc` and drops it later (`Snapshot`), borrows the database for longer (`Newest`),
+        // or is the database itself, whose `DB` is dropped later (`Database::parts`). The lifetime does not leave this
+        // type.
         let snapshot = unsafe { std::mem::transmute::<rocksdb::Snapshot<'_>, rocksdb::Snapshot<'static>>(rocks) };
         let mut options = ReadOptions::default();
         options.set_snapshot(&snapshot);
@@ -63,7 +64,7 @@ impl Pinned {
     }
 }
 
-/// Sees the rows as they are when a read begins, until it ends. Only for reads of a few rows.
+/// A borrowed snapshot for the duration of one read. Only for reads of a few rows.
 pub struct Newest<'a> {
     seen: &'a Seen,
     database: &'a Database,
@@ -82,7 +83,7 @@ impl Newest<'_> {
     /// As `Snapshot::state`.
     ///
     /// # Errors
-    /// The database's, or a malformed row.
+    /// A database error or a malformed row.
     pub fn state(&self) -> Result<mvcc::State, mvcc::Error> {
         self.seen.state(self)
     }
@@ -116,7 +117,7 @@ pub struct Snapshot {
     /// Invariant: declared before `database`, so that it is released before the database can close.
     seen: Arc<Seen>,
     database: Arc<Database>,
-    /// Whether what is read takes a place in the cache.
+    /// Whether reads fill the block cache.
     fills_cache: bool,
 }
 
@@ -126,10 +127,10 @@ impl Snapshot {
         Snapshot { seen, database, fills_cache: true }
     }
 
-    /// The newest revision and the compacted one in these rows.
+    /// The current and the compacted revision in this snapshot.
     ///
     /// # Errors
-    /// The database's, or a malformed row.
+    /// A database error or a malformed row.
     pub fn state(&self) -> Result<mvcc::State, mvcc::Error> {
         self.seen.state(self)
     }
@@ -139,12 +140,13 @@ impl Snapshot {
         self.database.serial
     }
 
-    /// Whether another database has taken the place of this one, whose files are removed with its last view.
+    /// Whether this database has been replaced. Its files are removed when its last view is dropped.
     pub fn is_replaced(&self) -> bool {
         self.database.removal.wanted.load(Ordering::Relaxed)
     }
 
-    /// As it is, but what is read through it takes no place in the cache from what is in use, and so is read from the disk next time too.
+    /// The same snapshot, but its reads do not fill the block cache. They evict nothing, and are read from disk again
+    /// next time.
     pub fn past_the_cache(self) -> Snapshot {
         Snapshot { fills_cache: false, ..self }
     }
@@ -171,12 +173,13 @@ impl View for Snapshot {
         Ok(Box::new(Rows { iterator, family, position: Position::Unmoved }))
     }
 
-    /// Who reads past the cache wants the rows as they are on the disk, or walks over all of them.
+    /// Readers that bypass the block cache need the rows as they are on disk, or scan all of them, so they skip this
+    /// cache too.
     fn recent_value(&self, row_key: &[u8]) -> Option<Bytes> {
         if self.fills_cache { self.database.values.get(row_key) } else { None }
     }
 
-    /// By the count index. An error is left to the caller, who visits the keys then.
+    /// Counts with the count index. On an error it returns `None`, and the caller scans the keys instead.
     fn count(&self, lower: &[u8], upper: Option<&[u8]>, revision: i64) -> Option<usize> {
         let (index, state) = (self.database.counts.index()?, self.state().ok()?);
         let Some(count) = index.count(self, &state, (lower, upper), revision).ok()? else {
@@ -198,8 +201,8 @@ fn failed(operation: &'static str, family: Family) -> impl FnOnce(rocksdb::Error
     move |error| Error { operation, family: family.name(), reason: error.to_string() }
 }
 
-/// Read options with the bounds; `None` when no key lies between them. Bounds are always set, so that a cursor never walks a run
-/// of deleted rows beyond what it was asked for.
+/// Read options with the given bounds; `None` if the range is empty. Bounds are always set, so that a cursor never
+/// scans tombstones beyond the requested range.
 fn bounds(lower: &[u8], upper: Option<&[u8]>) -> Option<ReadOptions> {
     let mut options = ReadOptions::default();
     if let Some(upper) = upper {
@@ -239,9 +242,9 @@ impl Cursor for Nothing {
 enum Position {
     Unmoved,
     Row,
-    /// Behind the last row: the next step back is to it.
+    /// After the last row: the next step back moves to it.
     End,
-    /// Before the first row: the next step forward is to it.
+    /// Before the first row: the next step forward moves to it.
     Start,
 }
 
@@ -252,7 +255,7 @@ struct Rows<'a> {
 }
 
 impl Rows<'_> {
-    /// The row under the iterator; `beyond` is where the cursor stands when there is none.
+    /// The row under the iterator. If there is none, the position becomes `beyond`.
     fn settle(&mut self, beyond: Position) -> Result<Option<Row<'_>>, Error> {
         if self.iterator.valid() {
             self.position = Position::Row;

@@ -1,8 +1,8 @@
-//! The rows of `keys` that were written last. Every put, and every transaction with a condition, first reads the row of its key, and most keys
-//! that are written are soon written again. Here the row is found without a search in memtables and files.
+//! A cache of the recently written rows of `keys`. Every put and every conditional transaction first reads the row of
+//! its key, and most written keys are soon written again. The cache saves the search in memtables and SST files.
 //!
-//! Invariant: a row is here only as it is in the database. So each database has its own, which only `Backend::try_write` changes, under a lock
-//! that it holds while it writes. Snapshots never look here.
+//! Invariant: a cached row always equals the row in the database. So each database has its own cache, which only
+//! `Backend::try_write` changes, under a lock that it holds while it writes. Snapshots never use the cache.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -10,32 +10,34 @@ use bytes::Bytes;
 use indexmap::IndexMap;
 use quorate_core::backend::{Family, Write, WriteBatch};
 
-/// The part of the database's memory that the rows take beside it: 16 MiB with 256 MiB. That is about 100 000 keys as long as those of Kubernetes.
+/// The cache uses this fraction of the database's memory, in addition to it: 16 MiB for 256 MiB, or about 100 000
+/// typical Kubernetes keys.
 const MEMORY_PART: usize = 16;
-/// The memory of a row beside its key: its entry, and its part of the hash table.
+/// The memory of a row, excluding its key: its entry and its share of the hash table.
 const ROW_BYTES: usize = 96;
-/// A row is kept inside its entry, which saves an allocation and a fetch from memory. None of `keys` is longer than this.
+/// A row is stored inline in its entry, which saves an allocation and a memory fetch. No row of `keys` is longer than
+/// this.
 const VALUE_BYTES_MAX: usize = 46;
-/// Longer keys are not kept, because they would drive many others out. Names in Kubernetes are shorter.
+/// Longer keys are not cached, because they would evict many others. Kubernetes names are shorter.
 const KEY_BYTES_MAX: usize = 512;
-/// Rows that are passed over, at most, before one is driven out. So a write never takes long.
+/// The maximum number of rows skipped before one is evicted. This bounds the time that a write takes.
 const SPARED_MAX: usize = 16;
 
-/// See the module.
+/// The cache, with CLOCK eviction.
 pub(super) struct Written(Mutex<Rows>);
 
 pub(super) struct Rows {
     rows: IndexMap<Box<[u8]>, Row>,
     bytes: usize,
     bytes_max: usize,
-    /// Where the search for a row that leaves goes on. It goes round.
+    /// The clock hand: where the search for a row to evict continues. It wraps around.
     hand: usize,
 }
 
 struct Row {
     value: [u8; VALUE_BYTES_MAX],
     length: u8,
-    /// It was written again since the search came by, so it is spared once.
+    /// The row was rewritten since the hand last passed it, so it gets a second chance.
     again: bool,
 }
 
@@ -53,17 +55,17 @@ impl Row {
 }
 
 impl Written {
-    /// For a database with so much memory.
+    /// Creates the cache for a database with this memory budget.
     pub fn new(memory_bytes: usize) -> Written {
         Written(Mutex::new(Rows::new(memory_bytes / MEMORY_PART)))
     }
 
-    /// Nobody reads rows here until the guard is dropped.
+    /// Blocks cache reads until the guard is dropped.
     pub fn lock(&self) -> MutexGuard<'_, Rows> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The row of a key as it is in the database. `None` if it is not known here whether there is one.
+    /// The row of a key as it is in the database. `None` is a cache miss: the key may still exist.
     pub fn get(&self, key: &[u8]) -> Option<Bytes> {
         self.lock().rows.get(key).map(|row| Bytes::copy_from_slice(row.value()))
     }
@@ -74,7 +76,7 @@ impl Rows {
         Rows { rows: IndexMap::new(), bytes: 0, bytes_max, hand: 0 }
     }
 
-    /// The database has taken this batch.
+    /// Updates the cache with a batch that the database has accepted.
     pub fn wrote(&mut self, batch: &WriteBatch) {
         for write in batch.writes() {
             match write {
@@ -85,7 +87,7 @@ impl Rows {
         }
     }
 
-    /// A write has failed, so it is not known what the database holds.
+    /// Clears the cache after a failed write, because the database's content is then unknown.
     pub fn forget(&mut self) {
         self.rows.clear();
         self.bytes = 0;
@@ -98,7 +100,7 @@ impl Rows {
         } else if key.len() <= KEY_BYTES_MAX {
             self.bytes += ROW_BYTES + key.len();
             while self.bytes > self.bytes_max && !self.rows.is_empty() {
-                self.drop_one();
+                self.evict_one();
             }
             self.rows.insert(key.into(), new);
         }
@@ -110,13 +112,13 @@ impl Rows {
         }
     }
 
-    fn drop_one(&mut self) {
+    fn evict_one(&mut self) {
         for spared in 0..=SPARED_MAX {
             let at = self.hand % self.rows.len();
             self.hand = at + 1;
             let is_spared = std::mem::take(&mut self.rows[at].again) && spared < SPARED_MAX;
             if !is_spared {
-                // The last row takes this place, and the search has just passed it.
+                // The last row moves into this slot, which the hand has just passed.
                 self.bytes -= self.rows.swap_remove_index(at).map_or(0, |(key, _)| ROW_BYTES + key.len());
                 return;
             }
@@ -128,7 +130,7 @@ impl Rows {
 mod tests {
     use super::*;
 
-    fn with_room_for(rows: usize) -> Rows {
+    fn with_capacity_for(rows: usize) -> Rows {
         Rows::new(rows * (ROW_BYTES + size_of::<u32>()))
     }
 
@@ -137,8 +139,8 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_again_and_again_stays_beside_any_number_of_rows_that_are_written_once() {
-        let mut rows = with_room_for(100);
+    fn frequently_written_rows_survive_any_number_of_rows_that_are_written_once() {
+        let mut rows = with_capacity_for(100);
         for once in 1_000..11_000 {
             put(&mut rows, once % 50);
             put(&mut rows, once);
@@ -149,8 +151,8 @@ mod tests {
     }
 
     #[test]
-    fn a_row_leaves_for_a_new_one_even_if_all_were_written_again() {
-        let mut rows = with_room_for(1_000);
+    fn a_row_is_evicted_even_if_all_rows_were_rewritten() {
+        let mut rows = with_capacity_for(1_000);
         for _ in 0..2 {
             (0..1_000).for_each(|key| put(&mut rows, key));
         }
@@ -161,8 +163,8 @@ mod tests {
     }
 
     #[test]
-    fn a_long_key_takes_the_room_of_several_and_gives_it_back() {
-        let mut rows = with_room_for(100);
+    fn a_long_key_evicts_several_rows_and_frees_their_space_when_removed() {
+        let mut rows = with_capacity_for(100);
         (0..100).for_each(|key| put(&mut rows, key));
         let long = [7; 404];
         rows.put(&long, b"row");

@@ -1,5 +1,5 @@
-//! Reads a state in etcd's rows into a database of ours, either from etcd's database file or from a backup. `quorate_core::apply` defines
-//! the rules.
+//! Imports a state in etcd's row format into a Quorate database, from either etcd's database file or a backup.
+//! `quorate_core::apply` defines the rules.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -19,34 +19,34 @@ use super::{handed, interrupt};
 use crate::backend::Backend;
 use crate::version;
 
-/// What one turn takes: rows, and bytes of their values.
+/// Limits of one turn: rows, and bytes of their values.
 const TURN_ROWS: usize = 4096;
 const TURN_BYTES: usize = 8 << 20;
-/// Written before the database is flushed, so that memory is bounded whatever the file holds.
+/// The database is flushed after this many bytes, so that memory use is bounded for any file.
 const FLUSH_BYTES: u64 = 64 << 20;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("the snapshot is damaged: {0}")]
+    #[error("the snapshot is corrupt: {0}")]
     File(#[from] quorate_bolt::Error),
-    #[error("the snapshot has no bucket {0:?}: it is no etcd's database")]
+    #[error("the snapshot has no bucket {0:?}: it is not an etcd database")]
     BucketMissing(&'static str),
     #[error(transparent)]
     Handed(#[from] handed::Error),
     #[error(
-        "the restored keys have the hash {found:08x} at revision {revision}, the cluster had {expected:08x} when the backup was made: take another \
-         backup"
+        "the restored keys have the hash {found:08x} at revision {revision}, but the cluster had {expected:08x} \
+         when the backup was made: use another backup"
     )]
     Hash { revision: i64, expected: u32, found: u32 },
     #[error(
         "the restored state does not have the {what} that the cluster reported at revision {revision}: use another backup"
     )]
     Mismatch { what: &'static str, revision: i64 },
-    #[error("the snapshot cannot be taken over: {0}")]
+    #[error("cannot import the snapshot: {0}")]
     Adopt(#[from] AdoptError),
     #[error(
-        "the snapshot is of storage version {found}, this version reads up to {}: lower it with `etcdutl migrate` in the data directory that \
-         it came from",
+        "the snapshot has storage version {found}, but this version reads up to {}: downgrade it with `etcdutl \
+         migrate` in the data directory that it came from",
         version::ETCD_CLUSTER
     )]
     Version { found: String },
@@ -54,7 +54,7 @@ pub enum Error {
     State(#[from] apply::Error),
     #[error(transparent)]
     Database(#[from] quorate_core::backend::Error),
-    #[error("interrupted: what was restored so far is removed")]
+    #[error("interrupted: the partially restored data is removed")]
     Interrupted,
 }
 
@@ -65,12 +65,12 @@ pub struct Expected {
     pub hash: u32,
 }
 
-/// Where the rows come from.
+/// A source of rows in etcd's format.
 pub trait Source {
     /// The value of a row in one of the small buckets `meta` and `auth`.
     ///
     /// # Errors
-    /// Something cannot be read, as for all other calls.
+    /// The source cannot be read.
     fn value(&self, bucket: &'static str, key: &str) -> Result<Option<Vec<u8>>, Error>;
 
     /// Selects the bucket for the next rows. The order is `authRoles`, `authUsers`, `lease`, `key`.
@@ -98,7 +98,7 @@ pub trait Source {
         None
     }
 
-    /// What the cluster has reported of this state; available after the last row.
+    /// The values that the cluster reported for this state. Available after the last row.
     fn check(&self) -> Option<StateCheck> {
         None
     }
@@ -121,7 +121,7 @@ pub struct Buckets<'s> {
 
 impl<'s> Buckets<'s> {
     /// # Errors
-    /// A damaged file.
+    /// The file is corrupt.
     pub fn of(source: &'s quorate_bolt::Database<File>) -> Result<Buckets<'s>, Error> {
         Ok(Buckets { source, buckets: source.buckets()?.into_iter().collect(), rows: None })
     }
@@ -164,8 +164,8 @@ fn revision(source: &impl Source, key: &str) -> Result<Option<i64>, Error> {
     Ok(value.and_then(|value| value.first_chunk().copied()).map(i64::from_be_bytes))
 }
 
-/// Leases that had already ended when the rows of leases were read, although keys still belonged to them at the restored revision. Clients
-/// that hold such a key get some time to return; otherwise the lease expires again, as it did.
+/// Leases that had already expired when the lease rows were read, although keys were still attached to them at the
+/// restored revision. Clients that hold such a key get some time to reconnect; otherwise the lease expires again.
 struct LostLeases {
     seconds: i64,
     known: BTreeSet<i64>,
@@ -182,7 +182,7 @@ impl LostLeases {
         if self.seconds == 0 {
             return Ok(());
         }
-        // A value that is not a `KeyValue` is refused right after this, with its key.
+        // A value that is not a `KeyValue` is rejected right after this, with its key in the error.
         let id = KeyValue::decode(value.clone()).map_or(0, |kv| kv.lease);
         if id == 0 || !self.known.insert(id) {
             return Ok(());
@@ -195,7 +195,7 @@ impl LostLeases {
 /// Fills an empty database with the state of `source`, as the first state of a new cluster, makes it durable, and returns it.
 ///
 /// # Errors
-/// The source is damaged or cannot be converted, or an error of the database.
+/// The source is corrupt or cannot be converted, or the database fails.
 pub fn adopt(
     source: &mut impl Source,
     database: &Backend,
@@ -203,7 +203,7 @@ pub fn adopt(
     bump: u64,
     mark_compacted: bool,
 ) -> Result<Machine, Error> {
-    refuse_later_version(source)?;
+    reject_newer_version(source)?;
     let mut machine = Machine::open(&database.live())?;
     if let Some(revision) = revision(source, "finishedCompactRev")? {
         turn(database, &mut machine, |turn| Ok(turn.adopt_compaction(revision)?))?;
@@ -254,7 +254,7 @@ pub fn adopt(
     })?;
     let scheduled_compaction = revision(source, "scheduledCompactRev")?.unwrap_or(0);
     turn(database, &mut machine, |turn| Ok(turn.adopt_end(Adopted { scheduled_compaction, bump, mark_compacted })?))?;
-    // The entries that every member of a founded cluster begins its log with.
+    // Apply the entries that start the log of every member of a bootstrapped cluster.
     const FIRST_TERM: u64 = 1;
     for (index, change) in (1..).zip(founding.changes()) {
         turn(database, &mut machine, |turn| Ok(turn.change(index, FIRST_TERM, change.encode())?))?;
@@ -263,7 +263,7 @@ pub fn adopt(
     Ok(machine)
 }
 
-/// Adopts a row of this bucket; `last` is the revision of the row before.
+/// Imports a row of this bucket. `last` is the revision of the previous row.
 fn adopt_row(
     turn: &mut Turn<'_>,
     bucket: &str,
@@ -306,9 +306,9 @@ fn turn(
     Ok(())
 }
 
-/// A later version may keep more than this one knows of.
-fn refuse_later_version(source: &impl Source) -> Result<(), Error> {
-    // Versions before 3.6 do not say which they are.
+/// Rejects a newer storage version, which may contain data that this version does not know.
+fn reject_newer_version(source: &impl Source) -> Result<(), Error> {
+    // etcd versions before 3.6 do not record a storage version.
     let Some(found) = source.value("meta", "storageVersion")? else { return Ok(()) };
     let found = String::from_utf8_lossy(&found).into_owned();
     let numbers = |version: &str| -> Option<(u64, u64)> {

@@ -1,16 +1,17 @@
-//! The flags of `snapshot restore`: etcdutl's. Those that say who the member will be are read as the server reads them.
+//! Parses the flags of `snapshot restore`, which are etcdutl's. Flags that identify the member are parsed by the
+//! server's own parser.
 
 use std::path::PathBuf;
 
 use crate::config::{self, Config, Request};
 
 pub const USAGE: &str = "\
-Makes the data directory of a member of a new cluster of a saved snapshot, of etcd or Quorate, or of an etcd's own database.
+Creates the data directory for a member of a new cluster from an etcd or Quorate snapshot, or from an etcd database file.
 
 Usage:
   quorate snapshot restore <filename> --data-dir {output dir} [options]
 
-With - for the filename it reads what `quoratectl backup restore` hands over.
+If the filename is -, reads the state that `quoratectl backup restore` sends on standard input.
 
 Flags:
   --data-dir string
@@ -30,25 +31,25 @@ Flags:
   --bump-revision uint
         How much to increase the latest revision after restore
   --mark-compacted
-        Mark the latest revision after restore as compacted, so that watchers read anew (required if --bump-revision > 0, disallowed
+        Mark the latest revision after restore as compacted, so that watchers relist (required if --bump-revision > 0, disallowed
         otherwise)
   --initial-memory-map-size uint
         Has no effect: nothing is mapped into memory
   --once
-        Begin anew where a restore into this directory was cut off, and do nothing where it is that of this very member already
+        Start over if an earlier restore into this directory was interrupted; do nothing if it already belongs to this member
 ";
 
-/// In the place of a file name: the state comes from `quoratectl backup`, on standard input.
+/// The file name that means: read the state from standard input, as sent by `quoratectl backup`.
 pub const STANDARD_INPUT: &str = "-";
 
-/// What a restore is asked for.
+/// The arguments of a restore.
 #[derive(Debug)]
 pub struct Arguments {
     pub file: PathBuf,
     pub skip_hash_check: bool,
     pub bump_revision: u64,
     pub mark_compacted: bool,
-    /// Whether it may have been begun, or carried out, before.
+    /// Makes the restore idempotent: an earlier run may have started or completed it.
     pub once: bool,
     /// Name, URLs, cluster and directories of the member.
     pub config: Box<Config>,
@@ -70,16 +71,16 @@ pub enum Error {
     Member(#[from] config::Error),
 }
 
-/// Flags that are the server's, too.
-const OF_THE_MEMBER: [&str; 6] =
+/// Flags shared with the server.
+const MEMBER_FLAGS: [&str; 6] =
     ["data-dir", "wal-dir", "name", "initial-cluster", "initial-cluster-token", "initial-advertise-peer-urls"];
 
-/// Reads what follows `snapshot restore`; `None` when help is asked for.
+/// Parses the arguments after `snapshot restore`. Returns `None` if help is requested.
 ///
 /// # Errors
-/// What is wrong, for a person.
+/// An argument is invalid. The message is meant for the user.
 pub fn parse(arguments: impl IntoIterator<Item = String>) -> Result<Option<Arguments>, Error> {
-    let (mut files, mut of_the_member) = (Vec::new(), Vec::new());
+    let (mut files, mut member_flags) = (Vec::new(), Vec::new());
     let (mut skip_hash_check, mut mark_compacted, mut once, mut bump_revision) = (false, false, false, 0);
     let mut arguments = arguments.into_iter();
     while let Some(argument) = arguments.next() {
@@ -112,7 +113,7 @@ pub fn parse(arguments: impl IntoIterator<Item = String>) -> Result<Option<Argum
                 let text = value()?;
                 text.parse::<u64>().map_err(|_| invalid(&text))?;
             }
-            _ if OF_THE_MEMBER.contains(&name) => of_the_member.push(format!("--{name}={}", value()?)),
+            _ if MEMBER_FLAGS.contains(&name) => member_flags.push(format!("--{name}={}", value()?)),
             _ => return Err(Error::Unknown(argument)),
         }
     }
@@ -120,8 +121,8 @@ pub fn parse(arguments: impl IntoIterator<Item = String>) -> Result<Option<Argum
     if mark_compacted != (bump_revision > 0) {
         return Err(Error::MarkCompacted);
     }
-    let Request::Serve(config) = config::read(of_the_member, [])? else {
-        unreachable!("none of these flags asks for a text");
+    let Request::Serve(config) = config::read(member_flags, [])? else {
+        unreachable!("none of these flags requests help or version output");
     };
     config.check_founding()?;
     Ok(Some(Arguments { file: std::mem::take(file), skip_hash_check, bump_revision, mark_compacted, once, config }))
@@ -136,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn flags_are_taken_as_etcdutl_takes_them() {
+    fn flags_are_parsed_like_etcdutl_parses_them() {
         let line = "f.db --name a --initial-cluster a=http://h:1,b=http://h:2 --initial-advertise-peer-urls=http://h:1 \
                     --bump-revision 1000 --mark-compacted --data-dir d --initial-memory-map-size=5";
         let arguments = read(line).unwrap().unwrap();
@@ -150,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_said_in_etcdutls_words() {
+    fn errors_use_etcdutls_wording() {
         for (line, text) in [
             ("", "snapshot restore requires exactly one argument"),
             ("a b", "snapshot restore requires exactly one argument"),

@@ -15,7 +15,7 @@ use quorate_core::membership::{self, Membership};
 use quorate_core::mvcc::{self, State, Wanted, versions};
 use serde::Serialize;
 
-/// Why a state is not written as a file.
+/// Why a state cannot be written as a file.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error(transparent)]
@@ -36,7 +36,7 @@ impl From<membership::RowError> for Error {
     }
 }
 
-/// Takes buckets and rows in their order.
+/// Receives buckets and their rows in order.
 pub(super) trait Target {
     const WANTED: Wanted;
     /// Whether the rows of the bucket `key` are wanted, which are nearly all of the data.
@@ -47,7 +47,7 @@ pub(super) trait Target {
     fn row(&mut self, key: &[u8], value_bytes: usize, value: &[u8]) -> Result<(), quorate_bolt::Error>;
 }
 
-/// A plan that is given up as soon as nobody wants it any more.
+/// A layout plan that is aborted as soon as `is_wanted` returns false.
 struct Planned<F> {
     plan: Plan,
     is_wanted: F,
@@ -80,10 +80,10 @@ impl<W: Write> Target for Writer<W> {
     }
 }
 
-/// The layout of the file that the view gives, for an etcd whose storage has this version, or a later one.
+/// Computes the file layout for the view. The file is for an etcd with this storage version or a newer one.
 ///
 /// # Errors
-/// A row that is not what was written, the database's, or a broken pipe when `is_wanted` says so.
+/// A corrupt row, a database error, or a broken pipe if `is_wanted` returns false.
 pub fn plan(view: &dyn View, version: &str, is_wanted: impl Fn() -> bool) -> Result<Layout, Error> {
     let mut planned = Planned { plan: Plan::default(), is_wanted };
     fill(view, version, &mut planned)?;
@@ -93,7 +93,7 @@ pub fn plan(view: &dyn View, version: &str, is_wanted: impl Fn() -> bool) -> Res
 /// Writes the file of the same view and version.
 ///
 /// # Errors
-/// As `plan`, or those of `out`.
+/// As `plan`, or a write to `out` fails.
 pub fn write(view: &dyn View, version: &str, layout: Layout, out: impl Write) -> Result<(), Error> {
     let mut writer = Writer::new(out, layout)?;
     fill(view, version, &mut writer)?;
@@ -101,7 +101,7 @@ pub fn write(view: &dyn View, version: &str, layout: Layout, out: impl Write) ->
     Ok(())
 }
 
-/// A member as etcd's database has it.
+/// A member in etcd's database format.
 #[derive(Serialize)]
 struct Member<'a> {
     id: u64,
@@ -115,7 +115,7 @@ struct Member<'a> {
     client_urls: &'a [String],
 }
 
-/// A configuration of raft as etcd's database has it.
+/// A Raft configuration in etcd's database format.
 #[derive(Serialize)]
 struct Voters<'a> {
     #[serde(skip_serializing_if = "<[u64]>::is_empty")]
@@ -137,7 +137,8 @@ pub(super) fn fill<T: Target>(view: &dyn View, version: &str, target: &mut T) ->
     let membership = Membership::load(view)?;
     rows(target, "alarm", &alarms(view)?)?;
     auth(target, &Auth::load(view)?)?;
-    // Empty: the version of the cluster is that of its members, who do not go along, and an older etcd would not start where it stands.
+    // Left empty: the cluster version derives from the members, which are not restored, and an older etcd would not
+    // start if it were set.
     target.bucket("cluster")?;
     target.bucket("key")?;
     if target.wants_keys() {
@@ -154,7 +155,7 @@ pub(super) fn fill<T: Target>(view: &dyn View, version: &str, target: &mut T) ->
     rows(target, "meta", &meta(view, &membership, version)?)
 }
 
-/// A small bucket.
+/// Writes a small bucket.
 fn rows(
     target: &mut impl Target,
     name: &'static str,
@@ -168,14 +169,14 @@ fn rows(
     Ok(())
 }
 
-/// The alarms that are raised, each a key without a value.
+/// The active alarms, each as a key without a value.
 fn alarms(view: &dyn View) -> Result<BTreeMap<Vec<u8>, &'static str>, Error> {
     let alarms = Alarms::load(view)?;
     let keys: BTreeSet<_> = alarms.iter().map(|alarm| alarm.encode_to_vec()).collect();
     Ok(keys.into_iter().map(|key| (key, "")).collect())
 }
 
-/// Whether authentication is on, how often users and roles changed, and both of them.
+/// Writes the auth buckets: whether authentication is enabled, the auth revision, the users and the roles.
 fn auth(target: &mut impl Target, auth: &Auth) -> Result<(), Error> {
     let all = auth_rows(auth);
     ["auth", "authRoles", "authUsers"].into_iter().try_for_each(|name| {
@@ -192,7 +193,7 @@ fn members(membership: &Membership) -> BTreeMap<String, Vec<u8>> {
     membership.members().map(row).collect()
 }
 
-/// Where the state stands in the log, and what was compacted.
+/// The rows of `meta`: the log position, the Raft configuration and the compacted revision.
 fn meta(view: &dyn View, membership: &Membership, version: &str) -> Result<BTreeMap<&'static str, Vec<u8>>, Error> {
     let AppliedIndex { index, term } = AppliedIndex::load(view)?;
     let ConfState { voters, learners, outgoing, learners_next, auto_leave } = &membership.conf_state();

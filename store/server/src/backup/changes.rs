@@ -1,7 +1,7 @@
 //! Streams the change log (`quorate_core::changes`) to a client.
 //!
-//! The stream polls, on a thread with low priority. So a write costs the same whether or not anybody follows the log, and a slow client
-//! delays nobody.
+//! The stream polls on a low-priority thread. So a write costs the same whether or not a client follows the log, and a
+//! slow client delays no other request.
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};

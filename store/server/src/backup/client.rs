@@ -1,7 +1,7 @@
-//! Whoever a backup is sent to, as the thread sees it that reads the data.
+//! The reader thread's handle to the client that receives a backup.
 //!
-//! While they are read, the rows that are compacted meanwhile stay on the disk. So a client that has stopped to take anything is given up, or a
-//! backup tool that hangs would let the disk of a busy cluster fill up.
+//! Rows that are compacted during a backup stay on disk until it finishes. So a client that stops reading is
+//! disconnected; otherwise a hung backup tool would fill the disk of a busy cluster.
 
 use std::io;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use tonic::Status;
 use super::slots::Slot;
 use crate::store::Store;
 
-/// A client may take nothing for so long, such as while its own disk or bucket does not answer.
+/// How long a client may go without reading, for example while its own disk or bucket is unresponsive.
 const SILENCE_MAX: Duration = Duration::from_secs(600);
 
 pub(super) struct Client<T> {
@@ -33,10 +33,10 @@ impl<T> Client<T> {
         !self.messages.is_closed()
     }
 
-    /// Sends a message as soon as few enough wait for the client. Not for async code: it blocks the thread.
+    /// Sends a message as soon as the client's queue has space. Blocks the thread, so do not call it from async code.
     ///
     /// # Errors
-    /// The client is gone, or takes nothing.
+    /// The client has disconnected or stopped reading.
     pub fn send(&self, message: T) -> io::Result<()> {
         let sending = async { tokio::time::timeout(self.silence_max, self.messages.send(Ok(message))).await };
         let reason = match self.runtime.block_on(self.slot.wait(sending)) {
@@ -47,7 +47,7 @@ impl<T> Client<T> {
         Err(io::Error::new(io::ErrorKind::TimedOut, reason))
     }
 
-    /// Ends the stream with an error, which waits for the client without a thread or a slot.
+    /// Ends the stream with an error. Delivering the error holds neither a thread nor a slot.
     pub fn fail(self, status: Status)
     where
         T: Send + 'static,
@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_client_that_takes_nothing_is_given_up() {
+    fn a_client_that_stops_reading_times_out() {
         let runtime = Runtime::new().unwrap();
         let (messages, mut taken) = mpsc::channel(1);
         let client = Client {

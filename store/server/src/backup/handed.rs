@@ -1,5 +1,5 @@
-//! Reads the state that `quoratectl backup` sends on standard input: the blocks of `quorate.v1.Backup`, each after its length. The buckets
-//! arrive in the order in which they are needed, so only the small ones are kept in memory.
+//! Reads the state that `quoratectl backup` sends on standard input: length-delimited blocks of `quorate.v1.Backup`.
+//! The buckets arrive in the order in which they are needed, so only the small ones are kept in memory.
 
 use std::collections::BTreeMap;
 use std::io::{self, BufRead, Read};
@@ -11,22 +11,20 @@ use quorate_api::admin::{Position, StateBegin, StateBlock, StateCheck, StateEnd,
 
 use super::adopt::{self, Expected, Source};
 
-/// Greater than the longest row in etcd's file format. A greater length means damage.
+/// Larger than the longest row in etcd's file format. A larger length means corruption.
 const BLOCK_BYTES_MAX: u64 = 1 << 30;
 /// These buckets come first, because they are read by key.
 const SMALL: [&str; 2] = ["meta", "auth"];
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("the state ended before it was whole: the program that hands it over says why")]
+    #[error("the state on standard input is incomplete: see the error of the process that sent it")]
     Ended,
     #[error("cannot read the state from standard input: {0}")]
     Read(io::Error),
-    #[error(
-        "what stands on standard input is no state that `quoratectl backup restore` hands over, or one of a later version: {0}"
-    )]
+    #[error("standard input is not a state from `quoratectl backup restore`, or is from a newer version: {0}")]
     Block(&'static str),
-    #[error("rows of bucket {0:?} come too late in the state that is handed over")]
+    #[error("rows of bucket {0:?} are out of order in the state on standard input")]
     Order(String),
 }
 
@@ -49,9 +47,9 @@ impl<R: BufRead> Handed<R> {
     /// Reads up to the first row of a large bucket.
     ///
     /// # Errors
-    /// The input is something else, or has ended early.
+    /// The input has the wrong format or is truncated.
     pub fn open(mut input: R) -> Result<Handed<R>, Error> {
-        let Content::Begin(begin) = read(&mut input)? else { return Err(Error::Block("it has no beginning")) };
+        let Content::Begin(begin) = read(&mut input)? else { return Err(Error::Block("the first block is missing")) };
         let mut handed = Handed {
             input,
             begin,
@@ -74,7 +72,7 @@ impl<R: BufRead> Handed<R> {
 
     fn fetch(&mut self) -> Result<(), Error> {
         match read(&mut self.input)? {
-            Content::Begin(_) => return Err(Error::Block("it begins twice")),
+            Content::Begin(_) => return Err(Error::Block("the first block is repeated")),
             Content::Rows(StateRows { bucket, rows }) => (self.bucket, self.rows) = (bucket, rows.into_iter()),
             Content::End(end) => self.end = Some(end),
         }
@@ -95,16 +93,16 @@ fn read(input: &mut impl BufRead) -> Result<Content, Error> {
         }
     }
     if length > BLOCK_BYTES_MAX {
-        return Err(Error::Block("a block of it is too long"));
+        return Err(Error::Block("a block is too long"));
     }
-    // The buffer grows with the data that arrives, whatever the length says.
+    // The buffer grows with the data that arrives, regardless of the declared length.
     let mut block = Vec::new();
     input.take(length).read_to_end(&mut block).map_err(failed)?;
     if (block.len() as u64) < length {
         return Err(Error::Ended);
     }
-    let block = StateBlock::decode(Bytes::from(block)).map_err(|_| Error::Block("a block of it cannot be read"))?;
-    block.content.ok_or(Error::Block("a block of it has no known content"))
+    let block = StateBlock::decode(Bytes::from(block)).map_err(|_| Error::Block("a block cannot be decoded"))?;
+    block.content.ok_or(Error::Block("a block has no known content"))
 }
 
 fn failed(error: io::Error) -> Error {
@@ -207,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn a_state_that_ends_anywhere_before_its_end_is_refused() {
+    fn a_state_truncated_at_any_offset_is_rejected() {
         let input = whole();
         for end in 0..input.len() {
             assert!(drain(&input[..end]).is_err(), "{end} of {} bytes", input.len());
@@ -215,9 +213,9 @@ mod tests {
     }
 
     #[test]
-    fn buckets_out_of_order_are_refused_and_not_left_out() {
+    fn buckets_out_of_order_are_rejected_instead_of_skipped() {
         let begin = Content::Begin(StateBegin::default());
         let input = stream(vec![begin, rows("key", &["a"]), rows("lease", &["l"]), Content::End(StateEnd::default())]);
-        assert!(drain(&input).unwrap_err().to_string().contains("\"lease\" come too late"));
+        assert!(drain(&input).unwrap_err().to_string().contains("\"lease\" are out of order"));
     }
 }

@@ -7,10 +7,10 @@ use tokio::signal::unix::{SignalKind, signal};
 
 static RECEIVED: AtomicBool = AtomicBool::new(false);
 
-/// From now on these signals do not end the process; [`is_received`] reports them.
+/// Installs the handlers. These signals then no longer terminate the process; [`is_received`] reports them.
 ///
 /// # Errors
-/// The system provides no thread or no descriptor.
+/// A thread or a file descriptor cannot be created.
 pub fn listen() -> io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let entered = runtime.enter();

@@ -1,11 +1,14 @@
-//! Backups in etcd's own format, so that its tools take them and its users move in both directions: a member's state as the file that
-//! `etcdctl snapshot save` writes, and such a file made into a data directory.
+//! Backups in etcd's snapshot format, so that etcd's tools accept them and users can migrate in both directions. This
+//! module writes a member's state as the file that `etcdctl snapshot save` produces, and restores such a file into a
+//! data directory.
 //!
-//! `buckets` says what stands in the file, `stream` sends it to a client; `arguments`, `source` and `restore` are the command
-//! `quorate snapshot restore`, which `interrupt` ends early, and `adopt` reads the file into a database. The file format itself is `quorate_bolt`'s.
+//! `buckets` computes the file's content and `stream` sends it to a client. `arguments`, `source` and `restore`
+//! implement `quorate snapshot restore`, `interrupt` handles its signals, and `adopt` imports the file into a database.
+//! `quorate_bolt` implements the file format.
 //!
-//! `quoratectl backup` uses the same rows without the file: `state` sends them, `changes` streams the change log, and `handed` receives them. `pace` lets writers
-//! go first in both cases, `client` gives up who takes nothing, and `refusal` says what is no backup after all.
+//! `quoratectl backup` uses the same rows without the file: `state` sends them, `changes` streams the change log, and
+//! `handed` receives them. For both kinds of backup, `pace` gives writers priority, `client` disconnects stalled
+//! clients, and `refusal` has the errors that invalidate a backup.
 
 mod adopt;
 mod arguments;

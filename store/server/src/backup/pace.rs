@@ -1,8 +1,9 @@
-//! How fast a member's data are read for a backup. Such a walk takes time of the processors and the disk from writers, and so does its client if it
-//! runs on the same machine. So while anything is written the walk rests after each piece. Otherwise it is as fast as its client.
+//! Throttles the scan that reads a member's data for a backup. The scan competes with writers for CPU and disk, and so
+//! does its client if it runs on the same machine. So while there are writes, the scan sleeps after each chunk.
+//! Otherwise it runs as fast as its client reads.
 //!
-//! Rows that are deleted meanwhile stay on the disk until the walk ends: at most all that there were when it began. So it rests only while the disk
-//! has room for as much again.
+//! Rows that are deleted during the scan stay on disk until it finishes, in the worst case all rows that existed at its
+//! start. So the scan is throttled only while the disk has that much free space.
 
 use std::cell::RefCell;
 use std::thread::Builder;
@@ -17,104 +18,104 @@ use tonic::Status;
 use crate::priority::on_thread_with_lower_priority;
 use crate::store::{ReadView, Store};
 
-/// A rest is so many times as long as the work before it,
-const REST: u32 = 4;
-/// but so much is read in any case, because a large database must not take hours.
+/// A sleep lasts this many times as long as the preceding work.
+const SLEEP_FACTOR: u32 = 4;
+/// The minimum read rate, because the backup of a large database must not take hours.
 const BYTES_PER_SECOND_MIN: f64 = (20 << 20) as f64;
-/// For so long after a write another one is expected.
+/// The member counts as busy for this long after a write.
 const BUSY: Duration = Duration::from_secs(5);
-/// What is read between two rests, whichever comes first: less than a millisecond of work.
+/// The limits of a chunk, which is read between two sleeps: less than a millisecond of work.
 const PIECE_BYTES: usize = 64 << 10;
 const PIECE_ROWS: u32 = 512;
-/// For a client with a deadline so many times the size of the data could be read until then: some rows are read up to three times, and small ones
-/// take more space than the size counts.
-const SPARE: f64 = 4.0;
+/// For a client with a deadline, the rate allows reading this multiple of the data size in time. Some rows are read up
+/// to three times, and small rows take more space than the size accounts for.
+const DEADLINE_MARGIN: f64 = 4.0;
 
-/// What the walk looks at between two pieces.
+/// The member state that the scan samples between two chunks.
 #[derive(Clone, Copy)]
-struct Around {
+struct MemberState {
     applied: Index,
     free_bytes: u64,
 }
 
-/// Decides when to rest. It is told the time and what is around.
+/// Decides when to sleep. The caller supplies the time and the member state.
 struct Pace {
     size: u64,
     bytes_per_second_min: f64,
     applied: Index,
     busy_until: Option<Instant>,
-    /// When the present piece was to begin.
+    /// When the current chunk was due to start.
     began: Instant,
 }
 
 impl Pace {
-    /// For data of this size, and a client that waits for so long.
-    fn new(size: u64, patience: Option<Duration>, applied: Index, now: Instant) -> Pace {
-        let needed = patience.map_or(0.0, |patience| SPARE * size as f64 / patience.as_secs_f64());
+    /// Creates a throttle for `size` bytes of data and a client with the given timeout.
+    fn new(size: u64, timeout: Option<Duration>, applied: Index, now: Instant) -> Pace {
+        let needed = timeout.map_or(0.0, |timeout| DEADLINE_MARGIN * size as f64 / timeout.as_secs_f64());
         Pace { size, bytes_per_second_min: BYTES_PER_SECOND_MIN.max(needed), applied, busy_until: None, began: now }
     }
 
-    /// How long to rest after a piece of so many bytes.
-    fn rest(&mut self, bytes: usize, Around { applied, free_bytes }: Around, now: Instant) -> Duration {
+    /// How long to sleep after a chunk of `bytes` bytes.
+    fn rest(&mut self, bytes: usize, MemberState { applied, free_bytes }: MemberState, now: Instant) -> Duration {
         if applied != self.applied {
             (self.applied, self.busy_until) = (applied, Some(now + BUSY));
         }
         let took = now.saturating_duration_since(self.began);
         let rest = if free_bytes >= self.size && self.busy_until.is_some_and(|until| now < until) {
             let longest = Duration::from_secs_f64(bytes as f64 / self.bytes_per_second_min);
-            longest.saturating_sub(took).min(took * REST)
+            longest.saturating_sub(took).min(took * SLEEP_FACTOR)
         } else {
             Duration::ZERO
         };
-        // A thread wakes up late. That counts as work of the next piece, which rests less for it.
+        // A thread wakes up late. The delay counts as work of the next chunk, whose sleep is shorter in return.
         self.began = now + rest;
         rest
     }
 }
 
-/// A view whose cursors keep the pace, all of them together. They fail when nobody wants the rows any more. Otherwise a walk could last for many
-/// minutes after its client has gone, and keep old rows on the disk and a place from other backups.
-pub(super) struct Unhurried<'a> {
+/// A view whose cursors share one throttle. They fail once the backup is canceled. Otherwise a scan could continue for
+/// many minutes after its client disconnected, keeping old rows on disk and occupying a backup slot.
+pub(super) struct ThrottledView<'a> {
     view: &'a dyn View,
-    look: Box<dyn Fn() -> Around + 'a>,
+    look: Box<dyn Fn() -> MemberState + 'a>,
     is_wanted: Box<dyn Fn() -> bool + 'a>,
     walk: RefCell<Walk>,
 }
 
 struct Walk {
     pace: Pace,
-    /// Read since the last rest.
+    /// Read since the last sleep.
     rows: u32,
     bytes: usize,
 }
 
-impl<'a> Unhurried<'a> {
-    /// For a client that waits for so long, if it has said so, and while it `is_there`. What another database has replaced is wanted by nobody, and
-    /// nothing is when the member stops.
+impl<'a> ThrottledView<'a> {
+    /// `timeout` is the client's, if it has set one. The scan is canceled when `is_there` returns false, the database
+    /// is replaced, or the member stops.
     pub fn new(
         view: &'a ReadView,
         store: &'a Store,
-        patience: Option<Duration>,
+        timeout: Option<Duration>,
         is_there: impl Fn() -> bool + 'a,
-    ) -> Unhurried<'a> {
+    ) -> ThrottledView<'a> {
         let status = store.status();
-        let pace = Pace::new(status.db_size_in_use, patience, status.applied, Instant::now());
-        let look = move || Around { applied: store.status().applied, free_bytes: store.backend().free_bytes() };
+        let pace = Pace::new(status.db_size_in_use, timeout, status.applied, Instant::now());
+        let look = move || MemberState { applied: store.status().applied, free_bytes: store.backend().free_bytes() };
         let is_wanted = move || is_there() && !view.is_replaced() && !store.0.read_waiters.is_closed();
-        Unhurried::of(view, pace, look, is_wanted)
+        ThrottledView::of(view, pace, look, is_wanted)
     }
 
     fn of(
         view: &'a dyn View,
         pace: Pace,
-        look: impl Fn() -> Around + 'a,
+        look: impl Fn() -> MemberState + 'a,
         is_wanted: impl Fn() -> bool + 'a,
-    ) -> Unhurried<'a> {
+    ) -> ThrottledView<'a> {
         let walk = RefCell::new(Walk { pace, rows: 0, bytes: 0 });
-        Unhurried { view, look: Box::new(look), is_wanted: Box::new(is_wanted), walk }
+        ThrottledView { view, look: Box::new(look), is_wanted: Box::new(is_wanted), walk }
     }
 
-    /// Counts what was read. At the end of a piece it rests, or fails if nobody wants another one.
+    /// Counts a row. At the end of a chunk it sleeps, or fails if the backup was canceled.
     fn count_row(&self, row: Option<Row<'_>>) -> Result<(), Error> {
         let mut walk = self.walk.borrow_mut();
         walk.rows += 1;
@@ -125,7 +126,7 @@ impl<'a> Unhurried<'a> {
         let bytes = std::mem::take(&mut walk.bytes);
         walk.rows = 0;
         if !(self.is_wanted)() {
-            let reason = "nobody wants the rows any more".to_owned();
+            let reason = "the backup was canceled".to_owned();
             return Err(Error { operation: "cursor", family: "all", reason });
         }
         let rest = walk.pace.rest(bytes, (self.look)(), Instant::now());
@@ -136,7 +137,7 @@ impl<'a> Unhurried<'a> {
     }
 }
 
-impl View for Unhurried<'_> {
+impl View for ThrottledView<'_> {
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, Error> {
         self.view.get(family, key)
     }
@@ -148,7 +149,7 @@ impl View for Unhurried<'_> {
 
 struct Rows<'a> {
     rows: Box<dyn Cursor + 'a>,
-    view: &'a Unhurried<'a>,
+    view: &'a ThrottledView<'a>,
 }
 
 impl Cursor for Rows<'_> {
@@ -177,12 +178,13 @@ impl Cursor for Rows<'_> {
     }
 }
 
-/// Does this on a thread that gives way to those that serve clients. If there is none, the client hears of it.
+/// Runs `work` on a thread with lower priority than those that serve clients. If the thread cannot be started, the
+/// client gets an error.
 pub(super) fn spawn<T: Send + 'static>(answers: mpsc::Sender<Result<T, Status>>, work: impl FnOnce() + Send + 'static) {
     tokio::task::spawn_blocking(move || {
         if let Err(error) = on_thread_with_lower_priority(Builder::new().name("backup".to_owned()), work) {
-            let reason = format!("the system has no thread to read the data: {error}; raise the limit of tasks");
-            // The client may have gone.
+            let reason = format!("cannot start a thread to read the data: {error}; raise the limit of tasks");
+            // The client may have disconnected.
             let _ = answers.blocking_send(Err(Status::unavailable(reason)));
         }
     });
@@ -200,19 +202,19 @@ mod tests {
     const PIECES: u32 = 1_000;
     const MIB: u64 = 1 << 20;
 
-    /// With room on the disk.
-    fn at(applied: Index) -> Around {
-        Around { applied, free_bytes: 1_000 * MIB }
+    /// A member state with enough free disk space.
+    fn at(applied: Index) -> MemberState {
+        MemberState { applied, free_bytes: 1_000 * MIB }
     }
 
-    fn pace(patience: Option<Duration>, now: Instant) -> Pace {
-        Pace::new(1_000 * MIB, patience, 0, now)
+    fn pace(timeout: Option<Duration>, now: Instant) -> Pace {
+        Pace::new(1_000 * MIB, timeout, 0, now)
     }
 
-    /// How long a piece takes on average, with its rest, if its work takes so long and something is written all the time.
-    fn lasts(patience: Option<Duration>, work: Duration, wakes_late: Duration) -> Duration {
+    /// The average duration of a chunk including its sleep, under constant writes, if reading it takes `work`.
+    fn lasts(timeout: Option<Duration>, work: Duration, wakes_late: Duration) -> Duration {
         let start = Instant::now();
-        let (mut pace, mut now, mut planned) = (pace(patience, start), start, start);
+        let (mut pace, mut now, mut planned) = (pace(timeout, start), start, start);
         for piece in 1..=PIECES {
             now += work;
             let rest = pace.rest(PIECE_BYTES, at(piece.into()), now);
@@ -223,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn beside_writers_most_of_the_time_is_theirs_but_a_backup_comes_to_its_end() {
+    fn writers_get_most_of_the_time_but_a_backup_keeps_a_minimum_rate() {
         let micros = Duration::from_micros;
         let slowest = micros(3_125);
         for (work, expected) in [(100, micros(500)), (700, slowest), (3_000, slowest), (5_000, micros(5_000))] {
@@ -233,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn a_backup_rests_only_while_something_is_written() {
+    fn a_backup_is_throttled_only_while_there_are_writes() {
         let (start, work) = (Instant::now(), Duration::from_millis(1));
         let mut pace = pace(None, start);
         assert_eq!(pace.rest(PIECE_BYTES, at(0), start + work), Duration::ZERO, "nothing was written since it began");
@@ -245,21 +247,21 @@ mod tests {
     }
 
     #[test]
-    fn a_backup_does_not_rest_while_the_disk_has_no_room_for_what_it_keeps_there() {
+    fn a_backup_is_not_throttled_while_the_disk_lacks_space_for_the_rows_that_it_pins() {
         let (start, work) = (Instant::now(), Duration::from_millis(1));
         let mut pace = pace(None, start);
-        let is_short = Around { free_bytes: 1_000 * MIB - 1, ..at(1) };
+        let is_short = MemberState { free_bytes: 1_000 * MIB - 1, ..at(1) };
         assert_eq!(pace.rest(PIECE_BYTES, is_short, start + work), Duration::ZERO);
         assert!(pace.rest(PIECE_BYTES, at(1), start + 2 * work) > work);
     }
 
     #[test]
-    fn a_walk_ends_soon_after_its_client_has_gone() {
+    fn a_scan_stops_soon_after_its_client_has_disconnected() {
         let (mut stored, mut batch) = (Memory::default(), WriteBatch::default());
         (0..3 * PIECE_ROWS).for_each(|key| batch.put(Family::Values, key.to_be_bytes().to_vec(), &b"row"[..]));
         stored.write(&batch);
         let is_there = Cell::new(true);
-        let view = Unhurried::of(&stored, pace(None, Instant::now()), || at(0), || is_there.get());
+        let view = ThrottledView::of(&stored, pace(None, Instant::now()), || at(0), || is_there.get());
         let mut cursor = view.cursor(Family::Values, &[], None).unwrap();
         (0..=PIECE_ROWS).for_each(|_| assert!(cursor.next().unwrap().is_some()));
         is_there.set(false);
@@ -268,10 +270,10 @@ mod tests {
 
     #[test]
     fn a_client_with_a_deadline_gets_its_backup_in_time() {
-        let (work, patience) = (Duration::from_micros(300), Duration::from_secs(20));
-        let in_time = lasts(Some(patience), work, Duration::ZERO);
+        let (work, timeout) = (Duration::from_micros(300), Duration::from_secs(20));
+        let in_time = lasts(Some(timeout), work, Duration::ZERO);
         let pieces = u32::try_from(1_000 * MIB / PIECE_BYTES as u64).unwrap();
-        assert!(in_time * pieces * 3 < patience, "{in_time:?}");
+        assert!(in_time * pieces * 3 < timeout, "{in_time:?}");
         assert_eq!(lasts(Some(Duration::ZERO), work, Duration::ZERO), work);
         let hours = Some(Duration::from_secs(7_200));
         assert_eq!(lasts(hours, work, Duration::ZERO), lasts(None, work, Duration::ZERO));

@@ -1,4 +1,4 @@
-//! Data that must not become a backup, although they were read to their end.
+//! Errors that invalidate a backup even though all its data was read.
 
 use quorate_api::Error;
 use tonic::Status;
@@ -7,13 +7,13 @@ use crate::store::{ReadView, Store};
 
 const REPLACED: &str = "etcdserver: this member's data were replaced while a backup was made of them; begin again";
 
-/// Why nobody may keep what was read through this view; `None` if it is in order. To be asked when everything was read.
+/// Why the data read through this view must be discarded; `None` if it is valid. Call it after everything was read.
 pub(super) fn refusal(store: &Store, view: &ReadView) -> Option<Status> {
-    // In this order, because a member serves data again as soon as wrong ones are replaced.
+    // Checked in this order, because the quarantine ends as soon as the corrupt data is replaced.
     if store.is_quarantined() { Some(Error::Corrupt.into()) } else { view.is_replaced().then(replaced) }
 }
 
-/// What the client is told if the view shows data that the member has no more.
+/// The error for a client whose view shows a database that has been replaced.
 pub(super) fn replaced() -> Status {
     Status::unavailable(REPLACED)
 }

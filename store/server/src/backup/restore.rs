@@ -1,8 +1,10 @@
-//! `quorate snapshot restore`: makes a data directory whose member begins with the state of a file, or of a backup on standard input.
+//! `quorate snapshot restore`: creates a data directory whose member starts with the state of a snapshot file, or of a
+//! backup on standard input.
 //!
-//! The log begins behind that state, as after a snapshot of a leader: so nobody who joins later gets a log without it. Each member of the
-//! new cluster is restored from the same file and with the same list; they then hold the same, which their cluster's id says: a member that
-//! was started empty instead, or restored from another file, is refused by the others.
+//! The Raft log starts after that state, as it does after a snapshot from a leader, so a member that joins later always
+//! receives the state. Every member of the new cluster is restored from the same file with the same member list. The
+//! cluster id is derived from the restored state, so the others reject a member that was started empty or restored from
+//! another file.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -27,15 +29,16 @@ use crate::wal::{self, Wal};
 
 /// etcdutl's exit code for wrong arguments.
 const BAD_ARGUMENTS: u8 = 128;
-/// This exit code tells `quoratectl backup verify` that the backup itself is damaged.
-const NOT_THE_STATE: u8 = 65;
+/// This exit code tells `quoratectl backup verify` that the backup itself is corrupt.
+const CORRUPT_BACKUP: u8 = 65;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error(transparent)]
     Arguments(#[from] arguments::Error),
     #[error(
-        "unknown command {0:?} for \"quorate snapshot\": there is restore; see also `quoratectl snapshot save` and `quoratectl snapshot status`"
+        "unknown command {0:?} for \"quorate snapshot\": the only command is restore; see also `quoratectl \
+         snapshot save` and `quoratectl snapshot status`"
     )]
     Command(String),
     #[error(transparent)]
@@ -53,7 +56,8 @@ pub enum Error {
     #[error("cannot listen for signals: {0}")]
     Signals(std::io::Error),
     #[error(
-        "no space for the restored state in {}: it needs up to {needed} bytes, and {free} are free; make room, or take a folder on a larger disk",
+        "no space for the restored state in {}: it needs up to {needed} bytes, and {free} are free; free space, \
+         or use a directory on a larger disk",
         .path.display()
     )]
     NoSpace { path: PathBuf, needed: u64, free: u64 },
@@ -86,7 +90,7 @@ pub fn command(arguments: impl IntoIterator<Item = String>) -> ExitCode {
                     | adopt::Error::Mismatch { .. }
                     | adopt::Error::Adopt(AdoptError::Malformed { .. })
                     | adopt::Error::Handed(handed::Error::Order(_)),
-                ) => ExitCode::from(NOT_THE_STATE),
+                ) => ExitCode::from(CORRUPT_BACKUP),
                 _ => ExitCode::FAILURE,
             }
         }
@@ -105,7 +109,7 @@ fn run(arguments: impl IntoIterator<Item = String>) -> Result<String, Error> {
     }
 }
 
-/// Restores, and says what came of it.
+/// Runs the restore and returns the message to print.
 fn restore(arguments: &Arguments) -> Result<String, Error> {
     let Arguments { file, skip_hash_check, .. } = arguments;
     if file.as_os_str() == arguments::STANDARD_INPUT {
@@ -117,7 +121,7 @@ fn restore(arguments: &Arguments) -> Result<String, Error> {
 
 fn into_directory(arguments: &Arguments, source: &mut impl adopt::Source) -> Result<String, Error> {
     let config = &arguments.config;
-    // From here on there are files to remove.
+    // From here on, an interrupted restore leaves files to remove.
     interrupt::listen().map_err(Error::Signals)?;
     let log = config.wal_dir.as_deref();
     let directory = if arguments.once {
@@ -149,7 +153,7 @@ fn into_directory(arguments: &Arguments, source: &mut impl adopt::Source) -> Res
 /// The cluster that the flags describe.
 fn founding(config: &Config) -> Founding {
     let config::Founding::New { members, token } = &config.founding else {
-        unreachable!("no flag of a restore asks for another state than that of a new cluster");
+        unreachable!("the flags of a restore always describe a new cluster");
     };
     let named: Vec<_> = members
         .iter()
@@ -158,7 +162,7 @@ fn founding(config: &Config) -> Founding {
     membership::founding(&named, token)
 }
 
-/// The id that this member gets, whatever is restored.
+/// The id of this member, which does not depend on the restored state.
 fn own_id(config: &Config) -> u64 {
     founding(config).by_name(&config.name).expect("it was checked that this member is in the list").id
 }
@@ -195,8 +199,8 @@ fn fill(arguments: &Arguments, source: &mut impl adopt::Source, directory: &Dire
     Ok(format!("Restored revision {} into {path}, for member {id:x} of cluster {cluster:x}", state.revision))
 }
 
-/// Tells apart what the hash of the keys does not cover: leases, users and roles, and the last compaction. If members differ in one of them, they
-/// come to different keys, because some carry a request out that the others refuse.
+/// Hashes the state that the key hash does not cover: leases, users, roles and the last compaction. Members that differ
+/// in these would diverge, because some would apply a request that the others reject.
 fn digest(machine: &Machine) -> String {
     let (auth, leases) = (machine.auth(), machine.leases());
     let mut hash = Sha256::new();
@@ -217,7 +221,7 @@ fn digest(machine: &Machine) -> String {
     hex::encode(hash.finalize())
 }
 
-/// The cluster's id is that of its members and of what they begin with.
+/// Derives the cluster id from the members and their initial state.
 fn identity(founding: &Founding, name: &str, state: &str) -> Identity {
     let own = founding.by_name(name).expect("it was checked that this member is in the list");
     let first = founding.members.first().map_or(0, |member| member.id);
@@ -225,7 +229,7 @@ fn identity(founding: &Founding, name: &str, state: &str) -> Identity {
     Identity { cluster_id, member_id: own.id, name: name.to_owned() }
 }
 
-/// The log's first group, which says that everything up to the state is in the database.
+/// Writes the log's first group, which records that the database contains everything up to the restored state.
 fn begin_log(directory: &Directory, marker: &SnapshotMarker) -> Result<(), Error> {
     let (mut wal, _) = Wal::open(directory.log(), wal::Options::new(directory.disk_id()?), 0)?;
     let SnapshotMeta { index, term, .. } = marker.meta;

@@ -1,4 +1,4 @@
-//! The file that is restored: whether it is whole, and whether anybody still writes it.
+//! Opens the snapshot file of a restore, after checking that it is intact and not in use.
 
 use std::fs::{File, TryLockError};
 use std::io::{self, Read};
@@ -9,7 +9,7 @@ use quorate_bolt::{Database, HASH_BYTES, Progress, has_hash};
 use sha2::{Digest, Sha256};
 
 const READ_BYTES: usize = 1 << 20;
-/// How files begin that gzip, zstd, xz and bzip2 have made. A database begins with zeros.
+/// The magic numbers of gzip, zstd, xz and bzip2. A database starts with zeros.
 const COMPRESSED: [&[u8]; 4] = [b"\x1f\x8b", b"\x28\xb5\x2f\xfd", b"\xfd7zXZ", b"BZh"];
 
 #[derive(Debug, thiserror::Error)]
@@ -18,37 +18,37 @@ pub enum Error {
     Open { path: PathBuf, source: io::Error },
     #[error("read {}: {source}", .path.display())]
     Read { path: PathBuf, source: io::Error },
-    #[error("{} is in use: stop the etcd that runs on it, with SIGTERM, or save a snapshot of it (`etcdctl snapshot save`)", .path.display())]
+    #[error("{} is in use: stop the etcd that runs on it with SIGTERM, or save a snapshot of it (`etcdctl snapshot save`)", .path.display())]
     InUse { path: PathBuf },
-    #[error("{} is compressed: restore what `gunzip`, or the program that fits, makes of it", .path.display())]
+    #[error("{} is compressed: decompress it first, with `gunzip` or the matching tool", .path.display())]
     Compressed { path: PathBuf },
     #[error(
-        "snapshot missing hash but --skip-hash-check=false: {} was copied from a data directory, or it was cut off; give --skip-hash-check \
-         if you know that it is whole",
+        "snapshot missing hash but --skip-hash-check=false: {} was copied from a data directory, or is \
+         truncated; use --skip-hash-check if you know that it is complete",
         .path.display()
     )]
     NoHash { path: PathBuf },
     #[error(
-        "expected sha256 {expected}, got {found}: {} was changed after it was saved, as by `etcdutl hashkv`: copy it again, or, if there is no \
-         other copy, give --skip-hash-check",
+        "expected sha256 {expected}, got {found}: {} was changed after it was saved, for example by `etcdutl \
+         hashkv`: copy it again, or use --skip-hash-check if there is no other copy",
         .path.display()
     )]
     Hash { path: PathBuf, expected: String, found: String },
-    #[error("{} is no snapshot of etcd or Quorate: {source}", .path.display())]
+    #[error("{} is not an etcd or Quorate snapshot: {source}", .path.display())]
     File { path: PathBuf, source: quorate_bolt::Error },
 }
 
-/// Opens the file, and compares it with its checksum unless that is not wanted.
+/// Opens the file and verifies its checksum, unless `skip_hash_check` is set.
 ///
 /// # Errors
-/// A file that is not whole, or no such file.
+/// The file is missing, in use, compressed or corrupt.
 pub fn open(path: &Path, skip_hash_check: bool) -> Result<Database<File>, Error> {
     let file = File::open(path).map_err(|source| Error::Open { path: path.to_owned(), source })?;
     let read = |source| Error::Read { path: path.to_owned(), source };
-    // etcd holds the lock of the database that it runs on. It is given back with the file.
+    // A running etcd holds a lock on its database. This lock is released when the file is closed.
     match file.try_lock_shared() {
         Err(TryLockError::WouldBlock) => return Err(Error::InUse { path: path.to_owned() }),
-        // A file system without locks has none to respect.
+        // The error means that the file system does not support locks.
         Ok(()) | Err(TryLockError::Error(_)) => {}
     }
     let mut begin = [0; 8];
@@ -70,7 +70,7 @@ pub fn open(path: &Path, skip_hash_check: bool) -> Result<Database<File>, Error>
     Database::open(file).map_err(|source| Error::File { path: path.to_owned(), source })
 }
 
-/// The hash that stands behind so many bytes, and theirs.
+/// Returns the hash stored after the first `bytes` bytes, and the hash computed over them.
 fn hashes(mut file: &File, bytes: u64) -> io::Result<(String, String)> {
     let mut progress = Progress::new("checking", bytes);
     let (mut hash, mut read) = (Sha256::new(), 0);

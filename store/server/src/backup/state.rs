@@ -20,7 +20,7 @@ use tonic::Status;
 
 use super::buckets::{self, Target, fill};
 use super::client::Client;
-use super::pace::{self, Unhurried};
+use super::pace::{self, ThrottledView};
 use super::refusal::{refusal, replaced};
 use super::slots::Slots;
 use crate::clock::unix_millis;
@@ -46,7 +46,7 @@ impl Default for States {
 }
 
 impl States {
-    /// Begins to send the present state.
+    /// Starts sending the current state.
     ///
     /// # Errors
     /// This member serves no data, or too many states are being sent.
@@ -64,9 +64,9 @@ impl States {
         let slot = self.0.acquire()?;
         let view = store.served_view()?.past_the_cache();
         let (blocks, waiting) = mpsc::channel(BLOCKS_WAITING_MAX);
-        let (store, patience) = (store.clone(), patience_left());
+        let (store, timeout) = (store.clone(), patience_left());
         let client = Client::new(blocks.clone(), &store, slot);
-        pace::spawn(blocks, move || send(&store, view, patience, client, (request, time_ms)));
+        pace::spawn(blocks, move || send(&store, view, timeout, client, (request, time_ms)));
         Ok(ReceiverStream::new(waiting))
     }
 }
@@ -74,19 +74,19 @@ impl States {
 fn send(
     store: &Store,
     view: ReadView,
-    patience: Option<Duration>,
+    timeout: Option<Duration>,
     client: Client<StateBlock>,
     (request, time_ms): (ReadStateRequest, i64),
 ) {
     let (began, revision) = (Instant::now(), view.state.revision);
-    let failure = match write(store, &view, patience, time_ms, &mut Blocks::new(&client, request)) {
+    let failure = match write(store, &view, timeout, time_ms, &mut Blocks::new(&client, request)) {
         Ok(None) if !request.without_keys => {
             let seconds = began.elapsed().as_secs_f64();
             tracing::info!(revision, seconds, "sent the state to a client that makes a backup");
             None
         }
         Ok(refusal) => refusal,
-        // Whatever was wrong with them, it is no damage of the present data.
+        // An error in a replaced database does not mean that the current data is corrupt.
         Err(_) if view.is_replaced() => Some(replaced()),
         Err(buckets::Error::State(apply::Error::Rows(error))) if store.report_damage_of(&error) => {
             Some(ApiError::Corrupt.into())
@@ -94,7 +94,7 @@ fn send(
         Err(_) if store.0.read_waiters.is_closed() => Some(ApiError::Stopped.into()),
         Err(_) if !client.is_there() => None,
         Err(error) => {
-            tracing::error!(%error, "the state cannot be sent for a backup");
+            tracing::error!(%error, "cannot send the state for a backup");
             Some(Status::unknown(error.to_string()))
         }
     };
@@ -105,11 +105,11 @@ fn send(
     }
 }
 
-/// Sends everything. Returns why it is no backup, if so.
+/// Sends the whole state. Returns the error that invalidates the backup, if any.
 fn write(
     store: &Store,
     view: &ReadView,
-    patience: Option<Duration>,
+    timeout: Option<Duration>,
     time_ms: i64,
     blocks: &mut Blocks<'_>,
 ) -> Result<Option<Status>, buckets::Error> {
@@ -122,7 +122,7 @@ fn write(
     let begin = StateBegin { timeline, position, time_ms, ..begin };
     blocks.send(Content::Begin(begin))?;
     let client = blocks.client;
-    let rows = Unhurried::new(view, store, patience, || client.is_there());
+    let rows = ThrottledView::new(view, store, timeout, || client.is_there());
     fill(&rows, version::ETCD_CLUSTER, blocks)?;
     if blocks.request.with_changes {
         blocks.bucket(quorate_api::changes::BUCKET)?;
@@ -141,7 +141,8 @@ fn write(
         };
         end = StateEnd { hash_revision: hashed.hash_revision, hash: hashed.hash, keys: keys.unwrap_or(0), check: None };
     }
-    // A state without its end is invalid. So data that turned out to be wrong meanwhile never become a backup.
+    // A state without its end block is invalid. So data that was found to be corrupt during the scan never becomes a
+    // backup.
     let refusal = refusal(store, view);
     if refusal.is_none() {
         blocks.send(Content::End(end))?;
@@ -158,7 +159,7 @@ fn disks(store: &Store) -> Vec<String> {
     disks.into_iter().collect()
 }
 
-/// Collects rows into messages. Its only error is a client that has disconnected, or takes nothing.
+/// Collects rows into messages. It fails only if the client has disconnected or stopped reading.
 struct Blocks<'a> {
     client: &'a Client<StateBlock>,
     request: ReadStateRequest,

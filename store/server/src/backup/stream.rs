@@ -1,7 +1,7 @@
-//! Sends the state of this member as etcd's database file, in pieces, with its checksum behind it.
+//! Streams this member's state as etcd's database file, in chunks, followed by its checksum.
 //!
-//! One snapshot of the database is walked twice, for the layout and for the file, on a thread that waits for its client: what it holds is a
-//! page for each level of a tree, the longest value, and the pieces that the client has yet to take.
+//! A thread scans one database snapshot twice, for the layout and for the content, and blocks on its client. It holds
+//! only one page per tree level, the longest value, and the chunks that the client has not read yet.
 
 use std::io::{self, Write};
 use std::time::{Duration, Instant};
@@ -17,21 +17,22 @@ use tonic::Status;
 
 use super::buckets;
 use super::client::Client;
-use super::pace::{self, Unhurried};
+use super::pace::{self, ThrottledView};
 use super::refusal::{refusal, replaced};
 use super::slots::Slots;
 use crate::store::{ReadView, Store, patience_left};
 
-/// Of the file in one message, as etcd.
+/// Bytes of the file per message, as in etcd.
 const PIECE_BYTES: usize = 32 << 10;
-/// Pieces that wait for their client: half a MiB, enough to go on while one is on its way.
+/// Chunks that may wait for their client: half a MiB, enough to continue while one is being sent.
 const PIECES_WAITING_MAX: usize = 16;
-/// Files that are sent at the same time. Each keeps rows alive that were compacted since it began, for as long as its client takes.
+/// The maximum number of concurrent snapshots. Each keeps the rows that were compacted since its start on disk until
+/// its client has finished.
 const STREAMS_MAX: usize = 4;
 
 type Piece = Result<SnapshotResponse, Status>;
 
-/// Bounds the files that are sent.
+/// Limits the number of concurrent snapshot streams.
 pub struct Snapshots(Slots);
 
 impl Default for Snapshots {
@@ -41,7 +42,7 @@ impl Default for Snapshots {
 }
 
 impl Snapshots {
-    /// Begins to send the state as it is now.
+    /// Starts sending the current state.
     ///
     /// # Errors
     /// This member serves no data, or too many files are being sent.
@@ -49,16 +50,16 @@ impl Snapshots {
         let slot = self.0.acquire()?;
         let view = store.served_view()?.past_the_cache();
         let (pieces, waiting) = mpsc::channel(PIECES_WAITING_MAX);
-        let (store, patience) = (store.clone(), patience_left());
+        let (store, timeout) = (store.clone(), patience_left());
         let client = Client::new(pieces.clone(), &store, slot);
-        pace::spawn(pieces, move || send(&store, view, patience, client));
+        pace::spawn(pieces, move || send(&store, view, timeout, client));
         Ok(ReceiverStream::new(waiting))
     }
 }
 
-fn send(store: &Store, view: ReadView, patience: Option<Duration>, client: Client<SnapshotResponse>) {
+fn send(store: &Store, view: ReadView, timeout: Option<Duration>, client: Client<SnapshotResponse>) {
     let began = Instant::now();
-    let failure = match write(store, &view, patience, &client) {
+    let failure = match write(store, &view, timeout, &client) {
         Ok(Err(refusal)) => Some(refusal),
         Ok(Ok(bytes)) => {
             let seconds = began.elapsed().as_secs_f64();
@@ -66,18 +67,18 @@ fn send(store: &Store, view: ReadView, patience: Option<Duration>, client: Clien
             tracing::info!(bytes, seconds, "successfully sent database snapshot to client");
             None
         }
-        // Whatever was wrong with them, it is no damage of the present data.
+        // An error in a replaced database does not mean that the current data is corrupt.
         Err(_) if view.is_replaced() => Some(replaced()),
         Err(buckets::Error::State(apply::Error::Rows(error))) if store.report_damage_of(&error) => {
             Some(ApiError::Corrupt.into())
         }
         Err(_) if store.0.read_waiters.is_closed() => Some(ApiError::Stopped.into()),
         Err(_) if !client.is_there() => {
-            tracing::info!("a client ended the database snapshot that it was being sent");
+            tracing::info!("client canceled the database snapshot");
             None
         }
         Err(error) => {
-            tracing::error!(%error, "a database snapshot cannot be sent");
+            tracing::error!(%error, "cannot send the database snapshot");
             Some(Status::unknown(error.to_string()))
         }
     };
@@ -87,23 +88,24 @@ fn send(store: &Store, view: ReadView, patience: Option<Duration>, client: Clien
     }
 }
 
-/// Sends the file. Returns its length, or why it is no snapshot.
+/// Sends the file. Returns its length, or the error that invalidates the snapshot.
 fn write(
     store: &Store,
     view: &ReadView,
-    patience: Option<Duration>,
+    timeout: Option<Duration>,
     client: &Client<SnapshotResponse>,
 ) -> Result<Result<u64, Status>, buckets::Error> {
     let is_there = || client.is_there();
-    let rows = Unhurried::new(view, store, patience, is_there);
-    // While a downgrade is enabled, the etcd before this one takes the file, too.
+    let rows = ThrottledView::new(view, store, timeout, is_there);
+    // While a downgrade is enabled, the previous etcd version accepts the file too.
     let version = store.status().cluster_version().to_owned();
     let layout = buckets::plan(&rows, &version, is_there)?;
     let bytes = layout.bytes();
     tracing::info!(bytes, revision = view.state.revision, "sending database snapshot to client");
     let mut out = Pieces::new(client, &version, bytes);
     buckets::write(&rows, &version, layout, &mut out)?;
-    // Without its checksum it is no snapshot: what has turned out to be wrong meanwhile is nobody's backup.
+    // A file without its checksum is invalid. So data that was found to be corrupt during the scan never becomes a
+    // backup.
     if let Some(refusal) = refusal(store, view) {
         return Ok(Err(refusal));
     }
@@ -111,7 +113,7 @@ fn write(
     Ok(Ok(bytes))
 }
 
-/// Cuts what is written into messages. Its only error is a client that is gone, or takes nothing.
+/// Splits the written bytes into messages. It fails only if the client has disconnected or stopped reading.
 struct Pieces<'a> {
     client: &'a Client<SnapshotResponse>,
     version: &'a str,
@@ -130,7 +132,7 @@ impl Pieces<'_> {
         self.client.send(SnapshotResponse { header: None, remaining_bytes, blob: blob.into(), version })
     }
 
-    /// Sends the checksum, behind everything.
+    /// Sends the checksum as the last message.
     fn finish(mut self) -> io::Result<()> {
         let hash = std::mem::take(&mut self.hash).finalize();
         self.send(0, hash.to_vec())

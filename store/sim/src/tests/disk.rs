@@ -44,5 +44,5 @@ fn sweeping_above_the_watermark_is_found() {
 
 #[test]
 fn flushing_the_applied_index_before_its_rows_is_found() {
-    found_within(20, Bug::FlushApart, &["families stand at different points"]);
+    found_within(20, Bug::FlushApart, &["column families have different applied indexes"]);
 }
