@@ -1,4 +1,5 @@
-//! Replacing a small file whole: a crash leaves the old or the new one, and a return means the new one is durable.
+//! Atomic replacement of small files. A crash leaves either the old or the new file, and the new file is durable on
+//! return.
 
 use std::fs::{File, OpenOptions};
 use std::io::Write;
@@ -9,15 +10,15 @@ use super::Error;
 
 const TEMPORARY: &str = ".tmp";
 
-/// Whether a file is the unfinished half of a `replace` that a crash interrupted.
+/// Whether a file is the temporary file of a `replace` that a crash interrupted.
 pub(super) fn is_temporary(name: &str) -> bool {
     name.ends_with(TEMPORARY)
 }
 
-/// Writes `directory/name` beside its place, syncs it, renames it and syncs the directory.
+/// Writes and syncs a temporary file, renames it to `directory/name`, and syncs the directory.
 ///
 /// # Errors
-/// A disk that does not take the file; the old one is still there then.
+/// The write fails. The old file is then still there.
 pub fn replace(directory: &Path, name: &str, bytes: &[u8]) -> Result<(), Error> {
     let temporary = directory.join(format!("{name}{TEMPORARY}"));
     let opened = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&temporary);
@@ -28,7 +29,7 @@ pub fn replace(directory: &Path, name: &str, bytes: &[u8]) -> Result<(), Error> 
     sync_directory(directory)
 }
 
-/// Makes the names in a directory durable.
+/// Makes the entries of a directory durable.
 ///
 /// # Errors
 /// A failing disk.

@@ -25,9 +25,10 @@ pub enum Error {
     )]
     MemberMissing { path: PathBuf },
     #[error(
-        "{path} holds an etcd data directory, which this server does not run on. To go on with its data, stop that etcd, convert them by \
-         `quoratectl snapshot restore {path}/member/snap/db --skip-hash-check --data-dir NEW` with this member's --name, --initial-cluster and --initial-advertise-peer-urls, \
-         and start this server with --data-dir NEW",
+        "{path} holds an etcd data directory, which Quorate cannot use directly. To keep its data, stop that \
+         etcd, convert the data with `quoratectl snapshot restore {path}/member/snap/db --skip-hash-check \
+         --data-dir NEW` and this member's --name, --initial-cluster and --initial-advertise-peer-urls, and start \
+         this server with --data-dir NEW",
         path = .path.display()
     )]
     Etcd { path: PathBuf },
@@ -39,7 +40,7 @@ pub enum Error {
         "{path} is a partial copy of a member: `snap` holds no data in Quorate. Copy the whole directory, restore a snapshot, or remove {path} to start empty"
     )]
     PartialCopy { path: PathBuf },
-    #[error("an etcd has data on this machine that are not moved yet: {} says how to go on with them, or without", .note.display())]
+    #[error("this machine has etcd data that has not been migrated: {} explains how to continue with or without it", .note.display())]
     EtcdNotMoved { note: PathBuf },
     #[error(
         "{path}/member is missing, but the data of an earlier version are still in {path}: that version kept only a marker file there. To wipe \
@@ -77,7 +78,7 @@ pub enum Error {
     NotEmpty { path: PathBuf },
     #[error("wal-dir {path:?} exists")]
     LogExists { path: PathBuf },
-    #[error("a restore into {path} did not come to its end: remove {path} and restore again, unless that restore is still running", path = .path.display())]
+    #[error("a restore into {path} did not finish: remove {path} and restore again, unless that restore is still running", path = .path.display())]
     RestoreUnfinished { path: PathBuf },
     #[error("{} is not empty and not a quorate directory (it holds {found:?}): choose an empty --data-dir", .path.display())]
     Foreign { path: PathBuf, found: String },
@@ -90,24 +91,27 @@ pub enum Error {
     #[error("{} belongs to member {found:x}, not to {expected:x}: check --data-dir and --name", .path.display())]
     OtherMember { path: PathBuf, expected: u64, found: u64 },
     #[error(
-        "member {member_id:x} was removed from cluster {cluster_id:x}; its directory {} takes no part in any cluster again: move \
-         it away, add the member anew (`quoratectl member add`), and start it with --initial-cluster-state=existing",
+        "member {member_id:x} was removed from cluster {cluster_id:x}; its directory {} cannot be used in any \
+         cluster again: move it away, add the member again (`quoratectl member add`), and start it with \
+         --initial-cluster-state=existing",
         .path.display()
     )]
     Removed { path: PathBuf, cluster_id: u64, member_id: u64 },
-    #[error("{} holds no write-ahead log although one was begun: check --wal-dir, move the files of the log here if they are elsewhere, or rebuild this member", .path.display())]
+    #[error("{} holds no write-ahead log although this member has written one: check --wal-dir, move the WAL files here \
+        if they are elsewhere, or rebuild this member", .path.display())]
     LogLost { path: PathBuf },
     #[error(
-        "{} holds the write-ahead log of another data directory ({segment}), and {} ({own}) has begun none: check --wal-dir \
-         and --data-dir. If the member was wiped, its log must be removed too: give this member an empty --wal-dir",
+        "{} holds the write-ahead log of another data directory ({segment}), and {} ({own}) has not written one: \
+         check --wal-dir and --data-dir. If the member was wiped, its log must be removed too: give this member \
+         an empty --wal-dir",
         .log.display(), .path.display()
     )]
     ForeignLog {
         log: PathBuf,
-        /// Name of a segment, and what its start says.
+        /// The name of a segment and the disk id in its header.
         segment: String,
         path: PathBuf,
-        /// What is known of the data directory.
+        /// A description of the data directory: its disk id, or that it is new.
         own: String,
     },
     #[error("{} belongs to a member that was not removed from its cluster: remove the member first", .path.display())]
@@ -115,10 +119,11 @@ pub enum Error {
     #[error("the directory is owned by {owner:?}, not by {given:?}")]
     OtherOwner { owner: String, given: String },
     #[error(
-        "this member is to be recovered as cluster {cluster_id:x} (incident {incident:?}), which lifts its fence: wait until it is started anew"
+        "this member has a pending recovery as cluster {cluster_id:x} (incident {incident:?}), which lifts its \
+         fence: wait until it has restarted"
     )]
     Recovering { cluster_id: u64, incident: String },
-    #[error("generation {given} is not above {current}, which is in force")]
+    #[error("generation {given} is not above the current generation {current}")]
     Stale { given: u64, current: u64 },
     #[error(
         "{} cannot be renamed: {source}; a data directory that is itself a mount point cannot be set aside, use a directory below it",
@@ -131,23 +136,25 @@ pub enum Error {
         .path.display()
     )]
     Permission { operation: &'static str, path: PathBuf, uid: u32, gid: u32, source: io::Error },
-    #[error("{} is on a read-only file system ({operation}): remount it, or move the member to another disk; a service of systemd needs it in ReadWritePaths", .path.display())]
+    #[error("{} is on a read-only file system ({operation}): remount it, or move the member to another disk; a systemd \
+        service needs it in ReadWritePaths", .path.display())]
     ReadOnly { operation: &'static str, path: PathBuf },
     #[error("no space for the {operation} of {}: {source}; free space or grow the volume", .path.display())]
     NoSpace { operation: &'static str, path: PathBuf, source: io::Error },
-    #[error("{operation} of {} failed: {source}; see to the disk, then start again", .path.display())]
+    #[error("{operation} of {} failed: {source}; check the disk, then start again", .path.display())]
     Disk { operation: &'static str, path: PathBuf, source: io::Error },
     #[error("{operation} of {} failed: {source}", .path.display())]
     Io { operation: &'static str, path: PathBuf, source: io::Error },
 }
 
 impl Error {
-    /// Whether the same call may be repeated after space was made.
+    /// Whether the call can be retried after space was freed.
     pub fn is_no_space(&self) -> bool {
         matches!(self, Error::NoSpace { .. })
     }
 
-    /// Whether what the directory holds is refused for good: no other try, room or permission changes it, but somebody's hand.
+    /// Whether the directory's content is permanently unusable: it needs an administrator, and retries, free space or
+    /// permissions do not help.
     pub fn is_refusal(&self) -> bool {
         match self {
             Error::Future { .. }
@@ -169,7 +176,7 @@ impl Error {
             | Error::Removed { .. }
             | Error::LogLost { .. }
             | Error::ForeignLog { .. } => true,
-            // The flag is wrong, another process has it, a call was wrong, or the system may give way.
+            // A flag or a request is wrong, another process holds the lock, or the system error may be transient.
             Error::NotADirectory { .. }
             | Error::Replaced { .. }
             | Error::Symlink { .. }
@@ -189,7 +196,7 @@ impl Error {
         }
     }
 
-    /// Makes an error of a failed system call, with the remedy that fits its kind.
+    /// Converts a failed system call into an error with the remedy for its kind.
     pub(super) fn writing(operation: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Error {
         move |source| {
             let path = path.to_owned();

@@ -12,7 +12,8 @@ const DATABASE: &str = "db";
 /// The only file in that directory.
 const NOTE: &str = "README";
 
-/// The Debian package puts this file into the data directory if it finds data of an etcd, so that no empty member takes its place.
+/// The Debian package puts this file into the data directory if it finds etcd data, so that no empty member replaces
+/// that etcd.
 pub(super) const NOT_MOVED: &str = "etcd_data_not_moved";
 
 /// Also the content of the marker file of the flat layout.

@@ -1,4 +1,5 @@
-//! `member` holds all data of a member; directories of the flat layout are converted, and earlier versions can still use them.
+//! Tests of the layout: `member` holds all data of a member, flat directories are converted, and earlier versions can
+//! still use them.
 
 use std::fs;
 use std::os::unix::fs::symlink;

@@ -1,4 +1,4 @@
-//! One process per directory.
+//! File locks that ensure that only one process uses a data directory.
 
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io::{self, Write};
@@ -10,9 +10,9 @@ use super::{Error, LOCK_FILE, MEMBER_DIR};
 
 /// How long to wait for the lock. A killed process holds it until the system has freed its memory, and the next process may be started
 /// before that.
-const PATIENCE: Duration = Duration::from_secs(2);
-/// Pause between two tries.
-const AGAIN: Duration = Duration::from_millis(20);
+const TIMEOUT: Duration = Duration::from_secs(2);
+/// Pause between two attempts.
+const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
 /// An advisory lock, released when the file is closed, so also when the process dies.
 #[derive(Debug)]
@@ -22,7 +22,7 @@ pub(super) struct Lock {
 }
 
 impl Lock {
-    /// Takes the lock in this file, or gives up after a short time; the file says who holds it.
+    /// Locks this file, or fails after a short timeout. The file records the holder's pid.
     pub fn take(path: &Path) -> Result<Lock, Error> {
         let opened = OpenOptions::new().read(true).write(true).create(true).truncate(false).mode(0o600).open(path);
         let mut file = opened.map_err(Error::writing("opening", path))?;
@@ -50,7 +50,7 @@ impl Lock {
         Ok(Lock { file, path: data.to_owned() })
     }
 
-    /// Whether the path no longer leads to the locked file. False if a failing disk makes that impossible to tell.
+    /// Whether the path no longer refers to the locked file. False if a failing disk prevents the check.
     pub fn is_replaced(&self) -> bool {
         match (self.file.metadata(), self.path.metadata()) {
             (Ok(held), Ok(found)) => (held.dev(), held.ino()) != (found.dev(), found.ino()),
@@ -68,7 +68,7 @@ fn lock(file: &File) -> Result<(), TryLockError> {
     let began = Instant::now();
     loop {
         match file.try_lock() {
-            Err(TryLockError::WouldBlock) if began.elapsed() < PATIENCE => std::thread::sleep(AGAIN),
+            Err(TryLockError::WouldBlock) if began.elapsed() < TIMEOUT => std::thread::sleep(RETRY_INTERVAL),
             tried => return tried,
         }
     }

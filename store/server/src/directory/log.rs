@@ -1,5 +1,6 @@
-//! Checks that the log in a folder belongs to the data directory. A directory that is in no cluster has begun no log, so any segment
-//! there belongs to another one. For a directory that is in a cluster each segment's disk id is compared when the log is read.
+//! Checks that a WAL belongs to the data directory. A data directory that is in no cluster has not written a WAL, so
+//! any segment belongs to another one. For a data directory that is in a cluster, each segment's disk id is compared
+//! when the WAL is read.
 
 use std::fs::File;
 use std::io::Read;
@@ -9,11 +10,12 @@ use quorate_core::wal_format::{SEGMENT_START_BYTES, SegmentName, segment_identit
 
 use super::{Error, Member};
 
-/// Refuses a log that a directory in no cluster cannot have begun. `member` is `None` where the directory is new.
+/// Rejects a WAL that a data directory without a cluster cannot have written. `member` is `None` for a new data
+/// directory.
 ///
 /// # Errors
-/// `ForeignLog`, naming whose it is.
-pub(super) fn refuse_other(path: &Path, log: &Path, member: Option<&Member>) -> Result<(), Error> {
+/// `ForeignLog`, with the disk id of the WAL's owner.
+pub(super) fn reject_other(path: &Path, log: &Path, member: Option<&Member>) -> Result<(), Error> {
     if member.is_some_and(|member| member.identity.is_some()) {
         return Ok(());
     }
@@ -21,13 +23,13 @@ pub(super) fn refuse_other(path: &Path, log: &Path, member: Option<&Member>) -> 
     let found = match identity(&log.join(segment.to_string()))?.map(hex::encode) {
         Some(disk_id) if member.is_some_and(|member| member.disk_id == disk_id) => return Ok(()),
         Some(disk_id) => format!("{segment} has disk id {disk_id}"),
-        None => format!("{segment} does not start as a segment that this version knows"),
+        None => format!("{segment} has no segment header that this version knows"),
     };
     let own = member.map_or_else(|| "which is new".to_owned(), |member| format!("disk id {}", member.disk_id));
     Err(Error::ForeignLog { log: log.to_owned(), segment: found, path: path.to_owned(), own })
 }
 
-/// The oldest segment in a folder, if there is one.
+/// The oldest segment in a directory, if there is one.
 pub(super) fn first_segment(log: &Path) -> Result<Option<SegmentName>, Error> {
     if !log.exists() {
         return Ok(None);

@@ -1,4 +1,4 @@
-//! The member-local file: what must not travel with a snapshot, because it belongs to this member and disk alone.
+//! `member.json`: state that belongs to this member and its data directory alone, and so is never part of a snapshot.
 
 use std::path::Path;
 
@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use super::Error;
 
-/// Version of the file: 2 of one that has a field which version 1 does not know, so that an earlier version refuses only what it
-/// cannot keep.
+/// The newest file format. Format 2 is written only if the file has a field that format 1 lacks, so that an earlier
+/// version rejects only files that it cannot preserve.
 pub(super) const FORMAT: u32 = 2;
 const FORMAT_WITHOUT_RECOVERY: u32 = 1;
 
@@ -16,46 +16,49 @@ const FORMAT_WITHOUT_RECOVERY: u32 = 1;
 #[serde(deny_unknown_fields)]
 pub struct Member {
     pub format: u32,
-    /// 16 random bytes in hex, drawn when the directory was made: the identity of the disk.
+    /// The identity of the data directory: 16 random bytes in hex, generated when it was created.
     pub disk_id: String,
     pub born_unix_seconds: u64,
-    /// Raised at each start (`quorate_core::command::next_boot`). Part of command ids and read contexts, which must never repeat.
+    /// Increased at each start (`quorate_core::command::next_boot`). Part of command ids and read contexts, which must
+    /// never repeat.
     pub boot: u64,
-    /// `None` until founded or admitted.
+    /// `None` until the member is bootstrapped or admitted.
     pub identity: Option<Identity>,
-    /// The configuration it was founded or admitted with: from it the log's first entries are written, and peers are found.
+    /// The configuration at bootstrap or admission. It provides the log's first entries and the initial peers.
     pub admission: Option<Admission>,
-    /// The custom resource it belongs to; `None` outside Kubernetes.
+    /// The custom resource that owns the member; `None` outside Kubernetes.
     pub owner: Option<Owner>,
-    /// Whether the first group of the log was durable.
+    /// Whether the first group of the log has been made durable.
     pub log_begun: bool,
     pub tombstone: Option<Tombstone>,
-    /// Whether the operator keeps it out of raft.
+    /// Whether the operator keeps the member out of Raft.
     pub fence: Option<Setting<bool>>,
     pub timers: Option<Setting<Timers>>,
     pub limits: Option<Setting<Limits>>,
     pub log_level: Option<Setting<String>>,
-    /// When it was fenced, it had heard of no leader for an election timeout. From format 2 on, absent when false.
+    /// Whether the member had been without a leader for an election timeout when it was fenced. Since format 2; absent
+    /// when false.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub fenced_leaderless: bool,
-    /// The last recovery from a lost quorum: intended, or done. From format 2 on.
+    /// The last recovery from quorum loss, pending or done. Since format 2.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recovery: Option<Recovery>,
 }
 
-/// A recovery (`member/recovery.rs`), kept so that a crash ends it in no other way and a repeat of the request is answered alike.
+/// A recovery (`member/recovery.rs`). It is persisted so that a crash does not change its outcome and a repeated
+/// request gets the same response.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Recovery {
-    /// The decision that it carries out, in the operator's words.
+    /// The operator's identifier for the decision to recover.
     pub incident: String,
     /// The cluster that lost its quorum.
     #[serde(with = "hex_id")]
     pub from_cluster_id: u64,
-    /// The cluster that this member goes on as.
+    /// The id of the recovered cluster.
     #[serde(with = "hex_id")]
     pub cluster_id: u64,
-    /// False until the member is of the new cluster.
+    /// False until the member belongs to the new cluster.
     pub done: bool,
 }
 
@@ -68,11 +71,11 @@ pub struct Identity {
     pub name: String,
 }
 
-/// How the member came into its cluster.
+/// How the member entered its cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Origin {
-    /// It founded the cluster with the members listed, and writes them as the log's first entries.
+    /// It bootstrapped the cluster with the listed members, and writes them as the log's first entries.
     Founded,
     /// It joined; its log starts empty.
     Admitted,
@@ -84,7 +87,7 @@ pub struct Admission {
     pub members: Vec<Seed>,
 }
 
-/// A member of the configuration at founding or admission.
+/// A member of the configuration at bootstrap or admission.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Seed {
     #[serde(with = "hex_id")]
@@ -116,12 +119,12 @@ pub struct Tombstone {
     pub cluster_id: u64,
     #[serde(with = "hex_id")]
     pub member_id: u64,
-    /// Raft index of the removal; 0 when a peer told it.
+    /// Raft index of the removal; 0 if a peer reported it.
     pub index: u64,
     pub unix_seconds: u64,
 }
 
-/// A pushed value, in force until a higher generation comes.
+/// A value pushed by the operator. It applies until a higher generation replaces it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Setting<T> {
     pub generation: u64,
@@ -143,10 +146,10 @@ pub struct Limits {
 }
 
 impl<T: PartialEq> Setting<T> {
-    /// Puts a pushed value in force. The same value under the same generation changes nothing.
+    /// Applies a pushed value. Repeating the same value with the same generation changes nothing.
     ///
     /// # Errors
-    /// `Stale` when the generation is not above the one in force.
+    /// `Stale` if the generation is not above the current one.
     pub fn push(slot: &mut Option<Setting<T>>, generation: u64, value: T) -> Result<(), Error> {
         if let Some(current) = slot {
             let is_same = current.generation == generation && current.value == value;
@@ -180,7 +183,7 @@ impl Member {
         }
     }
 
-    /// The oldest format that can hold this.
+    /// The oldest format that can represent this content.
     pub(super) fn needed_format(&self) -> u32 {
         match self.fenced_leaderless || self.recovery.is_some() {
             true => FORMAT,
@@ -188,12 +191,12 @@ impl Member {
         }
     }
 
-    /// The recovery that is intended and not done.
+    /// The recovery that was requested and is not done yet.
     pub fn pending_recovery(&self) -> Option<&Recovery> {
         self.recovery.as_ref().filter(|recovery| !recovery.done)
     }
 
-    /// Puts up a fence, or lifts it.
+    /// Sets or lifts the fence.
     ///
     /// # Errors
     /// `Stale`, or `Recovering` for a fence that is lifted too early.
@@ -206,8 +209,8 @@ impl Member {
         Ok(())
     }
 
-    /// This member is all there is: `survivor` alone is what it finds peers by. After a recovery that was asked for it is of the new
-    /// cluster, and its fence is down.
+    /// Makes `survivor`, which is this member, the only entry of the admission. If a recovery is pending, also switches
+    /// to the new cluster id and lifts the fence.
     pub fn finish_recovery(&mut self, survivor: Seed) {
         self.admission = Some(Admission { origin: Origin::Admitted, members: vec![survivor] });
         let Some(recovery) = self.recovery.as_mut().filter(|recovery| !recovery.done) else { return };
@@ -228,7 +231,7 @@ impl Member {
 
     /// # Errors
     /// `Removed`, `OtherCluster` or `OtherMember`.
-    pub(super) fn refuse_other(&self, path: &Path, cluster_id: u64, member_id: Option<u64>) -> Result<(), Error> {
+    pub(super) fn reject_other(&self, path: &Path, cluster_id: u64, member_id: Option<u64>) -> Result<(), Error> {
         let path = path.to_owned();
         if let Some(Tombstone { cluster_id, member_id, .. }) = self.tombstone {
             return Err(Error::Removed { path, cluster_id, member_id });

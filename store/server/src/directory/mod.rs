@@ -5,19 +5,19 @@
 //! ```text
 //! FORMAT          version of these files; checked before anything else is read
 //! LOCK            held by the one process that uses the directory
-//! member.json     what belongs to this member alone (see `member`)
+//! member.json     member-local state (see `member`)
 //! database.json   pointer: the name of the database directory in use
 //! db/<name>/      databases; more than one only while a snapshot is installed
-//! wal/            the write-ahead log, unless it lies on another disk
+//! wal/            the write-ahead log, unless it is on another disk
 //! snapshots/      checkpoints being sent (`out/`) and snapshots being received (`in/`)
 //! snap            a file that stops an etcd which is started here by mistake (see `etcd`)
-//! restore_unfinished   while the directory is made of a backup (see `restore`)
+//! restore_unfinished   exists while a backup is being restored (see `restore`)
 //! forced_new_cluster   the last start had --force-new-cluster
 //! ```
 //!
 //! Earlier versions store these files in the data directory itself. `flat` converts that layout, and `links` lets them run on this one.
 //!
-//! Invariant: `FORMAT`, `member.json` and `database.json` are only ever replaced whole, and durably.
+//! Invariant: `FORMAT`, `member.json` and `database.json` are only ever replaced atomically and durably.
 
 mod aside;
 mod atomic;
@@ -73,7 +73,7 @@ const FIRST_DATABASE: &str = "0000000000000001";
 /// A start writes small files to this directory and to the database. With less free space than this, it uses the space of the log's spare
 /// segments.
 const START_BYTES: u64 = 8 << 20;
-/// What a new volume holds by itself.
+/// A newly formatted volume already contains this directory.
 const LOST_AND_FOUND: &str = "lost+found";
 
 /// A locked data directory; clones share it.
@@ -96,7 +96,7 @@ struct Shared {
     locks: Vec<Lock>,
 }
 
-/// What every format of the member-local file has.
+/// The fields common to all formats of the member-local file.
 #[derive(Deserialize)]
 struct Head {
     format: u32,
@@ -108,17 +108,18 @@ struct Pointer {
 }
 
 impl Directory {
-    /// Opens the directory, or makes a new one with a fresh disk id where nothing or an empty directory is; takes the lock and
-    /// raises the boot counter, durably. `log` is `--wal-dir`; `None` = inside the directory.
+    /// Opens the data directory, or creates one with a new disk id if it is missing or empty. Takes the lock and
+    /// durably increases the boot counter. `log` is `--wal-dir`; `None` means inside the data directory.
     ///
     /// # Errors
-    /// Anything that makes the directory unusable, each with its remedy; nothing was changed then, but for a layout half made.
+    /// The directory is unusable; each error names its remedy. Nothing was changed, except that the layout may be
+    /// partially created.
     pub fn open(path: &Path, log: Option<&Path>) -> Result<Directory, Error> {
-        restore::refuse_unfinished(path)?;
+        restore::reject_unfinished(path)?;
         create(path)?;
         let lock = Lock::take_directory(path)?;
         // A restore may have been interrupted while this process waited for the lock.
-        restore::refuse_unfinished(path)?;
+        restore::reject_unfinished(path)?;
         let was_readable_as_flat = flat::is_flat(path) || links::is_link(path, FORMAT_FILE);
         let directory = Directory::open_locked(path, log, lock)?;
         // The feature level is not known yet. Until it is, the previous version must be able to take over if it could before.
@@ -145,11 +146,11 @@ impl Directory {
         if member.is_none() && member_dir.join(DATABASES).exists() {
             return Err(Error::MemberMissing { path: member_dir });
         }
-        log::refuse_other(path, &log, member.as_ref())?;
+        log::reject_other(path, &log, member.as_ref())?;
         if wal::share_volume(&log, &member_dir)
             && let Err(error) = wal::make_room(&log, START_BYTES)
         {
-            tracing::warn!(%error, log = %log.display(), "cannot give back what the log keeps ready");
+            tracing::warn!(%error, log = %log.display(), "cannot free the WAL's spare segments");
         }
         if format.is_none() {
             atomic::replace(&member_dir, FORMAT_FILE, format!("{FORMAT_WORD} {FORMAT}\n").as_bytes())?;
@@ -161,7 +162,7 @@ impl Directory {
         let now_micros = u64::try_from(since_1970().as_micros()).unwrap_or(0);
         member.boot = next_boot(member.boot, now_micros);
         write_member(&member_dir, &member)?;
-        // The database's directory is made last: until it exists, a missing member file means an interrupted creation.
+        // The database directory is created last: until it exists, a missing member file means an interrupted creation.
         create(&member_dir.join(SNAPSHOTS))?;
         if !member_dir.join(DATABASES).exists() {
             write_pointer(&member_dir, FIRST_DATABASE)?;
@@ -214,20 +215,20 @@ impl Directory {
         }
     }
 
-    /// What belongs to this member alone, as it is on disk.
+    /// The member-local state, as it is on disk.
     pub fn member(&self) -> Member {
         self.lock_member().clone()
     }
 
     fn lock_member(&self) -> MutexGuard<'_, Member> {
-        // A change is built on a copy, so a panic leaves no half of it.
+        // Changes are made on a copy, so a panic never leaves a partial change.
         self.shared.member.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Changes the member-local file; durable on return. An error of `change` leaves it as it was.
     ///
     /// # Errors
-    /// Those of `change`, or a disk that does not take the file.
+    /// `change` fails, or the file cannot be written.
     pub fn update(&self, change: impl FnOnce(&mut Member) -> Result<(), Error>) -> Result<(), Error> {
         let mut current = self.lock_member();
         let mut next = current.clone();
@@ -244,11 +245,11 @@ impl Directory {
     /// Binds the directory to a cluster, once: later calls with the same identity change nothing.
     ///
     /// # Errors
-    /// `OtherCluster` or `OtherMember` when it is bound to another; `Removed` under a tombstone.
+    /// `OtherCluster` or `OtherMember` if it is bound to another identity; `Removed` if it has a tombstone.
     pub fn bind(&self, identity: &Identity, admission: Admission, owner: Option<Owner>) -> Result<(), Error> {
         let path = self.shared.path.clone();
         self.update(|member| {
-            member.refuse_other(&path, identity.cluster_id, Some(identity.member_id))?;
+            member.reject_other(&path, identity.cluster_id, Some(identity.member_id))?;
             if member.identity.is_none() {
                 member.identity = Some(identity.clone());
                 member.admission = Some(admission);
@@ -258,18 +259,18 @@ impl Directory {
         })
     }
 
-    /// Refuses a directory that is bound to another cluster than the flags or the caller mean.
+    /// Rejects a directory that is bound to a cluster other than `cluster_id`.
     ///
     /// # Errors
     /// `OtherCluster`, naming both.
     pub fn check_cluster(&self, cluster_id: u64) -> Result<(), Error> {
-        self.lock_member().refuse_other(&self.shared.path, cluster_id, None)
+        self.lock_member().reject_other(&self.shared.path, cluster_id, None)
     }
 
-    /// Notes that the first group of the log is durable. From then on an empty log is a lost one.
+    /// Records that the first group of the log is durable. From then on, an empty log means that the log was lost.
     ///
     /// # Errors
-    /// A disk that does not take the file.
+    /// The file cannot be written.
     pub fn note_log_begun(&self) -> Result<(), Error> {
         self.update(|member| {
             member.log_begun = true;
@@ -277,11 +278,11 @@ impl Directory {
         })
     }
 
-    /// Refuses a folder without a log where one was begun, before anything is made in it: a wrong `--wal-dir` or a lost disk must not
-    /// become amnesia.
+    /// Rejects a WAL directory without segments if this member has written a log, before anything is created in it. A
+    /// wrong `--wal-dir` or a lost disk must not make the member forget its Raft state.
     ///
     /// # Errors
-    /// `LogLost`, or a folder that cannot be read.
+    /// `LogLost`, or the directory cannot be read.
     pub fn check_log_is_there(&self) -> Result<(), Error> {
         match log::first_segment(&self.shared.log)? {
             Some(_) => Ok(()),
@@ -289,7 +290,7 @@ impl Directory {
         }
     }
 
-    /// Refuses an empty log (`last_group` 0) where one was begun.
+    /// Rejects an empty log (`last_group` 0) if this member has written one.
     ///
     /// # Errors
     /// `LogLost`.
@@ -300,15 +301,16 @@ impl Directory {
         Ok(())
     }
 
-    /// Whether this member's NOSPACE alarm was raised for a full disk, and not taken back by the process that raised it.
+    /// Whether this member raised its NOSPACE alarm for a full disk and has not disarmed it.
     pub fn is_marked_full(&self) -> bool {
         self.shared.member_dir.join(FULL_FILE).exists()
     }
 
-    /// Makes or removes that mark, durably. It is an empty file beside the others: a full disk has no room for more.
+    /// Durably creates or removes the marker for `is_marked_full`. It is an empty file, because a full disk has no
+    /// space for more.
     ///
     /// # Errors
-    /// A disk that does not take it.
+    /// The marker cannot be created or removed.
     pub fn mark_full(&self, full: bool) -> Result<(), Error> {
         self.mark(FULL_FILE, full)
     }
@@ -318,10 +320,10 @@ impl Directory {
         self.shared.member_dir.join(FORCED_FILE).exists()
     }
 
-    /// Notes durably whether this start has `--force-new-cluster`.
+    /// Durably records whether this start has `--force-new-cluster`.
     ///
     /// # Errors
-    /// A disk that does not take it.
+    /// The marker cannot be created or removed.
     pub fn mark_forced(&self, forced: bool) -> Result<(), Error> {
         if self.is_marked_forced() == forced { Ok(()) } else { self.mark(FORCED_FILE, forced) }
     }
@@ -342,7 +344,7 @@ impl Directory {
     /// Writes the tombstone of a member that was removed: raft never runs on this directory again.
     ///
     /// # Errors
-    /// A disk that does not take the file.
+    /// The file cannot be written.
     pub fn bury(&self, tombstone: Tombstone) -> Result<(), Error> {
         self.update(|member| {
             member.tombstone.get_or_insert(tombstone);
@@ -350,11 +352,11 @@ impl Directory {
         })
     }
 
-    /// Renames the directory (and a log elsewhere) of a removed member, so that the volume can be used again, and returns its new
-    /// name beside the old place. The process must start anew afterwards.
+    /// Renames the data directory (and a separate WAL directory) of a removed member, so that the volume can be reused.
+    /// Returns the new name, in the same parent directory. The process must restart afterwards.
     ///
     /// # Errors
-    /// `NotRemoved` without a tombstone, `OtherOwner` when the owner is another, or a directory that cannot be renamed.
+    /// `NotRemoved` without a tombstone, `OtherOwner` if the owner differs, or a directory cannot be renamed.
     pub fn set_aside(&self, owner_uid: &str) -> Result<PathBuf, Error> {
         let member = self.lock_member();
         let path = &self.shared.path;
@@ -378,22 +380,22 @@ impl Directory {
         &self.shared.member_dir
     }
 
-    /// Where the write-ahead log lies.
+    /// The directory of the write-ahead log.
     pub fn log(&self) -> &Path {
         &self.shared.log
     }
 
-    /// Where databases lie, each in a directory of its own.
+    /// The parent directory of the databases.
     pub fn databases(&self) -> PathBuf {
         self.shared.member_dir.join(DATABASES)
     }
 
-    /// Where snapshots are made and received.
+    /// The directory in which snapshots are built and received.
     pub fn snapshots(&self) -> PathBuf {
         self.shared.member_dir.join(SNAPSHOTS)
     }
 
-    /// The disk id as the write-ahead log carries it.
+    /// The disk id in the binary form that the write-ahead log stores.
     ///
     /// # Errors
     /// A member file whose disk id is malformed.
@@ -407,7 +409,7 @@ impl Directory {
         Ok(id)
     }
 
-    /// Name of the database directory in use, by the pointer file.
+    /// The name of the active database directory, from the pointer file.
     ///
     /// # Errors
     /// A pointer that is missing or cannot be read.
@@ -422,10 +424,10 @@ impl Directory {
         Ok(pointer.directory)
     }
 
-    /// Points to another database; durable on return.
+    /// Switches the pointer file to another database; durable on return.
     ///
     /// # Errors
-    /// A disk that does not take the file.
+    /// The file cannot be written.
     pub fn set_database(&self, name: &str) -> Result<(), Error> {
         write_pointer(&self.shared.member_dir, name)
     }
@@ -443,12 +445,13 @@ pub(crate) fn volume_of(data: &Path) -> PathBuf {
     Some(data.join(MEMBER_DIR)).filter(|dir| dir.is_dir()).unwrap_or_else(|| data.to_owned())
 }
 
-/// Whether a database directory may have this name: 16 lower-case hexadecimal digits, so that none can lead elsewhere.
+/// Whether this is a valid name for a database directory: 16 lower-case hexadecimal digits, which rules out path
+/// traversal.
 pub fn is_database_name(name: &str) -> bool {
     name.len() == 16 && name.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'))
 }
 
-/// Makes a directory that only its owner may enter, or takes that right from others where it exists.
+/// Creates a directory with mode 0700, or restricts an existing one to that mode.
 fn create(path: &Path) -> Result<(), Error> {
     if let Ok(metadata) = path.metadata() {
         if !metadata.is_dir() {
@@ -457,7 +460,7 @@ fn create(path: &Path) -> Result<(), Error> {
         harden(path, metadata.mode());
         return Ok(());
     }
-    // Every name that is made must be durable, also those of parents that were missing.
+    // Every new directory entry must be durable, including those of missing parents.
     let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
     if !parent.exists() {
         create(parent)?;
@@ -472,10 +475,10 @@ fn harden(path: &Path, mode: u32) {
     }
     match std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o700)) {
         Ok(()) => {
-            tracing::info!(path = %path.display(), before = format!("{mode:o}"), "closed the directory to other users")
+            tracing::info!(path = %path.display(), before = format!("{mode:o}"), "restricted the directory to its owner")
         }
         Err(error) => {
-            tracing::warn!(path = %path.display(), mode = format!("{mode:o}"), %error, "other users can enter the directory");
+            tracing::warn!(path = %path.display(), mode = format!("{mode:o}"), %error, "cannot restrict the directory's permissions, so other users can access it");
         }
     }
 }
@@ -488,7 +491,7 @@ fn read_if_exists(path: &Path) -> Result<Option<Vec<u8>>, Error> {
     }
 }
 
-/// The version of the layout, checked; `None` where none is written yet.
+/// The validated version of the layout; `None` if none is written yet.
 fn read_format(path: &Path) -> Result<Option<u32>, Error> {
     let file = path.join(FORMAT_FILE);
     let Some(bytes) = read_if_exists(&file)? else { return Ok(None) };
@@ -497,7 +500,7 @@ fn read_format(path: &Path) -> Result<Option<u32>, Error> {
     match version {
         Some(FORMAT) => Ok(version),
         Some(found) => Err(Error::Future { path: path.to_owned(), found, known: FORMAT }),
-        None => Err(Error::Malformed { path: file, reason: format!("it says {text:?}") }),
+        None => Err(Error::Malformed { path: file, reason: format!("it contains {text:?}") }),
     }
 }
 

@@ -1,5 +1,5 @@
-//! A data directory that is restored from a backup. Until the restore is complete, `member` contains a mark, and no member starts on it: half
-//! a state must not become a cluster, and an empty one even less.
+//! Creates a data directory for a restore. Until the restore is complete, `member` contains a marker file that prevents
+//! a member from starting: a partial or empty state must never become a cluster.
 
 use std::path::{Path, PathBuf};
 
@@ -9,41 +9,42 @@ use super::{
     POINTER_FILE, SNAPSHOTS, atomic, create, etcd, flat, links, names, remove, sync_directory,
 };
 
-/// The mark.
+/// The marker file.
 pub(super) const UNFINISHED_FILE: &str = "restore_unfinished";
-/// All that a restore creates next to the mark, except for the lock.
-const MADE: [&str; 7] = [LOG, DATABASES, SNAPSHOTS, POINTER_FILE, MEMBER_FILE, FORMAT_FILE, etcd::SNAP];
+/// Everything that a restore creates next to the marker, except for the lock.
+const CREATED: [&str; 7] = [LOG, DATABASES, SNAPSHOTS, POINTER_FILE, MEMBER_FILE, FORMAT_FILE, etcd::SNAP];
 
-/// The directory that contains the mark: `member`, or the data directory if a version with the flat layout started the restore.
+/// The directory that contains the marker: `member`, or the data directory if a version with the flat layout started
+/// the restore.
 fn unfinished(path: &Path) -> Option<PathBuf> {
     [path.to_owned(), path.join(MEMBER_DIR)].into_iter().find(|dir| dir.join(UNFINISHED_FILE).exists())
 }
 
 /// # Errors
-/// `RestoreUnfinished` if the mark exists.
-pub(super) fn refuse_unfinished(path: &Path) -> Result<(), Error> {
+/// `RestoreUnfinished` if the marker exists.
+pub(super) fn reject_unfinished(path: &Path) -> Result<(), Error> {
     unfinished(path).map_or(Ok(()), |path| Err(Error::RestoreUnfinished { path }))
 }
 
 impl Directory {
-    /// As [`Directory::open`], of a directory that does not exist or is empty, and on which no member starts before
+    /// Like [`Directory::open`], for a missing or empty directory. No member can start on it before
     /// [`Directory::end_restore`].
     ///
     /// # Errors
-    /// `NotEmpty` and `LogExists`, in etcd's words, or a disk that does not take it.
+    /// `NotEmpty` or `LogExists`, with etcd's messages, or a write fails.
     pub fn begin_restore(path: &Path, log: Option<&Path>) -> Result<Directory, Error> {
-        refuse_occupied(path, log)?;
+        reject_occupied(path, log)?;
         create(path)?;
         let lock = Lock::take_directory(path)?;
         // Another process may have written here before it released the lock.
-        refuse_occupied(path, log)?;
+        reject_occupied(path, log)?;
         links::remove(path)?;
         mark(path)?;
         Directory::open_locked(path, log, lock)
     }
 
-    /// As [`Directory::begin_restore`], but first removes the files of an interrupted restore. A mark exists all the time, and only the holder
-    /// of the lock removes or writes files.
+    /// Like [`Directory::begin_restore`], but first removes the files of an interrupted restore. A marker exists at all
+    /// times, and only the holder of the lock removes or writes files.
     ///
     /// # Errors
     /// Those of `begin_restore`, or `Locked` while another restore is running.
@@ -58,7 +59,7 @@ impl Directory {
         if !dir.join(UNFINISHED_FILE).exists() || has_other_member {
             return Err(Error::NotEmpty { path: path.to_owned() });
         }
-        for made in outside(path, log).into_iter().chain(MADE.map(|name| dir.join(name))) {
+        for made in outside(path, log).into_iter().chain(CREATED.map(|name| dir.join(name))) {
             remove(&made)?;
         }
         if dir == path {
@@ -74,10 +75,10 @@ impl Directory {
         Directory::open_locked(path, log, lock)
     }
 
-    /// The member that was restored into this directory, or that runs on it; `None` where there is none, or half of one.
+    /// The identity of the member in this directory; `None` if there is none or its restore is unfinished.
     ///
     /// # Errors
-    /// What it says cannot be read, or the marker of a flat directory is missing or replaced.
+    /// The member file is unreadable, or the marker of a flat directory is missing or replaced.
     pub fn restored(path: &Path) -> Result<Option<Identity>, Error> {
         if unfinished(path).is_some() {
             return Ok(None);
@@ -96,21 +97,21 @@ impl Directory {
         Ok(super::read_member(dir)?.and_then(|member| member.identity))
     }
 
-    /// Everything is there and durable: members may start on it.
+    /// Removes the marker, so that a member can start. Call it when all data is durable.
     ///
     /// # Errors
-    /// A disk that does not take it.
+    /// The marker cannot be removed.
     pub fn end_restore(&self) -> Result<(), Error> {
         let mark = self.member_dir().join(UNFINISHED_FILE);
         std::fs::remove_file(&mark).map_err(Error::writing("removal", &mark))?;
         sync_directory(self.member_dir())
     }
 
-    /// Removes what a restore has made, so that it can be tried again. What cannot be removed keeps its mark. The lock is held until all else
-    /// is gone: whoever begins anew meanwhile must not lose files to this.
+    /// Removes the files of a failed restore, so that it can be retried. If a removal fails, the marker stays. The lock
+    /// is held until everything else is removed, so that a concurrent new restore cannot lose its files.
     pub fn give_up_restore(self) {
         let dir = self.member_dir();
-        let made = MADE.into_iter().chain([LOCK_FILE, UNFINISHED_FILE]).map(|name| dir.join(name));
+        let made = CREATED.into_iter().chain([LOCK_FILE, UNFINISHED_FILE]).map(|name| dir.join(name));
         let _ = outside(self.path(), Some(self.log())).into_iter().chain(made).try_for_each(|made| remove(&made));
         // Fails for a mount point or a symbolic link, which must stay.
         let _ = std::fs::remove_dir(dir);
@@ -128,11 +129,11 @@ fn outside(path: &Path, log: Option<&Path>) -> Option<PathBuf> {
     log.filter(|log| !path.join(MEMBER_DIR).starts_with(log)).map(Path::to_owned)
 }
 
-fn refuse_occupied(path: &Path, log: Option<&Path>) -> Result<(), Error> {
-    refuse_unfinished(path)?;
-    // A restore that was interrupted at its very start leaves a temporary file of its mark.
-    let is_half_a_mark = |name: &str| name.starts_with(UNFINISHED_FILE) && atomic::is_temporary(name);
-    let is_nothing = |name: &str| name == LOST_AND_FOUND || is_half_a_mark(name);
+fn reject_occupied(path: &Path, log: Option<&Path>) -> Result<(), Error> {
+    reject_unfinished(path)?;
+    // A restore that was interrupted at its very start leaves the temporary file of its marker.
+    let is_temporary_marker = |name: &str| name.starts_with(UNFINISHED_FILE) && atomic::is_temporary(name);
+    let is_nothing = |name: &str| name == LOST_AND_FOUND || is_temporary_marker(name);
     let has_only = |dir: &Path, allowed: &dyn Fn(&str) -> bool| {
         names(dir).is_ok_and(|names| names.iter().all(|name| allowed(name)))
     };

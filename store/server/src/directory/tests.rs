@@ -1,4 +1,5 @@
-//! The directory on a real file system: what is made, what is kept, and what is refused with which words.
+//! Tests of the data directory on a real file system: what is created, what is kept, and what is rejected with which
+//! message.
 
 use std::os::unix::fs::PermissionsExt;
 
@@ -55,7 +56,7 @@ fn a_new_directory_is_private_and_keeps_its_disk_id_while_boots_rise() {
 }
 
 #[test]
-fn an_old_copy_that_is_put_back_repeats_no_boot() {
+fn restoring_an_old_copy_does_not_repeat_a_boot_number() {
     let volume = TempDir::new().unwrap();
     drop(open(&volume).unwrap());
     let file = volume.path().join("data/member").join(MEMBER_FILE);
@@ -66,7 +67,7 @@ fn an_old_copy_that_is_put_back_repeats_no_boot() {
 }
 
 #[test]
-fn a_directory_that_others_may_enter_is_closed() {
+fn a_directory_that_other_users_can_access_is_restricted() {
     let volume = TempDir::new().unwrap();
     let path = volume.path().join("data");
     std::fs::create_dir(&path).unwrap();
@@ -76,19 +77,19 @@ fn a_directory_that_others_may_enter_is_closed() {
 }
 
 #[test]
-fn a_second_process_is_refused_and_told_who_holds_the_directory() {
+fn a_second_process_is_rejected_with_the_pid_of_the_lock_holder() {
     let volume = TempDir::new().unwrap();
     let directory = open(&volume).unwrap();
     let clone = directory.clone();
     drop(directory);
-    let words = refusal(&volume);
-    assert!(words.contains(&format!("(pid {})", std::process::id())), "{words}");
+    let message = refusal(&volume);
+    assert!(message.contains(&format!("(pid {})", std::process::id())), "{message}");
     drop(clone);
     open(&volume).unwrap();
 }
 
 #[test]
-fn a_start_waits_for_the_process_before_it_to_end() {
+fn a_start_waits_for_the_previous_process_to_exit() {
     let volume = TempDir::new().unwrap();
     let holder = open(&volume).unwrap();
     let lock = volume.path().join("data").canonicalize().unwrap();
@@ -118,7 +119,7 @@ fn two_directories_cannot_share_a_log_directory() {
 }
 
 #[test]
-fn a_layout_of_a_later_version_is_refused_unread() {
+fn a_layout_of_a_later_version_is_rejected_unread() {
     let volume = TempDir::new().unwrap();
     drop(open(&volume).unwrap());
     let file = volume.path().join("data/member").join(FORMAT_FILE);
@@ -129,14 +130,14 @@ fn a_layout_of_a_later_version_is_refused_unread() {
 }
 
 #[test]
-fn no_member_starts_on_half_a_restore() {
+fn no_member_starts_on_an_unfinished_restore() {
     let volume = TempDir::new().unwrap();
     let path = volume.path().join("data");
     let directory = Directory::begin_restore(&path, None).unwrap();
     assert!(refusal(&volume).contains("a restore into"));
-    // It was cut off.
+    // The restore is interrupted.
     drop(directory);
-    assert!(refusal(&volume).contains("did not come to its end: remove"));
+    assert!(refusal(&volume).contains("did not finish: remove"));
     let again = Directory::begin_restore(&path, None).expect_err("half of another stands there");
     assert!(again.is_refusal(), "{again}");
 
@@ -153,17 +154,17 @@ fn no_member_starts_on_half_a_restore() {
 }
 
 #[test]
-fn a_restore_that_was_cut_off_begins_anew_and_one_that_is_done_is_known() {
+fn an_interrupted_restore_starts_over_and_a_finished_one_is_recognized() {
     let volume = TempDir::new().unwrap();
     let (path, log) = (volume.path().join("data"), volume.path().join("log"));
     let begin = || Directory::begin_restore_anew(&path, Some(&log));
-    // What is left if it is cut off before its mark stands.
+    // The state after an interruption before the marker exists.
     std::fs::create_dir(&path).unwrap();
     std::fs::write(path.join("restore_unfinished.tmp"), "").unwrap();
     let first = begin().unwrap();
     std::fs::write(first.databases().join("half"), "of a database").unwrap();
     assert!(matches!(begin(), Err(Error::Locked { .. })), "it is still at it");
-    // It was cut off.
+    // The restore is interrupted.
     let disk_id = first.member().disk_id;
     drop(first);
     assert_eq!(Directory::restored(&path).unwrap(), None);
@@ -180,12 +181,12 @@ fn a_restore_that_was_cut_off_begins_anew_and_one_that_is_done_is_known() {
 }
 
 #[test]
-fn foreign_content_is_refused_by_name_and_left_alone() {
+fn foreign_content_is_rejected_by_name_and_left_alone() {
     let volume = TempDir::new().unwrap();
     let path = volume.path().join("data");
     std::fs::create_dir_all(path.join("member/snap")).unwrap();
     std::fs::write(path.join("member/snap/db"), "").unwrap();
-    // Others keep files of their own beside etcd's, as k3s does, and a folder is listed in any order.
+    // Other software, such as k3s, keeps its files next to etcd's, and a directory is listed in any order.
     for name in ["a", "config", "name", "notes.txt"] {
         std::fs::write(path.join(name), "mine").unwrap();
         assert!(refusal(&volume).contains("holds an etcd data directory"));
@@ -222,7 +223,7 @@ fn a_directory_takes_the_name_of_the_database_that_etcd_needs() {
 }
 
 #[test]
-fn a_lost_or_damaged_member_file_is_never_replaced_by_a_new_identity() {
+fn a_lost_or_corrupt_member_file_is_never_replaced_by_a_new_identity() {
     let volume = TempDir::new().unwrap();
     drop(open(&volume).unwrap());
     let file = volume.path().join("data/member").join(MEMBER_FILE);
@@ -236,21 +237,21 @@ fn a_lost_or_damaged_member_file_is_never_replaced_by_a_new_identity() {
 }
 
 #[test]
-fn a_creation_that_was_interrupted_goes_on() {
+fn an_interrupted_creation_is_resumed() {
     let volume = TempDir::new().unwrap();
     let path = volume.path().join("data/member");
     std::fs::create_dir_all(&path).unwrap();
     std::fs::write(path.join(LOCK_FILE), "").unwrap();
     std::fs::write(path.join("FORMAT.tmp"), "quor").unwrap();
     let first = open(&volume).unwrap().member();
-    // Later: the member file was half written, nothing else was there.
+    // A later interruption: the member file was partially written, and nothing else existed.
     std::fs::remove_dir(path.join(DATABASES)).unwrap();
     std::fs::rename(path.join(MEMBER_FILE), path.join("member.json.tmp")).unwrap();
     assert_ne!(open(&volume).unwrap().member().disk_id, first.disk_id, "it is made anew");
 }
 
 #[test]
-fn the_directory_of_another_cluster_or_member_is_refused_by_name() {
+fn the_directory_of_another_cluster_or_member_is_rejected_by_name() {
     let volume = TempDir::new().unwrap();
     let directory = open(&volume).unwrap();
     directory.check_cluster(5).unwrap();
@@ -261,8 +262,8 @@ fn the_directory_of_another_cluster_or_member_is_refused_by_name() {
     let member = directory.member();
     assert_eq!((member.identity, member.admission, member.owner), (Some(identity(5)), Some(admission()), owner()));
     directory.check_cluster(5).unwrap();
-    let words = directory.check_cluster(0xab).expect_err("another cluster").to_string();
-    assert!(words.contains("belongs to cluster 5, not to ab"), "{words}");
+    let message = directory.check_cluster(0xab).expect_err("another cluster").to_string();
+    assert!(message.contains("belongs to cluster 5, not to ab"), "{message}");
     let other = Identity { member_id: 9, ..identity(5) };
     assert!(matches!(directory.bind(&other, admission(), None), Err(Error::OtherMember { expected: 9, .. })));
 }
@@ -292,7 +293,7 @@ fn a_removed_member_stays_removed_and_can_be_set_aside_by_its_owner() {
 }
 
 #[test]
-fn pushed_settings_persist_and_older_generations_are_refused() {
+fn pushed_settings_persist_and_older_generations_are_rejected() {
     let volume = TempDir::new().unwrap();
     let directory = open(&volume).unwrap();
     let push = |generation, value| directory.update(|member| Setting::push(&mut member.fence, generation, value));
@@ -322,7 +323,7 @@ fn a_failed_change_leaves_the_file_as_it_was() {
 }
 
 #[test]
-fn an_empty_log_is_refused_once_one_was_begun() {
+fn an_empty_log_is_rejected_once_one_was_written() {
     let volume = TempDir::new().unwrap();
     let directory = open(&volume).unwrap();
     directory.check_log(0).unwrap();
@@ -330,21 +331,24 @@ fn an_empty_log_is_refused_once_one_was_begun() {
     directory.note_log_begun().unwrap();
     directory.check_log(1).unwrap();
     for refused in [directory.check_log(0), directory.check_log_is_there()] {
-        let words = refused.expect_err("the log is gone").to_string();
-        assert!(words.contains("holds no write-ahead log although one was begun: check --wal-dir"), "{words}");
+        let message = refused.expect_err("the log is gone").to_string();
+        assert!(
+            message.contains("holds no write-ahead log although this member has written one: check --wal-dir"),
+            "{message}"
+        );
     }
     assert!(names(directory.log()).unwrap().is_empty(), "nothing is made in its place");
     begin_log(directory.log(), directory.disk_id().unwrap());
     directory.check_log_is_there().unwrap();
 }
 
-/// Begins a log for this disk id, as a member does once it is in a cluster.
-fn begin_log(folder: &Path, disk_id: [u8; 16]) {
-    drop(Wal::open(folder, Options { segment_bytes: 64 << 10, ..Options::new(disk_id) }, 0).unwrap());
+/// Creates a log for this disk id, as a member does once it is in a cluster.
+fn begin_log(dir: &Path, disk_id: [u8; 16]) {
+    drop(Wal::open(dir, Options { segment_bytes: 64 << 10, ..Options::new(disk_id) }, 0).unwrap());
 }
 
 #[test]
-fn the_log_of_another_directory_is_refused_by_one_that_began_none() {
+fn the_log_of_another_directory_is_rejected_by_one_that_has_written_none() {
     let volume = TempDir::new().unwrap();
     let (path, log, kept) = (volume.path().join("data"), volume.path().join("log"), volume.path().join("kept"));
     let refusal = || {
@@ -354,32 +358,32 @@ fn the_log_of_another_directory_is_refused_by_one_that_began_none() {
     };
     begin_log(&log, [0xab; 16]);
     for _ in 0..2 {
-        let words = refusal();
+        let message = refusal();
         let segment = format!("(0000000000000001-0000000000000001.wal has disk id {})", "ab".repeat(16));
         for wanted in [log.to_str().unwrap(), &segment, "(which is new)", "give this member an empty --wal-dir"] {
-            assert!(words.contains(wanted), "{wanted:?} is missing in {words}");
+            assert!(message.contains(wanted), "{wanted:?} is missing in {message}");
         }
         assert_eq!(names(&path.join(MEMBER_DIR)).unwrap(), [LOCK_FILE], "nothing is made of it");
     }
     std::fs::rename(&log, &kept).unwrap();
     let disk_id = Directory::open(&path, Some(&log)).unwrap().member().disk_id;
-    // It waits for its cluster, and its log's folder is taken for that of another.
+    // The member is waiting for its cluster, and its WAL directory is replaced by another member's.
     std::fs::remove_dir_all(&log).unwrap();
     std::fs::rename(&kept, &log).unwrap();
-    assert!(refusal().contains(&format!("(disk id {disk_id}) has begun none")));
-    // A log of etcd has segments of these names.
+    assert!(refusal().contains(&format!("(disk id {disk_id}) has not written one")));
+    // etcd's WAL has segments with the same names.
     std::fs::write(log.join("0000000000000001-0000000000000001.wal"), "etcd").unwrap();
-    assert!(refusal().contains("does not start as a segment that this version knows"));
+    assert!(refusal().contains("has no segment header that this version knows"));
 }
 
 #[test]
-fn a_log_that_is_left_of_a_directory_is_never_taken_for_that_of_a_new_one() {
+fn a_leftover_log_is_never_used_by_a_new_directory() {
     let volume = TempDir::new().unwrap();
     begin_log(&volume.path().join("data/member").join(LOG), [0xab; 16]);
     assert!(refusal(&volume).contains(&format!("has disk id {}", "ab".repeat(16))));
 }
 
-/// A member's directory and its log elsewhere, in which it has written; and both paths.
+/// A data directory with a separate, non-empty WAL directory, and both paths.
 fn with_a_log_begun(volume: &TempDir) -> (PathBuf, PathBuf, Directory) {
     let (path, log) = (volume.path().join("data"), volume.path().join("log"));
     let directory = Directory::open(&path, Some(&log)).unwrap();
@@ -389,11 +393,11 @@ fn with_a_log_begun(volume: &TempDir) -> (PathBuf, PathBuf, Directory) {
 }
 
 #[test]
-fn a_directory_opens_again_on_the_log_that_it_began() {
+fn a_directory_reopens_with_its_own_log() {
     let volume = TempDir::new().unwrap();
     let (path, log, directory) = with_a_log_begun(&volume);
     drop(directory);
-    // Also before it was noted.
+    // This also works before `log_begun` is recorded.
     let directory = Directory::open(&path, Some(&log)).unwrap();
     directory.note_log_begun().unwrap();
     drop(directory);
@@ -401,7 +405,7 @@ fn a_directory_opens_again_on_the_log_that_it_began() {
 }
 
 #[test]
-fn setting_aside_goes_on_after_a_crash_between_the_log_and_the_directory() {
+fn setting_aside_resumes_after_a_crash_between_the_two_renames() {
     let volume = TempDir::new().unwrap();
     let (path, log, directory) = with_a_log_begun(&volume);
     directory.bury(Tombstone { cluster_id: 5, member_id: 1, index: 77, unix_seconds: 3 }).unwrap();
@@ -442,13 +446,13 @@ fn a_path_that_cannot_be_a_directory_is_named() {
 #[test]
 fn a_missing_permission_names_the_uid_and_the_remedy() {
     let denied = io::Error::from(io::ErrorKind::PermissionDenied);
-    let words = Error::writing("creation", Path::new("/volume/data"))(denied).to_string();
+    let message = Error::writing("creation", Path::new("/volume/data"))(denied).to_string();
     let uid = nix::unistd::geteuid();
-    assert!(words.contains(&format!("of /volume/data is not permitted for uid {uid}")), "{words}");
-    assert!(words.contains("fsGroup"), "{words}");
+    assert!(message.contains(&format!("of /volume/data is not permitted for uid {uid}")), "{message}");
+    assert!(message.contains("fsGroup"), "{message}");
 }
 
-/// Format 2 is format 1 with what a recovery needs, and is written only where that is there.
+/// Format 2 is format 1 plus the recovery fields, and is written only if they are set.
 #[test]
 fn format_2_of_the_member_file_is_read_and_written_as_it_was_released_and_only_when_it_is_needed() {
     const RELEASED: &str = include_str!("../../tests/fixtures/v2/member.json");
@@ -479,7 +483,7 @@ fn format_2_of_the_member_file_is_read_and_written_as_it_was_released_and_only_w
     assert!(error.contains("by a later version (format 3, this one reads up to 2)"), "{error}");
 }
 
-/// The member file of format 1, everything in it. A change of its shape needs a new format version.
+/// A member file of format 1 with every field set. A change of its shape needs a new format version.
 #[test]
 fn format_1_of_the_member_file_is_read_and_written_as_it_was_released() {
     const RELEASED: &str = include_str!("../../tests/fixtures/v1/member.json");

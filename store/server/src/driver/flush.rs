@@ -1,4 +1,4 @@
-//! Flushes the database on a thread of its own when the node asks for it: a flush takes as long as the disk needs.
+//! Flushes the database on a dedicated thread when the node requests it, because a flush blocks on the disk.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -21,22 +21,23 @@ const UNFLUSHED_BYTES_MAX: usize = 32 << 20;
 /// much space again.
 const UNFLUSHED_PART: u64 = 16;
 const UNFLUSHED_BYTES_MIN: usize = 1 << 20;
-/// The age of the oldest unflushed change at which the node asks for a flush. Not less: a flush writes a file for each column family, and
-/// RocksDB merges every fourth of them with up to 256 MiB of the database, however small they are. At 500 puts a second, flushes every 15 s
-/// made it rewrite 180 MiB a minute.
+/// The age of the oldest unflushed change at which the node requests a flush. It must not be lower: a flush writes a
+/// file for each column family, and every fourth file, however small, triggers a RocksDB compaction of up to 256 MiB.
+/// At 500 puts a second, flushing every 15 s made RocksDB rewrite 180 MiB a minute.
 const UNFLUSHED_AGE_MS_MAX: u64 = 300_000;
 
-/// The most bytes of the entries that `--snapshot-catchup-entries` keeps. 5 000 large entries would be gigabytes, and then a snapshot is faster.
+/// Limit on the bytes that `--snapshot-catchup-entries` retains. 5 000 large entries would be gigabytes, and then a
+/// snapshot is faster.
 const CATCH_UP_BYTES_MAX: u64 = 512 << 20;
 
-/// The limits by which the node asks for a flush, for a log in the directory `log`.
+/// The thresholds at which the node requests a flush, for a WAL in the directory `log`.
 pub fn flush_policy(timers: &Timers, log: &Path) -> FlushPolicy {
     let part = wal::volume_bytes(log).map_or(u64::MAX, |bytes| bytes / UNFLUSHED_PART);
     let bytes_max = usize::try_from(part).unwrap_or(usize::MAX).clamp(UNFLUSHED_BYTES_MIN, UNFLUSHED_BYTES_MAX);
     FlushPolicy { bytes_max, age_ms_max: UNFLUSHED_AGE_MS_MAX, tick_ms: timers.tick_ms() }
 }
 
-/// Hands flushes to the thread.
+/// The handle to the flush thread.
 pub struct Flusher {
     flush: SyncSender<Arc<Backend>>,
 }
@@ -60,14 +61,15 @@ impl Flusher {
         Ok(Flusher { flush })
     }
 
-    /// Begins a flush. The node asks for one at a time, so the queue has room for it.
+    /// Starts a flush. The node requests one at a time, so the queue is never full.
     pub(super) fn begin(&self, backend: Arc<Backend>) -> Result<(), Fatal> {
-        self.flush.try_send(backend).map_err(|_| Fatal::Told("the thread that flushes has ended".into()))
+        self.flush.try_send(backend).map_err(|_| Fatal::Told("the flush thread has exited".into()))
     }
 }
 
 impl Loop {
-    /// A flush has ended, and the database is durable up to `applied`. The node answers with the part of the log that can be deleted.
+    /// Handles a finished flush: the database is durable up to `applied`. The node responds with the part of the log
+    /// that can be deleted.
     pub(super) fn flushed(&mut self, applied: Index) {
         let status = self.driver.inner.status.load();
         let unreadable = status.enabled_downgrade().map_or(0, |downgrade| downgrade.unreadable);
@@ -88,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_downgrade_gives_up_what_an_older_version_cannot_read_and_keeps_what_came_later() {
+    fn a_downgrade_drops_entries_that_an_older_version_cannot_read_and_keeps_later_ones() {
         assert_eq!(kept(5_000, 20_000, 0), 5_000);
         assert_eq!(kept(5_000, 20_000, 20_000), 0);
         assert_eq!(kept(5_000, 20_000, 19_000), 1_000);

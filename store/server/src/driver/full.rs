@@ -1,9 +1,9 @@
-//! What a member does while its disk is full: it hands leadership over and still serves reads. While a majority of the other voters has
-//! room, the cluster goes on without this member (`others`); otherwise this member raises the NOSPACE alarm. It resumes by itself when the
-//! disk has room.
+//! Handles a full disk. The member transfers leadership and continues to serve reads. While a majority has free space
+//! without this member (`others`), the cluster continues without it; otherwise this member raises the NOSPACE alarm. It
+//! resumes automatically when space is freed.
 //!
-//! The log reports a full disk while it still has two preallocated segments; the database reports it when a flush or a compaction fails.
-//! Both try again by themselves. A disk that fails ends the process instead.
+//! The WAL reports a full disk while it still has two preallocated segments; the database reports it when a flush or a
+//! compaction fails. Both retry automatically. On a failing disk the process exits instead.
 
 mod others;
 
@@ -24,10 +24,11 @@ use crate::store::DiskFull;
 use others::Others;
 
 /// How long this member waits before it proposes again to disarm its alarm.
-const ASK_BACK_AGAIN: Duration = Duration::from_secs(5);
-/// Time between two flushes for a log in which a write waits for room.
+const DISARM_RETRY: Duration = Duration::from_secs(5);
+/// Time between two flushes while a WAL write is waiting for free space.
 const FLUSH_AGAIN: Duration = Duration::from_secs(5);
-/// The same while the log has some room left. This state may last, and many small flushes cause much work for compactions.
+/// Time between two flushes while the WAL still has some space. This state may last, and many small flushes cause much
+/// compaction work.
 const FLUSH_AHEAD: Duration = Duration::from_secs(30);
 
 /// The state of a full disk. `log` and `database` say why either of them cannot grow.
@@ -36,31 +37,33 @@ pub(super) struct Full {
     log: Option<LogShortage>,
     database: Option<String>,
     others: Others,
-    /// What this state means to clients and to the cluster, as last published.
+    /// The effect of this state on clients and on the cluster, as last published.
     meaning: Option<DiskFull>,
-    /// Committed entries wait for room on this disk.
+    /// Committed entries are waiting for free space on this disk.
     is_stuck: bool,
-    /// After it was left behind: ends when it has caught up. Until then clients are still sent to the others, or they would wait in vain.
+    /// A task that finishes when the member has caught up after being left behind. Until then clients are still sent to
+    /// other members, because they would wait in vain here.
     catching_up: Option<JoinHandle<()>>,
-    /// No majority has room, and this member still stores entries, as the node was told last.
+    /// No majority has free space, and this member still stores entries. The value last reported to the node.
     may_lead: bool,
-    /// This member raised its NOSPACE alarm because of its disk, so it also disarms it. A file in the data directory (`mark`) keeps this
-    /// over a restart.
+    /// This member raised its NOSPACE alarm because of its disk, so it also disarms it. A marker file in the data
+    /// directory (`mark`) preserves this across restarts.
     raised: bool,
     mark: Arc<Mark>,
-    asked_back: Option<Instant>,
-    /// When the database was last flushed for the log.
+    disarm_proposed: Option<Instant>,
+    /// When the database was last flushed to free WAL space.
     flushed: Option<Instant>,
-    /// The commit index when this process first heard of it from the leader.
+    /// The first commit index that this process learned from the leader.
     heard: Option<Index>,
 }
 
-/// The file that says that the alarm was raised for a full disk. A task writes it, so that the driver does not wait for the disk.
+/// The marker file that records that the alarm was raised for a full disk. A task writes it, so that the driver does
+/// not wait for the disk.
 #[derive(Debug, Default)]
 struct Mark {
     /// Twice the number of changes, plus 1 while the file should exist.
     wanted: AtomicU64,
-    /// The value of `wanted` that was last written, or could not be.
+    /// The value of `wanted` at the last write attempt.
     written: AtomicU64,
     /// One task at a time writes the file. Each writes the newest wanted state, so the last one is right.
     writer: Mutex<()>,
@@ -74,9 +77,10 @@ impl Mark {
         runtime.spawn_blocking(move || {
             let _one = mark.writer.lock().unwrap_or_else(PoisonError::into_inner);
             let wanted = mark.wanted.load(Ordering::Acquire);
-            // An empty file needs no block, so it can mostly be made on a full disk.
+            // An empty file needs no block, so it can usually be created on a full disk.
             if let Err(error) = directory.mark_full(wanted % 2 == 1) {
-                tracing::warn!(%error, "cannot note why the NOSPACE alarm is raised; should this process end now, disarm it by hand");
+                tracing::warn!(%error, "cannot record why the NOSPACE alarm is raised; if this process exits now, disarm the alarm \
+                    manually");
             }
             mark.written.store(wanted, Ordering::Release);
         });
@@ -107,10 +111,11 @@ impl Loop {
         let was_full = self.full.reason().is_some();
         self.full.log = shortage;
         self.disk_changed(was_full);
-        self.weigh_disk();
+        self.evaluate_disk();
     }
 
-    /// Called at every tick. Checks the database, asks the other voters whether they have room, and raises or disarms the alarm.
+    /// Called at every tick. Checks the database, asks the other voters whether they have free space, and raises or
+    /// disarms the alarm.
     pub(super) fn watch_disk(&mut self) -> Result<(), Fatal> {
         let was_full = self.full.reason().is_some();
         self.full.database = self.database_shortage()?;
@@ -118,27 +123,28 @@ impl Loop {
         self.driver.log.yield_room(self.full.database.is_some());
         self.flush_for_log();
         let needs_alarm = self.needs_alarm();
-        self.weigh_disk();
-        // Every new leader gives all leases their full time again, so none would expire if leadership went round among full members.
+        self.evaluate_disk();
+        // Every new leader resets all leases to their full TTL, so none would expire if leadership rotated among full
+        // members.
         let may_lead = needs_alarm.unwrap_or(self.full.may_lead) && !self.full.is_stuck;
         if std::mem::replace(&mut self.full.may_lead, may_lead) != may_lead {
             self.events.push(Event::MayLead { may_lead });
         }
         if self.full.catching_up.take_if(|task| task.is_finished()).is_some() {
-            tracing::info!("this member has caught up with the others, and serves everything again");
+            tracing::info!("this member has caught up with the others and serves all requests again");
             self.changes += 1;
         }
         match needs_alarm {
             Some(true) => {
                 self.claim_alarm(true);
-                // After a restart the log may hold an alarm that cannot be applied before the disk has room, so it is proposed again. An
-                // alarm that this process proposed is waited for.
+                // After a restart the log may hold an alarm that cannot be applied until space is freed, so it is
+                // proposed again. An alarm that this process proposed is not repeated.
                 let may_be_missed = self.full.is_stuck && !self.store().no_space_may_come();
                 if self.full.mark.is_written() && (may_be_missed || !self.is_alarm_raised()) {
                     self.store().raise_no_space();
                 }
             }
-            Some(false) if self.full.raised => self.take_alarm_back(),
+            Some(false) if self.full.raised => self.disarm_alarm(),
             Some(false) | None => {}
         }
         Ok(())
@@ -156,7 +162,7 @@ impl Loop {
             }
             Some(Trouble::Failed(reason)) => {
                 let remedy = backend::remedy(&reason);
-                // RocksDB does not name the file when the sync of a folder fails.
+                // RocksDB does not name the file when the sync of a directory fails.
                 let database = self.driver.inner.backend.load();
                 let path = database.path().display();
                 Err(Fatal::Told(format!("the database in {path} cannot write: {reason}; {remedy}")))
@@ -164,7 +170,8 @@ impl Loop {
         }
     }
 
-    /// Whether the disk is full and no majority has room without this member, which it asks the others. `None` until that is known.
+    /// Whether the disk is full and no majority has free space without this member. Queries the other voters; `None`
+    /// until the result is known.
     fn needs_alarm(&mut self) -> Option<bool> {
         if self.full.reason().is_none() {
             return Some(false);
@@ -179,23 +186,23 @@ impl Loop {
         if self.driver.inner.status.load().disk_full.is_some() {
             self.full.others.ask(self.store());
         }
-        self.others_go_on().map(|go_on| !go_on)
+        self.others_continue().map(|go_on| !go_on)
     }
 
-    /// Flushes the database for a log that lacks space: only flushed entries can be deleted from the log, and otherwise the next flush may be
-    /// minutes away.
+    /// Flushes the database when the WAL lacks space. Only flushed entries can be deleted from the WAL, and the next
+    /// regular flush may be minutes away.
     fn flush_for_log(&mut self) {
         let Some(log) = &self.full.log else { return };
         let pause = if log.is_held { FLUSH_AGAIN } else { FLUSH_AHEAD };
         let is_due = self.full.flushed.is_none_or(|at| at.elapsed() >= pause);
-        if is_due && (log.is_held || self.others_go_on().is_some()) {
+        if is_due && (log.is_held || self.others_continue().is_some()) {
             self.full.flushed = Some(Instant::now());
             self.events.push(Event::Flush);
         }
     }
 
-    /// Whether a majority can store writes without this member. `None` until the other voters have answered.
-    fn others_go_on(&self) -> Option<bool> {
+    /// Whether a majority can store writes without this member. `None` until the other voters have responded.
+    fn others_continue(&self) -> Option<bool> {
         let inner = &self.driver.inner;
         self.full.others.go_on(&inner.membership.load(), inner.identity.member_id)
     }
@@ -209,17 +216,19 @@ impl Loop {
         }
     }
 
-    /// Derives what the state of the disk means to clients, to the other members and to the node, and tells the node when that changes.
-    fn weigh_disk(&mut self) {
+    /// Derives the effect of the disk's state on clients, other members and the node, and notifies the node when it
+    /// changes.
+    fn evaluate_disk(&mut self) {
         let Full { log, database, .. } = &self.full;
         let is_held = log.as_ref().is_some_and(|log| log.is_held);
         let status = self.driver.node.status();
-        let takes_nothing = database.is_some() && self.driver.inner.backend.load().is_stuck();
-        let is_stuck = is_held || (takes_nothing && status.commit > status.applied);
-        // It still lacks what the others wrote when their disks are full, too.
+        let is_stalled = database.is_some() && self.driver.inner.backend.load().is_stuck();
+        let is_stuck = is_held || (is_stalled && status.commit > status.applied);
+        // A member that was left behind stays behind when the other disks fill up too, because it still lacks their
+        // entries.
         let was_left = self.full.meaning.as_ref().is_some_and(|full| full.left_behind);
         let meaning = self.full.reason().map(|reason| {
-            let go_on = self.others_go_on();
+            let go_on = self.others_continue();
             DiskFull {
                 reason: reason.clone(),
                 is_log: log.is_some(),
@@ -237,7 +246,9 @@ impl Loop {
         let left_behind = meaning.as_ref().is_some_and(|full| full.left_behind);
         self.full.meaning = meaning;
         if left_behind && !was_left {
-            tracing::error!("the other members have room and go on without this one, until its disk has room too");
+            tracing::error!(
+                "the other members have free space and continue without this member until its disk has free space too"
+            );
         }
         if was_left && !left_behind {
             let task = self.driver.inner.runtime.spawn(self.store().until_current());
@@ -250,7 +261,7 @@ impl Loop {
         }
     }
 
-    /// Notes whether the alarm was raised for this disk.
+    /// Records whether the alarm was raised for this disk.
     fn claim_alarm(&mut self, raised: bool) {
         if self.full.raised == raised {
             return;
@@ -259,7 +270,7 @@ impl Loop {
             let others = self.full.others.describe(self.driver.inner.identity.member_id);
             tracing::error!(
                 others,
-                "no majority has room without this member: raising NOSPACE, so that all refuse writes"
+                "no majority has free space without this member: raising NOSPACE, so that all members reject writes"
             );
         }
         self.full.raised = raised;
@@ -276,12 +287,12 @@ impl Loop {
             Some(reason) => {
                 tracing::error!(
                     reason,
-                    "the disk is full; free space or grow the volume, this member goes on by itself then"
+                    "the disk is full; free space or grow the volume, and this member resumes automatically"
                 );
                 self.events.push(Event::DiskFull);
             }
             None => {
-                tracing::info!("the disk has room again");
+                tracing::info!("the disk has free space again");
                 (self.full.others, self.full.may_lead) = (Others::default(), false);
                 self.events.push(Event::DiskBack);
             }
@@ -305,9 +316,10 @@ impl Loop {
         self.began.elapsed() >= store.request_timeout() && self.full.heard.is_some_and(|heard| applied >= heard)
     }
 
-    /// Disarms an alarm that was raised for this disk, once the disk has room or the others go on without it. (In etcd an administrator
-    /// disarms every alarm.) It stays while the database is over its quota, because the next write would raise it again.
-    fn take_alarm_back(&mut self) {
+    /// Disarms an alarm that was raised for this disk, once the disk has free space or the others continue without it.
+    /// (In etcd an administrator disarms every alarm.) The alarm stays while the database is over its quota, because
+    /// the next write would raise it again.
+    fn disarm_alarm(&mut self) {
         let has_replayed = self.has_replayed();
         let inner = &self.driver.inner;
         if !inner.open.load(Ordering::Acquire) {
@@ -316,17 +328,18 @@ impl Loop {
         let size = inner.status.load().db_size_in_use;
         let over_quota = inner.limits.load().quota_bytes.is_some_and(|quota| size >= quota);
         let store = self.store();
-        // An alarm that may still come is disarmed too: once that has succeeded, it cannot come any more.
+        // An alarm that is still in flight is disarmed too: once that has succeeded, the alarm can no longer take
+        // effect.
         if over_quota || !(self.is_alarm_raised() || store.no_space_may_come()) {
             if has_replayed {
                 self.claim_alarm(false);
             }
             return;
         }
-        if self.full.asked_back.is_some_and(|at| at.elapsed() < ASK_BACK_AGAIN) {
+        if self.full.disarm_proposed.is_some_and(|at| at.elapsed() < DISARM_RETRY) {
             return;
         }
-        self.full.asked_back = Some(Instant::now());
+        self.full.disarm_proposed = Some(Instant::now());
         store.disarm_no_space();
     }
 }

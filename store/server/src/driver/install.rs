@@ -1,5 +1,5 @@
-//! Installs a snapshot that raft accepted: the log writes its marker, then the storage thread puts its files in place and reports back. The files of
-//! one that raft did not accept are deleted.
+//! Installs a snapshot that Raft accepted: the WAL writes its marker, then the storage thread switches to its files and
+//! reports back. The files of a snapshot that Raft rejected are deleted.
 
 use quorate_core::log::{Entry, HardState, SnapshotMeta};
 use quorate_core::node::Event;
@@ -9,7 +9,7 @@ use crate::backend::Troubles;
 use crate::storage::{Install, Work};
 
 impl Loop {
-    /// Notes that raft will hear of a snapshot in the next turn.
+    /// Records that a snapshot will be offered to Raft in the next turn.
     pub(super) fn note_offer(&mut self, event: &Event) {
         if let Event::Message(message) = event
             && let Some(meta) = message.snapshot()
@@ -18,8 +18,9 @@ impl Loop {
         }
     }
 
-    /// After a turn. Raft takes a snapshot in the turn in which it hears of it, or never.
-    pub(super) fn give_up_refused(&mut self) {
+    /// Discards the snapshots that Raft did not accept. Called after a turn: Raft accepts a snapshot in the turn in
+    /// which it is offered, or never.
+    pub(super) fn discard_rejected_snapshots(&mut self) {
         for meta in self.offered.drain(..) {
             self.driver.snapshots.give_up(&meta);
         }
@@ -33,8 +34,9 @@ impl Loop {
         entries: Vec<Entry>,
     ) -> Result<(), Fatal> {
         let received = self.driver.snapshots.take_received(&meta);
-        let received = received
-            .ok_or_else(|| Fatal::Told(format!("raft took a snapshot at {} that did not arrive here", meta.index)))?;
+        let received = received.ok_or_else(|| {
+            Fatal::Told(format!("raft accepted a snapshot at {} that this member has not received", meta.index))
+        })?;
         let is_taken = |offered: &SnapshotMeta| (offered.index, offered.term) == (meta.index, meta.term);
         if let Some(at) = self.offered.iter().position(is_taken) {
             self.offered.remove(at);

@@ -24,11 +24,14 @@ impl Loop {
         let _ = done.send(());
     }
 
-    /// Raises or lifts the fence, and answers when the node has done so: by then every message that raft had to send before is sent.
+    /// Sets or lifts the fence, and responds once the node has done so. By then all earlier Raft messages have been
+    /// sent.
     pub(super) fn fence(&mut self, fenced: bool, done: oneshot::Sender<bool>) -> Result<(), Fatal> {
         let inner = self.driver.inner.clone();
         if fenced {
-            tracing::warn!("this member is fenced: it takes no part in raft and serves nobody until that is lifted");
+            tracing::warn!(
+                "this member is fenced: it does not participate in raft or serve clients until the fence is lifted"
+            );
             inner.fenced.store(true, Ordering::Release);
         }
         self.events.push(Event::Fence { fenced });
@@ -37,7 +40,7 @@ impl Loop {
             tracing::info!("the fence is lifted");
             inner.fenced.store(false, Ordering::Release);
         }
-        // Also when neither role nor leader changed: the streams of clients end by this signal.
+        // Notify even if neither role nor leader changed, because this signal closes the clients' streams.
         inner.tell_changes();
         let _ = done.send(self.driver.node.is_leaderless());
         Ok(())

@@ -1,4 +1,4 @@
-//! Reads old log entries for followers that are behind, on a thread of its own and at a limited rate, so that clients do not notice it.
+//! Reads old log entries for lagging followers, on a dedicated thread and at a limited rate, to protect client latency.
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
@@ -16,18 +16,18 @@ use crate::wal::{RaftReader, WalReader};
 /// The log is read at least this many times as fast as it grows, whatever the rate limit says. Otherwise a follower could never catch up.
 const GAIN: u32 = 2;
 
-/// The log is read at this fraction of the rate at which snapshots are sent. Each entry passes the leader's own threads (read, encode,
-/// send, acknowledge), so one byte of the log slows clients down as much as several bytes of a snapshot's files. `docs/design/wal.md` has the
-/// figures.
+/// The log is read at this fraction of the rate at which snapshots are sent. Each entry passes through the leader's own
+/// threads (read, encode, send, acknowledge), so one byte of the log slows clients down as much as several bytes of a
+/// snapshot's files. `docs/design/wal.md` has the measurements.
 const PART_OF_RATE: u64 = 4;
 
-/// When the log has not grown for so long, there are no puts to spare, and it is read at the whole rate.
+/// If the log has not grown for this long, there are no writes to protect, and it is read at the full rate.
 const IDLE_FROM: Duration = Duration::from_millis(500);
 
-/// How often a pause is interrupted to look whether commits have stalled.
-const LOOK_AGAIN: Duration = Duration::from_millis(100);
+/// How often a pause is interrupted to check whether commits have stalled.
+const STALL_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// See the module.
+/// The handle to the reader thread.
 pub struct LogReads {
     ranges: SyncSender<LogRange>,
 }
@@ -52,12 +52,15 @@ impl LogReads {
         Ok(LogReads { ranges })
     }
 
-    /// Begins to read a range; the result comes as an event. Never blocks, because the node asks for no more ranges than the queue holds.
+    /// Starts reading a range; the result arrives as an event. Never blocks, because the node requests no more ranges
+    /// than the queue holds.
     ///
     /// # Errors
-    /// The thread has ended.
+    /// The thread has exited.
     pub fn read(&self, range: LogRange) -> Result<(), Fatal> {
-        self.ranges.try_send(range).map_err(|error| Fatal::Told(format!("the thread that reads the log: {error}")))
+        self.ranges
+            .try_send(range)
+            .map_err(|error| Fatal::Told(format!("cannot send a request to the log reader thread: {error}")))
     }
 }
 
@@ -67,7 +70,7 @@ fn run(reader: &WalReader, inbox: &Inbox, mut pace: Option<Pace>, stall: &Stall,
         while let Some(left) = pace.and_then(|pace| pace.due.checked_duration_since(Instant::now()))
             && !stall.lasts()
         {
-            std::thread::sleep(left.min(LOOK_AGAIN));
+            std::thread::sleep(left.min(STALL_CHECK_INTERVAL));
         }
         let read = log.entries(range.low, range.high, range.bytes_max);
         if let Err(error) = &read {
@@ -118,7 +121,7 @@ struct Growth {
     within: Duration,
 }
 
-/// How long to wait after a range of so many bytes and entries.
+/// How long to wait after reading a range of this size.
 fn wait(bytes: u64, entries: u64, bytes_per_second: u64, growth: Growth) -> Duration {
     let by_rate = due(bytes, bytes_per_second);
     match growth.entries {
@@ -151,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn while_nobody_writes_the_log_is_read_at_the_rate_of_snapshots() {
+    fn an_idle_log_is_read_at_the_rate_of_snapshots() {
         let began = Instant::now();
         let mut pace = Pace::new(MIB, 7, began);
         let mut pause = |after: Duration, last_index| {

@@ -1,5 +1,5 @@
-//! The thread of the write-ahead log: it makes groups of entries durable, deletes old segments and writes commit hints. Only a group may
-//! also be written on the caller's thread, if that one may wait for a disk.
+//! The WAL thread: it makes groups of entries durable, truncates old segments and writes commit hints. A group may also
+//! be written inline on the caller's thread, if that thread may block on the disk.
 //!
 //! Group commit needs no timer: everything that arrives while the disk is busy goes into the next group.
 
@@ -22,11 +22,11 @@ use crate::wal::{self, Appended, Wal, WalReader};
 /// Length of the queue. It is never full: the node accepts no entries from a leader while half as many syncs are outstanding
 /// (`node/space`), and the other jobs are terms and votes.
 const JOBS_MAX: usize = 1_024;
-/// Bytes of entries in one group. A larger backlog takes several syncs, because one long sync delays everybody else who syncs on that disk.
-/// Beside a process that writes 32 MiB/s in pieces of 4 MiB, the p99 of a small sync was 2.1 ms; in pieces of 1 MiB it was 1.3 ms, as
-/// without that process.
+/// Bytes of entries in one group. A larger backlog takes several syncs, because one long sync delays all other syncs on
+/// that disk. With a concurrent process writing 32 MiB/s in chunks of 4 MiB, the p99 of a small sync was 2.1 ms. With
+/// chunks of 1 MiB it was 1.3 ms, the same as without that process.
 const GROUP_BYTES_MAX: usize = 1 << 20;
-/// Time between two tries to write to a full disk, and between two checks for free space.
+/// Time between two attempts to write to a full disk, and between two checks for free space.
 const FULL_RETRY: Duration = Duration::from_secs(1);
 
 enum Job {
@@ -39,7 +39,7 @@ enum Job {
     },
     /// Write the commit index as a hint.
     Hint(Index),
-    /// Cut the log as `Shared::cut` says.
+    /// Truncate the log as requested in `Shared::cut`.
     Cut,
     /// Delete entries up to this index as soon as possible.
     Release(Index),
@@ -51,7 +51,7 @@ struct Persist {
     entries: Vec<Entry>,
 }
 
-/// The driver's side; see the module.
+/// The driver's handle to the WAL thread.
 pub struct LogThread {
     shared: Arc<Shared>,
     /// Can be read without waiting for a write.
@@ -71,11 +71,12 @@ struct Shared {
     metrics: Arc<Metrics>,
     /// Number of the last persist that the thread made durable.
     done: AtomicU64,
-    /// The first entry of which the disk may have something.
+    /// The first index that may still be on disk.
     begins: Arc<AtomicU64>,
-    /// What the driver was told last of room for segments: `None` without a shortage, else whether a write waits for room.
-    told: Mutex<Option<bool>>,
-    /// The last cut that was asked for, until it is done: `below` and `wanted_from` of `LogThread::cut`.
+    /// The shortage last reported to the driver: `None` if there is none, otherwise whether a write is waiting for free
+    /// space.
+    reported: Mutex<Option<bool>>,
+    /// The latest pending truncation: `below` and `wanted_from` of `LogThread::cut`.
     cut: Mutex<Option<(Index, Index)>>,
     /// Whether the database lacks space.
     yields: AtomicBool,
@@ -86,17 +87,17 @@ impl Shared {
         self.wal.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether a write waits for room.
+    /// Whether a write is waiting for free space.
     fn is_held(&self) -> bool {
-        *self.told.lock().unwrap_or_else(PoisonError::into_inner) == Some(true)
+        *self.reported.lock().unwrap_or_else(PoisonError::into_inner) == Some(true)
     }
 
-    /// Tells the driver of a shortage, or of its end, unless it knows already.
+    /// Notifies the driver when a shortage starts, changes or ends.
     fn note(&self, shortage: Option<(&wal::Error, bool)>) {
         let held = shortage.map(|(_, is_held)| is_held);
-        let mut told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
-        if *told != held {
-            *told = held;
+        let mut reported = self.reported.lock().unwrap_or_else(PoisonError::into_inner);
+        if *reported != held {
+            *reported = held;
             let shortage = shortage.map(|(error, is_held)| LogShortage { reason: error.to_string(), is_held });
             self.inbox.push(Input::LogFull(shortage));
         }
@@ -143,11 +144,11 @@ impl LogThread {
             metrics,
             done: AtomicU64::new(0),
             begins,
-            told: Mutex::default(),
+            reported: Mutex::default(),
             cut: Mutex::default(),
             yields: AtomicBool::new(false),
         });
-        let mut writer = Writer { shared: shared.clone(), remover, looked: Instant::now() };
+        let mut writer = Writer { shared: shared.clone(), remover, checked: Instant::now() };
         let thread = std::thread::Builder::new().name("wal".into()).spawn(move || {
             if let Err(error) = writer.run(&receiver) {
                 writer.shared.inbox.push(Input::Failed(error.to_string()));
@@ -175,7 +176,7 @@ impl LogThread {
             && let Ok(mut wal) = self.shared.wal.try_lock()
         {
             let written = write(&mut wal, &self.shared.metrics, &persist, None);
-            // Asked now, because the caller must not wait for this lock.
+            // Checked now, because the caller must not wait for this lock later.
             let shortage = wal.shortage();
             drop(wal);
             match written {
@@ -183,7 +184,7 @@ impl LogThread {
                     self.shared.note_shortage(shortage);
                     return Ok(true);
                 }
-                // Let the thread wait for room instead.
+                // Let the thread wait for free space instead.
                 Err(error) if error.is_no_space() => {}
                 Err(error) => return Err(error.into()),
             }
@@ -197,8 +198,8 @@ impl LogThread {
         self.jobs.send(job).map_err(|_| self.ended())
     }
 
-    /// As `hand_over`, for what is asked for again and again. If a stalled disk has let the queue fill up, the job is dropped, and the caller does not
-    /// wait.
+    /// Like `hand_over`, for jobs that are requested repeatedly. If a stalled disk has filled the queue, the job is
+    /// dropped and the caller does not block.
     fn offer(&self, job: Job) -> Result<(), Fatal> {
         match self.jobs.try_send(job) {
             Ok(()) | Err(TrySendError::Full(_)) => Ok(()),
@@ -206,11 +207,11 @@ impl LogThread {
         }
     }
 
-    /// Why the thread has ended. Its own report may not have arrived yet.
+    /// Why the thread has exited. Its own report may not have arrived yet.
     fn ended(&self) -> Fatal {
         match self.shared.lock().failure() {
             Err(error) => error.into(),
-            Ok(()) => Fatal::Told("the WAL's thread has ended".into()),
+            Ok(()) => Fatal::Told("the WAL thread has exited".into()),
         }
     }
 
@@ -236,15 +237,15 @@ impl LogThread {
         self.shared.done.load(Ordering::Acquire) >= self.handed
     }
 
-    /// Ends the thread after its last job. The inbox must be closed. Afterwards nothing touches the files of the log.
+    /// Stops the thread after its last job. The inbox must be closed. Afterwards nothing accesses the WAL files.
     pub fn close(self) {
         drop(self.jobs);
-        // A panic has ended the process.
+        // A panic would have terminated the process.
         drop(self.thread.join());
     }
 
-    /// Writes the commit index behind the log, without a sync. After a restart it tells up to which entry this member may have answered
-    /// clients.
+    /// Appends the commit index to the log, without a sync. After a restart it shows up to which entry this member may
+    /// have responded to clients.
     ///
     /// # Errors
     /// The log failed.
@@ -262,17 +263,18 @@ impl LogThread {
     /// The log failed.
     pub fn cut(&self, below: Index, wanted_from: Index) -> Result<(), Fatal> {
         *self.shared.cut.lock().unwrap_or_else(PoisonError::into_inner) = Some((below, wanted_from));
-        // While the thread waits for room, it checks for a cut by itself, and jobs would pile up in its queue.
+        // While the thread waits for free space, it polls for truncations, and jobs would pile up in its queue.
         if self.shared.is_held() { Ok(()) } else { self.offer(Job::Cut) }
     }
 
-    /// Says whether the database lacks space. While it does, the log gives it the space of the spare segments (`Wal::yield_room`).
+    /// Sets whether the database lacks space. While it does, the WAL frees its spare segments (`Wal::yield_room`).
     pub fn yield_room(&self, yields: bool) {
         self.shared.yields.store(yields, Ordering::Release);
     }
 
-    /// Lets the next cuts delete every entry up to `last` (`Wal::release`). Nothing changes if the disk has no room for the new
-    /// segment that this needs. The caller tries again each second, so nothing is handed to a thread that waits for room: the queue would fill up.
+    /// Lets later truncations delete every entry up to `last` (`Wal::release`). Has no effect if the disk has no space
+    /// for the new segment that this needs. The caller retries every second, so nothing is queued while the thread
+    /// waits for free space: the queue would fill up.
     ///
     /// # Errors
     /// The log failed.
@@ -280,7 +282,8 @@ impl LogThread {
         if self.shared.is_held() { Ok(()) } else { self.offer(Job::Release(last)) }
     }
 
-    /// The first entry of which the disk may have something. Those before it are deleted, and no power cut brings them back.
+    /// The first index that may still be on disk. Earlier entries are durably deleted, so a power failure cannot bring
+    /// them back.
     pub fn begins_at(&self) -> Index {
         self.shared.begins.load(Ordering::Acquire)
     }
@@ -291,12 +294,12 @@ impl LogThread {
     }
 }
 
-/// The thread's side.
+/// The state owned by the WAL thread.
 struct Writer {
     shared: Arc<Shared>,
     remover: Remover,
     /// When it was last checked that segments can be preallocated.
-    looked: Instant,
+    checked: Instant,
 }
 
 impl Writer {
@@ -311,12 +314,12 @@ impl Writer {
                 }
                 Ok(Job::Mark { persist, marker, marked }) => {
                     fail::fail_point!("snapshot::before_marker");
-                    // The marker may need the room of entries that an earlier cut deletes.
+                    // The marker may need the space that a pending truncation frees.
                     self.cut()?;
                     self.remover.settle();
                     self.persist(&persist, Some(&marker))?;
-                    // Only now: the driver must learn that the marker is durable before the snapshot is installed. During a stop nobody may
-                    // wait for this message.
+                    // Only now: the driver must learn that the marker is durable before the snapshot is installed.
+                    // During shutdown the receiver may be gone.
                     let _ = marked.send(());
                 }
                 Ok(Job::Hint(commit)) => self.shared.lock().hint_commit(commit)?,
@@ -328,7 +331,7 @@ impl Writer {
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => return Ok(()),
             }
-            self.look()?;
+            self.check_periodically()?;
         }
     }
 
@@ -340,7 +343,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Writes one group. On a full disk it retries until there is room or the driver stops; nothing is acknowledged meanwhile.
+    /// Writes one group. On a full disk it retries until space is freed or the driver stops. Nothing is acknowledged
+    /// until then.
     fn write(&self, persist: &Persist, marker: Option<&SnapshotMarker>) -> Result<(), wal::Error> {
         let shared = &self.shared;
         loop {
@@ -354,14 +358,14 @@ impl Writer {
                 }
             }
             std::thread::sleep(FULL_RETRY);
-            // The room may come from the log itself: flushed entries can be deleted.
+            // The WAL itself may free the space, because flushed entries can be deleted.
             self.cut()?;
             self.remover.settle();
             self.yield_room()?;
         }
     }
 
-    /// Does the cut that was asked for last.
+    /// Performs the pending truncation, if any.
     fn cut(&self) -> Result<(), wal::Error> {
         let wanted = self.shared.cut.lock().unwrap_or_else(PoisonError::into_inner).take();
         let Some((below, wanted_from)) = wanted else { return Ok(()) };
@@ -379,20 +383,21 @@ impl Writer {
     }
 
     /// Tries to preallocate missing segments, at most once in `FULL_RETRY`.
-    fn look(&mut self) -> Result<(), wal::Error> {
-        if self.looked.elapsed() < FULL_RETRY {
+    fn check_periodically(&mut self) -> Result<(), wal::Error> {
+        if self.checked.elapsed() < FULL_RETRY {
             return Ok(());
         }
-        self.looked = Instant::now();
-        // This cut may have been left to a write that waited for room, and that succeeded at the same moment.
+        self.checked = Instant::now();
+        // This truncation may have been left to a write that was waiting for space and succeeded at the same moment.
         self.cut()?;
-        let lacks_room = self.shared.lock().shortage().is_some();
-        if lacks_room {
-            // What was cut may have made it.
+        let lacks_space = self.shared.lock().shortage().is_some();
+        if lacks_space {
+            // Deleting the truncated segments may free enough space.
             self.remover.settle();
         }
         self.yield_room()?;
-        // Told while the lock is held: a write of the driver that takes the last room meanwhile tells of it afterwards.
+        // Reported under the lock, so that a concurrent inline write that uses the last space reports its shortage
+        // afterwards.
         match self.shared.lock().check_space() {
             Ok(()) => self.shared.note(None),
             Err(error) if error.is_no_space() => self.shared.note(Some((&error, false))),
@@ -402,8 +407,8 @@ impl Writer {
     }
 }
 
-/// Adds waiting jobs to the group. Returns the first job that cannot be added: entries that replace a suffix of the log need a group of
-/// their own.
+/// Adds waiting jobs to the group. Returns the first job that cannot be added: entries that replace a suffix of the log
+/// need a separate group.
 fn gather(persist: &mut Persist, jobs: &Receiver<Job>) -> Option<Job> {
     let mut bytes: usize = persist.entries.iter().map(|entry| entry.data.len()).sum();
     while bytes < GROUP_BYTES_MAX
@@ -433,16 +438,16 @@ mod tests {
 
     use super::*;
 
-    /// A downgrade and flushes ask for it again and again, for as long as the disk is full.
+    /// A downgrade and flushes request these jobs repeatedly for as long as the disk is full.
     #[test]
-    fn jobs_do_not_pile_up_while_a_write_waits_for_room() {
-        let folder = tempfile::tempdir().unwrap();
+    fn jobs_do_not_pile_up_while_a_write_waits_for_free_space() {
+        let dir = tempfile::tempdir().unwrap();
         let options = wal::Options { segment_bytes: 64 << 10, ..wal::Options::new([7; 16]) };
-        let (wal, _) = Wal::open(&folder.path().join("log"), options, 0).unwrap();
+        let (wal, _) = Wal::open(&dir.path().join("log"), options, 0).unwrap();
         let thread = LogThread::spawn(wal, Arc::default(), Arc::new(Metrics::new(false))).unwrap();
         let shared = thread.shared.clone();
         let waits = shared.lock();
-        *shared.told.lock().unwrap() = Some(true);
+        *shared.reported.lock().unwrap() = Some(true);
         for _ in 0..2 * JOBS_MAX {
             thread.release(1).unwrap();
             thread.cut(1, 1).unwrap();
@@ -451,12 +456,12 @@ mod tests {
         thread.close();
     }
 
-    /// The driver must go on sending heartbeats.
+    /// The driver must continue to send heartbeats.
     #[test]
-    fn nobody_waits_for_the_queue_of_a_disk_that_does_not_answer() {
-        let folder = tempfile::tempdir().unwrap();
+    fn the_driver_does_not_block_on_the_queue_of_a_stalled_disk() {
+        let dir = tempfile::tempdir().unwrap();
         let options = wal::Options { segment_bytes: 64 << 10, ..wal::Options::new([7; 16]) };
-        let (wal, _) = Wal::open(&folder.path().join("log"), options, 0).unwrap();
+        let (wal, _) = Wal::open(&dir.path().join("log"), options, 0).unwrap();
         let thread = LogThread::spawn(wal, Arc::default(), Arc::new(Metrics::new(false))).unwrap();
         let shared = thread.shared.clone();
         let stalls = shared.lock();
@@ -483,7 +488,7 @@ mod tests {
         LogThread::spawn(wal, Arc::default(), Arc::new(Metrics::new(false))).unwrap()
     }
 
-    /// The files of its segments, the oldest first.
+    /// The log's segment files, oldest first.
     fn segments(path: &Path) -> Vec<PathBuf> {
         let files = std::fs::read_dir(path).unwrap().map(|entry| entry.unwrap().path());
         let is_spare = |file: &PathBuf| file.file_name().unwrap().to_string_lossy().starts_with("spare");
@@ -492,11 +497,11 @@ mod tests {
         files
     }
 
-    /// The next process would find half of them otherwise, or the lock of the directory would be given back too early.
+    /// Otherwise the next process would find some of the files, or the directory lock would be released too early.
     #[test]
-    fn a_log_that_is_closed_has_deleted_what_was_cut() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("log");
+    fn closing_the_log_deletes_the_truncated_segments() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("log");
         let thread = long_log(&path);
         let begins = thread.shared.begins.clone();
         assert_eq!(thread.begins_at(), 1);
@@ -506,14 +511,15 @@ mod tests {
         assert!(begins.load(Ordering::Acquire) > ENTRIES / 2);
     }
 
-    /// A member would say otherwise that the version before it may be started, which cannot read these files.
+    /// Otherwise the member would report that the previous version can start, although that version cannot read these
+    /// files.
     #[test]
     fn entries_whose_files_cannot_be_deleted_stay_on_the_disk() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("log");
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("log");
         let thread = long_log(&path);
         let begins = thread.shared.begins.clone();
-        // Its removal fails.
+        // Make the deletion of this segment fail.
         std::fs::remove_file(&segments(&path)[8]).unwrap();
         thread.cut(ENTRIES, ENTRIES).unwrap();
         thread.close();

@@ -1,8 +1,9 @@
-//! The driver's thread: it takes events out of the inbox, lets `core/node` decide, and performs the effects.
+//! The driver thread: it takes events from the inbox, passes them to `core/node`, and performs the resulting effects.
 //!
-//! In a cluster nothing here waits for a disk, so that heartbeats are never late: the log has a thread (`log_thread`), and so has the
-//! database (`storage`). A sole voter has nobody to send heartbeats to. It does their work on this thread while they are idle, which saves
-//! four hand-overs between threads for each put. While the driver waits, its thread reads and writes the connections with peers (`runtime`).
+//! In a multi-member cluster the driver never blocks on a disk, so heartbeats are never late: the WAL (`log_thread`)
+//! and the database (`storage`) have dedicated threads. A sole voter sends no heartbeats, so it does their work inline
+//! while they are idle, which saves four thread handoffs per put. While the driver waits, its thread serves the peer
+//! connections (`runtime`).
 
 mod flush;
 mod full;
@@ -45,16 +46,16 @@ use crate::storage::{StorageThread, Work};
 use crate::store::{Inner, Store};
 use crate::waiters::Confirmed;
 
-/// How long a stopping leader waits for another to take over.
-const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a stopping leader waits for its leadership transfer.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How the driver ended.
+/// Why the driver exited.
 #[derive(Debug)]
 pub enum Ended {
     Stopped,
     /// This member was removed from the configuration.
     Removed,
-    /// Others say that it was removed, but they are too few to be sure (`driver/removal.rs`).
+    /// Other members report that this member was removed, but too few for it to be certain (`driver/removal.rs`).
     SentAway,
     Failed(Fatal),
 }
@@ -103,7 +104,7 @@ impl Driver {
     /// Starts the thread, for peers whose connections run elsewhere.
     ///
     /// # Errors
-    /// The system provides no thread or no descriptor.
+    /// A thread or a file descriptor cannot be created.
     pub fn spawn(self) -> std::io::Result<JoinHandle<Ended>> {
         self.spawn_in(DriverRuntime::new()?)
     }
@@ -132,7 +133,7 @@ impl Driver {
                 changes: 0,
             };
             let ended = runtime.block_on(driver_loop.run()).unwrap_or_else(Ended::Failed);
-            // The frames of the last turn are written now, because a connection ends when the inbox refuses what it has read.
+            // Write the frames of the last turn now, because a connection closes when the inbox rejects its input.
             runtime.block_on(tokio::task::yield_now());
             inner.inbox.close();
             inner.read_waiters.set_alone(0);
@@ -149,13 +150,13 @@ impl Driver {
 }
 
 impl Loop {
-    /// Ends the storage and log threads and flushes the database. On a full disk it does not flush, because it could wait for room for
-    /// ever.
+    /// Stops the storage and WAL threads and flushes the database. On a full disk it skips the flush, which could block
+    /// indefinitely.
     fn close(self) -> Result<(), Fatal> {
         let is_full = self.disk_full().is_some();
         let Driver { inner, storage, log, .. } = self.driver;
         if is_full {
-            // The storage thread may be waiting inside RocksDB for a compaction that has no room.
+            // The storage thread may be blocked inside RocksDB on a compaction that lacks space.
             inner.backend.load().abandon();
         }
         storage.close();
@@ -168,7 +169,8 @@ impl Loop {
         if inner.status.load().is_downgrading()
             && let Err(error) = backend.take_back_unfinished()
         {
-            tracing::warn!(%error, "a large request is half carried out: start this version once more before the older one, which would refuse that");
+            tracing::warn!(%error, "cannot roll back a partially applied large request: start this version once more before the older \
+                one, which would reject that state");
         }
         // This flush may be the first to find the disk full.
         backend.flush_into_room()?;
@@ -192,14 +194,14 @@ impl Loop {
             if !has_ticked_early && self.leads_at_next_tick() {
                 (next_tick, has_ticked_early) = (Instant::now(), true);
             }
-            // A member that has yet to serve waits until its log is applied.
+            // A member that is not serving yet waits until its log is applied.
             let applied = self.driver.node.awaits_applied() || !inner.open.load(Ordering::Acquire);
             let awaited = Awaited { read_after: self.read_token, applied };
             waiter.wait(next_tick, |context| inner.inbox.poll_filled(context, awaited)).await;
             let drained = inner.inbox.take();
-            // One time for the whole round. The next round notices a pause that begins later.
+            // One timestamp for the whole iteration. The next iteration detects a pause that starts later.
             let now = Instant::now();
-            let paused_ms = pause::stood_still_ms(next_tick, self.driver.heartbeat, now);
+            let paused_ms = pause::pause_length_ms(next_tick, self.driver.heartbeat, now);
             if paused_ms > 0 {
                 self.events.push(Event::Paused { ms: paused_ms });
             }
@@ -216,7 +218,7 @@ impl Loop {
                 self.read_token = drained.read_token;
                 self.events.push(Event::Read { token: self.read_token });
             }
-            // A shorter heartbeat interval applies at once.
+            // A shorter heartbeat interval applies immediately.
             next_tick = next_tick.min(now + self.driver.heartbeat);
             if now >= next_tick {
                 self.note_late_heartbeat(now.saturating_duration_since(next_tick));
@@ -232,7 +234,8 @@ impl Loop {
         }
     }
 
-    /// Whether this is a sole voter that has replayed its log and does not lead yet. It has nobody to wait for.
+    /// Whether this is a sole voter that has replayed its log and is not yet leader. It need not wait for an election
+    /// timeout.
     fn leads_at_next_tick(&self) -> bool {
         self.published.is_some_and(|now| now.sole_voter && now.role != Role::Leader && now.applied >= now.commit)
     }
@@ -271,7 +274,7 @@ impl Loop {
                     leaderless: self.driver.node.is_leaderless(),
                     integrity: inner.integrity.load().as_ref().clone(),
                 };
-                // The asker may have gone.
+                // The caller may have stopped waiting.
                 let _ = reply.send(inspection);
             }
             Input::Rebuild(done) => self.begin_rebuild(done),
@@ -284,8 +287,8 @@ impl Loop {
         Ok(())
     }
 
-    /// Handles an applied membership change. Raft takes it over in the next turn, so before the client that asked for it can send another
-    /// request.
+    /// Handles an applied membership change. Raft adopts it in the next turn, which is before the requesting client can
+    /// send another request.
     fn change_applied(&mut self, index: Index, outcome: ChangeOutcome) {
         let ChangeOutcome { id, result } = outcome;
         self.events.push(Event::ChangeApplied { index, accepted: result.as_ref().ok().cloned() });
@@ -309,7 +312,7 @@ impl Loop {
                 break;
             }
         }
-        self.give_up_refused();
+        self.discard_rejected_snapshots();
         self.publish();
         Ok(())
     }
@@ -357,7 +360,8 @@ impl Loop {
         Ok(())
     }
 
-    /// Hands work to the storage thread. If `inline` is set and this member is the sole voter, this thread does it while that one is idle.
+    /// Passes work to the storage thread. If `inline` is set, this member is the sole voter and the storage thread is
+    /// idle, the driver does the work itself.
     ///
     /// With threads for everything, a sole voter would have a fifth less throughput: each put would spend more time in the kernel.
     fn hand_to_storage(&mut self, work: Work, inline: bool) -> Result<(), Fatal> {
@@ -369,16 +373,16 @@ impl Loop {
         storage.perform(work, false)?;
         let left = storage.take_left();
         // Wake the thread if it has something left to do.
-        let goes_on = storage.is_held() || storage.begins_to_sweep();
+        let has_more_work = storage.is_held() || storage.begins_to_sweep();
         let reports = storage.take_reports();
         drop(storage);
-        if let Some(work) = left.or_else(|| goes_on.then_some(Work::GoOn)) {
+        if let Some(work) = left.or_else(|| has_more_work.then_some(Work::GoOn)) {
             self.driver.storage.hand_over(work);
         }
         reports.into_iter().try_for_each(|report| self.take(report))
     }
 
-    /// Begins to stop. A leader first hands leadership to another voter, if there is one.
+    /// Starts the shutdown. A leader first transfers leadership to another voter, if there is one.
     fn stop(&mut self) {
         if self.stopping.is_some() {
             return;
@@ -389,7 +393,7 @@ impl Loop {
         }
     }
 
-    /// The handle of the RPCs, for what the driver does as they do.
+    /// The handle that RPCs use, for operations that the driver shares with them.
     fn store(&self) -> Store {
         Store(self.driver.inner.clone())
     }
@@ -410,7 +414,7 @@ impl Loop {
     fn ended(&mut self) -> Option<Ended> {
         if let Some(since) = self.stopping {
             let leads = self.driver.node.status().role == Role::Leader;
-            let waits = leads && self.successor().is_some() && since.elapsed() < HAND_OVER_TIMEOUT;
+            let waits = leads && self.successor().is_some() && since.elapsed() < TRANSFER_TIMEOUT;
             if !waits {
                 return Some(Ended::Stopped);
             }

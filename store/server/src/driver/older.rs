@@ -1,4 +1,5 @@
-//! While a downgrade is enabled: gets rid of data that the version before this one cannot read, first in the database, then in the log.
+//! While a downgrade is enabled, removes data that the previous version cannot read, first from the database, then from
+//! the log.
 
 use std::time::{Duration, Instant};
 
@@ -6,15 +7,16 @@ use quorate_core::node::Event;
 
 use super::{Fatal, Loop};
 
-/// Time between two tries. A try fails while the disk has no room for another segment, or while a follower still needs old ones.
-const AGAIN: Duration = Duration::from_secs(1);
+/// Time between two attempts. An attempt fails while the disk has no space for another segment, or while a follower
+/// still needs old ones.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// When this was last tried; `None` if nothing is left to do.
 #[derive(Debug, Default)]
 pub(super) struct Older(Option<Instant>);
 
 impl Loop {
-    /// At every tick.
+    /// Called at every tick.
     pub(super) fn prepare_for_older(&mut self) -> Result<(), Fatal> {
         let status = self.driver.inner.status.load_full();
         let last = status.enabled_downgrade().map(|downgrade| downgrade.unreadable);
@@ -33,7 +35,7 @@ impl Loop {
             self.older = Older(None);
             return Ok(());
         };
-        if self.older.0.is_none_or(|tried| tried.elapsed() >= AGAIN) {
+        if self.older.0.is_none_or(|tried| tried.elapsed() >= RETRY_INTERVAL) {
             self.older = Older(Some(Instant::now()));
             self.driver.log.release(last)?;
             self.events.push(Event::Flush);

@@ -11,12 +11,12 @@ use super::Loop;
 use crate::clock::millis;
 
 /// How long the driver was paused, in milliseconds, seen at `now`. A tick may be late by up to one interval; only the rest counts.
-pub(super) fn stood_still_ms(next_tick: Instant, heartbeat: Duration, now: Instant) -> u64 {
+pub(super) fn pause_length_ms(next_tick: Instant, heartbeat: Duration, now: Instant) -> u64 {
     millis(now.saturating_duration_since(next_tick).saturating_sub(heartbeat))
 }
 
-/// Takes the length of the pause off the time for which clients still wait for these proposals, and removes those whose time is over.
-/// Proposals without such a time are left to the node.
+/// Subtracts the pause from the remaining client timeout of each proposal, then removes and returns those that have
+/// expired. Proposals without a timeout are left to the node.
 fn age(proposals: &mut Vec<Proposal>, ms: u64) -> Vec<Proposal> {
     let ms = u32::try_from(ms).unwrap_or(u32::MAX);
     for proposal in proposals.iter_mut() {
@@ -36,9 +36,9 @@ impl Loop {
                 wanted.pop().map(Event::Propose)
             }
             Event::Forwarded { from, boot, sequence, term, mut proposals } => {
-                let given_back = age(&mut proposals, ms);
-                if !given_back.is_empty() {
-                    inner.peers.refuse(from, given_back);
+                let expired = age(&mut proposals, ms);
+                if !expired.is_empty() {
+                    inner.peers.refuse(from, expired);
                 }
                 (!proposals.is_empty()).then_some(Event::Forwarded { from, boot, sequence, term, proposals })
             }
@@ -55,15 +55,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_tick_that_is_late_by_less_than_an_interval_is_no_pause() {
+    fn a_tick_that_is_late_by_less_than_an_interval_is_not_a_pause() {
         let (now, heartbeat) = (Instant::now(), Duration::from_millis(100));
-        let after = |ms| stood_still_ms(now, heartbeat, now + Duration::from_millis(ms));
+        let after = |ms| pause_length_ms(now, heartbeat, now + Duration::from_millis(ms));
         assert_eq!([after(0), after(100), after(101), after(5_100)], [0, 0, 1, 5_000]);
-        assert_eq!(stood_still_ms(now + heartbeat, heartbeat, now), 0, "it is not due");
+        assert_eq!(pause_length_ms(now + heartbeat, heartbeat, now), 0, "it is not due");
     }
 
     #[test]
-    fn proposals_that_waited_for_a_pause_are_given_back_when_their_time_is_over() {
+    fn proposals_that_expired_during_a_pause_are_returned() {
         let of =
             |patience_ms| Proposal { id: Default::default(), payload: Payload::Command(Bytes::new()), patience_ms };
         let mut proposals = vec![of(Some(400)), of(Some(900)), of(None)];

@@ -9,9 +9,9 @@ use quorate_core::node::Status as NodeStatus;
 use super::{Fatal, Loop};
 
 impl Loop {
-    /// Publishes role, leader and term. This happens before entries are applied, so that a client that has its answer sees the term in
-    /// which it was given. It also happens before anything is sent: a member that is not alone any more must have stopped confirming reads
-    /// by itself before others hear of the turn.
+    /// Publishes role, leader and term. This happens before entries are applied, so that a client that has its response
+    /// sees the term of that response. It also happens before anything is sent: a member that is no longer the sole
+    /// voter must stop confirming reads locally before other members see the result of the turn.
     pub(super) fn publish_term(&mut self) {
         let now = self.driver.node.status();
         self.driver.inner.read_waiters.withdraw_alone(now.alone);
@@ -30,7 +30,7 @@ impl Loop {
         self.driver.inner.read_waiters.set_alone(self.driver.node.status().alone);
     }
 
-    /// Publishes the state if it changed, and wakes everybody who waits for a change.
+    /// Publishes the state if it changed, and wakes all tasks that wait for a change.
     fn publish_changes(&mut self) {
         let now = self.driver.node.status();
         let before = self.published;
@@ -51,13 +51,13 @@ impl Loop {
         let disk_full = self.disk_full();
         inner.update_status(|status| {
             (status.role, status.leader, status.term) = (now.role, now.leader, now.term);
-            // Entries that were applied meanwhile are committed, too.
+            // Entries that were applied concurrently are committed too.
             status.committed = now.commit.max(status.applied);
             status.leader_lost = self.leader_lost;
             status.disk_full.clone_from(&disk_full);
             status.catches_up = self.full.catches_up();
         });
-        self.tell_lessor(before, now);
+        self.notify_lessor(before, now);
         let moved = before.is_none_or(|before| {
             (before.role, before.leader, before.term, before.leads_with_commit)
                 != (now.role, now.leader, now.term, now.leads_with_commit)
@@ -73,7 +73,7 @@ impl Loop {
     }
 
     /// Leases expire only on a leader that knows the commit index. A new leader gives every lease its full TTL again.
-    fn tell_lessor(&self, before: Option<NodeStatus>, now: NodeStatus) {
+    fn notify_lessor(&self, before: Option<NodeStatus>, now: NodeStatus) {
         let inner = &self.driver.inner;
         match Duty::after(before.as_ref(), &now) {
             Duty::Promote { term } => inner.lessor.promote(term, inner.timers.load().election),

@@ -1,5 +1,5 @@
-//! Replaces this member's damaged data by a snapshot of its leader (`quorate_core::integrity::Rebuild`), and then disarms its CORRUPT
-//! alarm.
+//! Replaces this member's corrupt data with a snapshot from its leader (`quorate_core::integrity::Rebuild`), and then
+//! disarms its CORRUPT alarm.
 
 use quorate_core::integrity::{self, Leader, Step};
 use quorate_core::node::Event;
@@ -12,17 +12,17 @@ use crate::inbox::Rebuilt;
 pub(super) struct Rebuild {
     steps: integrity::Rebuild,
     /// The caller that waits for the result.
-    asker: Option<oneshot::Sender<Rebuilt>>,
+    caller: Option<oneshot::Sender<Rebuilt>>,
 }
 
 impl Loop {
     pub(super) fn begin_rebuild(&mut self, done: oneshot::Sender<Rebuilt>) {
-        tracing::warn!("this member's data are replaced by its leader's, as was asked for");
-        self.rebuild.asker = Some(done);
+        tracing::warn!("rebuild requested: replacing this member's data with the leader's");
+        self.rebuild.caller = Some(done);
         self.rebuild.steps.ask();
     }
 
-    /// At every tick.
+    /// Called at every tick.
     pub(super) fn rebuild_step(&mut self) {
         let store = self.store();
         let status = store.status();
@@ -33,15 +33,15 @@ impl Loop {
         match step {
             Some(Step::AskForSnapshot) => self.events.push(Event::RequestSnapshot),
             Some(Step::HandOver) => {
-                let sound = |id| !status.alarms.is_corrupt(id);
-                if let Some(to) = self.successor().filter(|id| sound(*id)) {
+                let is_healthy = |id| !status.alarms.is_corrupt(id);
+                if let Some(to) = self.successor().filter(|id| is_healthy(*id)) {
                     self.events.push(Event::Transfer { to });
                 }
             }
             Some(Step::TakeAlarmBack) => {
                 self.driver.inner.runtime.spawn(async move {
                     if let Err(error) = store.set_corrupt(false).await {
-                        tracing::warn!(%error, "cannot take the CORRUPT alarm back, trying again");
+                        tracing::warn!(%error, "cannot disarm the CORRUPT alarm; will retry");
                     }
                 });
             }
@@ -56,13 +56,13 @@ impl Loop {
         }
         let status = self.driver.inner.status.load();
         let rebuilt = Rebuilt { index: status.applied, revision: status.revision };
-        tracing::info!(index = rebuilt.index, revision = rebuilt.revision, "this member's data were replaced");
+        tracing::info!(index = rebuilt.index, revision = rebuilt.revision, "this member's data was replaced");
         let store = self.store();
         store.damage_is_healed();
         store.set_rebuilding(false);
-        if let Some(asker) = self.rebuild.asker.take() {
+        if let Some(caller) = self.rebuild.caller.take() {
             // The caller may have stopped waiting.
-            let _ = asker.send(rebuilt);
+            let _ = caller.send(rebuilt);
         }
     }
 }

@@ -1,36 +1,39 @@
-//! When a member ends because it was removed. It learns that from its log or, if it was away, from the others, which take no connection of
-//! it any more.
+//! Decides when a member exits because it was removed. It learns of its removal from its log or, if it was offline,
+//! from the other members, which reject its connections.
 //!
-//! What only few others say may be wrong: one of them was started with `--force-new-cluster` although the rest lives. It must not end a
-//! quorum that serves. But if the quorum was lost and that one went on alone, those that come back must not serve anybody, or there would be
-//! two clusters, also when they are a majority and have elected a leader before they hear of it. What tells the two apart is whether that one
-//! has taken calls of this process (`peer::Removal`).
+//! A report from a minority may be wrong: one member may have been started with `--force-new-cluster` while the rest
+//! are alive. That must not stop a working quorum. But if the quorum was lost and that member continued alone,
+//! returning members must not serve clients, even if they are a majority and have already elected a leader; otherwise
+//! there would be two clusters. The two cases differ in whether that member has previously accepted calls from this
+//! process (`peer::Removal`).
 //!
-//! A member that few others send away ends as in etcd, and its next start asks again. Only what is certain makes its directory useless.
+//! A member that a minority reports as removed exits, as in etcd, and checks again at its next start. Only a certain
+//! removal makes its data directory unusable.
 
 use std::time::{Duration, Instant};
 
 use super::{Ended, Loop};
 use crate::peer::Removal;
 
-/// How long a removed member still serves, because answers are on their way. etcd waits as long.
+/// How long a removed member continues to serve, so that in-flight responses are delivered. The same as in etcd.
 const GRACE: Duration = Duration::from_secs(1);
 
-/// How long a member must have had no leader before it believes what it doubts. The rest of its quorum may only be starting anew.
+/// How long a member must be without a leader before it acts on a doubtful report. The rest of its quorum may just be
+/// restarting.
 const LEADERLESS_MIN: Duration = Duration::from_secs(60);
 
-/// How long a member still stays of which others say this; `None` if it goes on.
+/// How long a member keeps running after this report; `None` if it does not exit.
 fn grace(removal: Removal, has_leader: bool) -> Option<Duration> {
     match removal {
         Removal::Doubtful => (!has_leader).then_some(LEADERLESS_MIN),
         Removal::Claimed if has_leader => Some(Duration::ZERO),
-        // Without a leader it serves nobody, and may hear meanwhile that it is certain.
+        // Without a leader the member serves no clients, and the removal may be confirmed during the grace period.
         Removal::Claimed | Removal::Certain => Some(GRACE),
     }
 }
 
 impl Loop {
-    /// How this member ends if it was removed, once it is time for that.
+    /// The reason to exit, if this member was removed and the grace period is over.
     pub(super) fn removed(&mut self) -> Option<Ended> {
         let (status, local) = (self.driver.inner.status.load(), self.driver.inner.peers.local());
         let removal = if status.removed { Some(Removal::Certain) } else { local.removal(Instant::now()) };
@@ -46,9 +49,10 @@ impl Loop {
         }
         tracing::warn!(
             said_by = local.removed_by(),
-            "others say that this member was removed from the cluster, so it ends; its next start asks them again. If they are right, move its \
-             --data-dir away, and add it anew (`quoratectl member add`). If they were started with --force-new-cluster by mistake, or on an old \
-             directory, stop them, and start this one again"
+            "other members report that this member was removed from the cluster; exiting, and checking again at \
+             the next start. If they are right, move its --data-dir away and add the member again (`quoratectl \
+             member add`). If they were started with --force-new-cluster by mistake, or on an old directory, stop \
+             them, and start this member again"
         );
         Some(Ended::SentAway)
     }
@@ -59,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn few_others_end_no_quorum_that_ran_when_they_left_and_no_second_cluster_goes_on() {
+    fn a_minority_cannot_stop_a_running_quorum_and_a_second_cluster_exits() {
         for (removal, with_leader, without) in [
             (Removal::Doubtful, None, LEADERLESS_MIN),
             (Removal::Claimed, Some(Duration::ZERO), GRACE),

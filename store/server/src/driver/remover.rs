@@ -1,5 +1,5 @@
-//! Deletes the files of segments that were cut from the log, on a thread of its own. So no write waits for that, neither behind the log's lock nor
-//! in the queue of its thread.
+//! Deletes the files of truncated WAL segments on a dedicated thread, so that no write waits for a deletion, either on
+//! the WAL's lock or in its thread's queue.
 
 use std::io;
 use std::sync::Arc;
@@ -12,67 +12,69 @@ use quorate_core::log::Index;
 use crate::inbox::{Inbox, Input};
 use crate::wal::Gone;
 
-/// Cuts that wait. There is about one for each flush of the database, so the log's thread waits only for a disk that takes minutes.
+/// Maximum number of queued truncations. There is about one per database flush, so the WAL thread blocks only if the
+/// disk stalls for minutes.
 const CUTS_MAX: usize = 16;
 
-enum Order {
-    /// Delete these. Then the log begins at this entry, also on the disk.
+enum Job {
+    /// Delete these segments. The log on disk then starts at this index.
     Delete(Gone, Index),
-    /// Drop this when everything before it is deleted.
+    /// Drop this sender once all earlier deletions are done.
     Settle(SyncSender<()>),
 }
 
-/// See the module.
+/// The handle to the deletion thread.
 pub(super) struct Remover {
-    orders: SyncSender<Order>,
+    jobs: SyncSender<Job>,
     thread: JoinHandle<()>,
 }
 
 impl Remover {
-    /// Starts the thread, which reports a failure to this inbox, and notes in `begins` where the log begins on the disk.
+    /// Starts the thread. It reports a failure to `inbox`, and stores the first index on disk in `begins`.
     ///
     /// # Errors
     /// The system cannot start another thread.
     pub fn spawn(inbox: Arc<Inbox>, begins: Arc<AtomicU64>) -> io::Result<Remover> {
-        let (orders, receiver) = sync_channel(CUTS_MAX);
+        let (jobs, receiver) = sync_channel(CUTS_MAX);
         let work = move || run(&receiver, &inbox, &begins);
         let thread = std::thread::Builder::new().name("wal-removal".into()).spawn(work)?;
-        Ok(Remover { orders, thread })
+        Ok(Remover { jobs, thread })
     }
 
-    /// Takes the files of the next cut, after which `first` is the first entry. If the thread has ended, it has reported why, and they stay.
+    /// Queues the files of a truncation, after which `first` is the first entry. If the thread has exited, it has
+    /// reported why, and the files stay.
     pub fn delete(&self, gone: Gone, first: Index) {
-        let _ = self.orders.send(Order::Delete(gone, first));
+        let _ = self.jobs.send(Job::Delete(gone, first));
     }
 
-    /// Waits until all files are deleted, because somebody needs their room.
+    /// Waits until all queued files are deleted, for callers that need their space.
     pub fn settle(&self) {
         let (done, receiver) = sync_channel(1);
-        if self.orders.send(Order::Settle(done)).is_ok() {
+        if self.jobs.send(Job::Settle(done)).is_ok() {
             // The signal is that the sender is dropped.
             let _ = receiver.recv();
         }
     }
 
-    /// Ends the thread when all files are deleted.
+    /// Stops the thread after all queued files are deleted.
     pub fn close(self) {
-        drop(self.orders);
-        // A panic has ended the process.
+        drop(self.jobs);
+        // A panic would have terminated the process.
         drop(self.thread.join());
     }
 }
 
-fn run(orders: &Receiver<Order>, inbox: &Inbox, begins: &AtomicU64) {
-    while let Ok(order) = orders.recv() {
-        match order {
-            Order::Delete(gone, first) => {
+fn run(jobs: &Receiver<Job>, inbox: &Inbox, begins: &AtomicU64) {
+    while let Ok(job) = jobs.recv() {
+        match job {
+            Job::Delete(gone, first) => {
                 if let Err(error) = gone.delete() {
                     inbox.push(Input::Failed(error.to_string()));
                     return;
                 }
                 begins.store(first, Ordering::Release);
             }
-            Order::Settle(done) => drop(done),
+            Job::Settle(done) => drop(done),
         }
     }
 }

@@ -1,5 +1,5 @@
-//! The runtime of the driver's thread. The connections with peers run in it while the driver waits, so a frame passes no other thread between raft
-//! and its socket.
+//! The Tokio runtime of the driver thread. Peer connections run in it while the driver waits, so a frame crosses no
+//! other thread between Raft and its socket.
 
 use std::future::poll_fn;
 use std::io;
@@ -10,17 +10,18 @@ use std::time::{Duration, Instant};
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::time::Sleep;
 
-/// How long the connections may still write after the driver has ended. Its last messages may be those that hand leadership over.
+/// How long the connections may still write after the driver has exited. Its last messages may be those of a leadership
+/// transfer.
 const LINGER: Duration = Duration::from_secs(1);
 
-/// See the module. Its tasks end with it.
+/// The driver's runtime. Dropping it cancels its tasks.
 pub struct DriverRuntime(Option<Runtime>);
 
 impl DriverRuntime {
-    /// Tasks can be spawned at once, and run when the driver does.
+    /// Creates the runtime. Tasks can be spawned immediately, and run once the driver starts.
     ///
     /// # Errors
-    /// The system provides no descriptor.
+    /// A file descriptor cannot be created.
     pub fn new() -> io::Result<DriverRuntime> {
         Builder::new_current_thread().enable_all().build().map(|runtime| DriverRuntime(Some(runtime)))
     }
@@ -30,26 +31,27 @@ impl DriverRuntime {
     }
 
     fn runtime(&self) -> &Runtime {
-        self.0.as_ref().expect("it is taken only when it is dropped")
+        self.0.as_ref().expect("the runtime is taken only on drop")
     }
 
     pub(super) fn block_on<T>(&self, future: impl Future<Output = T>) -> T {
         self.runtime().block_on(future)
     }
 
-    /// Lets the connections write what waits, on a thread of its own, because the driver's has a database to close.
+    /// Lets the connections write their pending frames on a separate thread, because the driver thread has to close the
+    /// database.
     pub(super) fn linger(self) {
         if !has_tasks(self.runtime().handle()) {
             return;
         }
         let thread = std::thread::Builder::new().name("peers".into());
-        // Without a thread the last frames are lost, as on a network that fails.
+        // If the thread cannot be started, the last frames are lost, as in a network failure.
         drop(thread.spawn(move || self.block_on(async { tokio::time::sleep(LINGER).await })));
     }
 }
 
 impl Drop for DriverRuntime {
-    /// A start that fails drops it within another runtime, where nothing may wait.
+    /// Does not block, because a failed startup drops the runtime inside another one.
     fn drop(&mut self) {
         if let Some(runtime) = self.0.take() {
             runtime.shutdown_background();
@@ -61,10 +63,10 @@ fn has_tasks(runtime: &Handle) -> bool {
     runtime.metrics().num_alive_tasks() > 0
 }
 
-/// How the driver waits between two rounds.
+/// Waits between two iterations of the driver's loop.
 pub(super) struct Waiter {
     runtime: Handle,
-    /// Kept, because many rounds have the same deadline.
+    /// Reused, because many iterations have the same deadline.
     timer: Pin<Box<Sleep>>,
 }
 
@@ -74,8 +76,8 @@ impl Waiter {
         Waiter { runtime: Handle::current(), timer: Box::pin(tokio::time::sleep(Duration::ZERO)) }
     }
 
-    /// Waits until there is work, or until the deadline. Invariant: the connections have a turn in each call, also if there is work at once.
-    /// Otherwise a busy driver would send nothing.
+    /// Waits until there is work, or until the deadline. Invariant: every call lets the connections run, even if work
+    /// is ready immediately. Otherwise a busy driver would send nothing.
     pub async fn wait(&mut self, deadline: Instant, mut work: impl FnMut(&mut Context<'_>) -> Poll<()>) {
         let deadline = tokio::time::Instant::from_std(deadline);
         if self.timer.deadline() != deadline {
@@ -105,8 +107,8 @@ mod tests {
 
     use super::*;
 
-    /// Nothing here takes long: what is awaited longer will not come.
-    const PATIENCE: Duration = Duration::from_secs(60);
+    /// An upper bound for waits that should be short.
+    const TIMEOUT: Duration = Duration::from_secs(60);
 
     #[test]
     fn connections_write_and_read_although_the_driver_always_has_work() {
@@ -116,7 +118,7 @@ mod tests {
             tokio::spawn(async move { here.write_u8(7).await.unwrap() });
             let mut waiter = Waiter::new();
             for _ in 0..5 {
-                waiter.wait(Instant::now() + PATIENCE, |_| Poll::Ready(())).await;
+                waiter.wait(Instant::now() + TIMEOUT, |_| Poll::Ready(())).await;
             }
             assert!(reader.is_finished());
             assert_eq!(reader.await.unwrap(), 7);
@@ -127,17 +129,17 @@ mod tests {
     fn a_driver_without_work_waits_until_each_deadline() {
         DriverRuntime::new().unwrap().block_on(async {
             let mut waiter = Waiter::new();
-            waiter.wait(Instant::now() + PATIENCE, |_| Poll::Ready(())).await;
+            waiter.wait(Instant::now() + TIMEOUT, |_| Poll::Ready(())).await;
             for _ in 0..2 {
                 let deadline = Instant::now() + Duration::from_millis(2);
                 waiter.wait(deadline, |_| Poll::Pending).await;
-                assert!((deadline..deadline + PATIENCE / 2).contains(&Instant::now()));
+                assert!((deadline..deadline + TIMEOUT / 2).contains(&Instant::now()));
             }
         });
     }
 
     #[test]
-    fn what_waits_when_the_driver_ends_is_still_done_and_then_the_tasks_end() {
+    fn pending_work_completes_after_the_driver_exits_and_then_the_tasks_are_canceled() {
         let runtime = DriverRuntime::new().unwrap();
         let (sender, sent) = mpsc::sync_channel(1);
         runtime.handle().spawn(async move {
@@ -145,12 +147,12 @@ mod tests {
             std::future::pending::<()>().await;
         });
         runtime.linger();
-        assert_eq!(sent.recv_timeout(PATIENCE), Ok(()));
-        assert_eq!(sent.recv_timeout(PATIENCE), Err(mpsc::RecvTimeoutError::Disconnected));
+        assert_eq!(sent.recv_timeout(TIMEOUT), Ok(()));
+        assert_eq!(sent.recv_timeout(TIMEOUT), Err(mpsc::RecvTimeoutError::Disconnected));
     }
 
     #[tokio::test]
-    async fn a_start_that_fails_can_drop_it() {
+    async fn the_runtime_can_be_dropped_inside_another_runtime() {
         let runtime = DriverRuntime::new().unwrap();
         let task = runtime.handle().spawn(std::future::pending::<()>());
         drop(runtime);

@@ -1,4 +1,4 @@
-//! A piece of a snapshot's file, as it travels.
+//! The wire format of a chunk of a snapshot file.
 //!
 //! Encoding (little-endian): file number u32, offset u64, crc32c of the data u32, whether the file's own crc32c follows u8, that crc
 //! u32 (0 when it does not), data.
@@ -7,17 +7,17 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use super::Error;
 
-/// Data that a chunk may hold.
+/// The maximum data size of a received chunk.
 pub const CHUNK_BYTES_MAX: usize = 1 << 20;
 
-/// Data in a chunk that is sent: what is read, checked and written without a pause. A whole MiB takes a processor for a millisecond, and what
-/// serves clients on it waits.
+/// The maximum data size of a sent chunk, which is read, checked and written without a pause. A whole MiB would occupy
+/// a CPU for a millisecond and delay client requests on it.
 pub const SENT_BYTES_MAX: usize = 128 << 10;
-const _: () = assert!(SENT_BYTES_MAX <= CHUNK_BYTES_MAX, "what is sent is accepted");
+const _: () = assert!(SENT_BYTES_MAX <= CHUNK_BYTES_MAX, "the receiver must accept every chunk that is sent");
 
 const HEAD_BYTES: usize = 21;
 
-/// How far a transfer has come: everything in files before `file`, and `offset` bytes of it.
+/// The progress of a transfer: all files before `file`, and `offset` bytes of that file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Progress {
     pub file: u32,
@@ -26,9 +26,9 @@ pub struct Progress {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Chunk {
-    /// Where the data belongs.
+    /// The position of the data in the snapshot.
     pub place: Progress,
-    /// With the last chunk of a file that was sent from its start: crc32c of the whole file.
+    /// The crc32c of the whole file. Set in the last chunk of a file that was sent from its start.
     pub file_checksum: Option<u32>,
     pub data: Bytes,
 }
@@ -49,7 +49,7 @@ impl Chunk {
     /// Reads and verifies a chunk that fills `bytes`; its data is not copied.
     ///
     /// # Errors
-    /// Too short, too long, or not what its checksum says.
+    /// The chunk is too short or too long, or its checksum does not match.
     pub fn decode(mut bytes: Bytes) -> Result<Chunk, Error> {
         if bytes.len() < HEAD_BYTES || bytes.len() > HEAD_BYTES + CHUNK_BYTES_MAX {
             return Err(Error::Chunk { reason: format!("{} bytes", bytes.len()) });

@@ -1,4 +1,4 @@
-//! The receiver's side: files into a directory of their own, verified and synced before anybody relies on them.
+//! Receives a snapshot: writes its files to a new directory, and verifies and syncs them before they are used.
 
 use std::fs::{DirBuilder, File, OpenOptions};
 use std::io::Read;
@@ -16,16 +16,17 @@ use crate::backend::{self, Backend};
 use crate::directory::{self, Directory, is_database_name, sync_directory};
 use crate::volume::Volume;
 
-/// Beside the database directory `<name>`: its manifest with the checksums of all files.
+/// Suffix of the file next to the database directory `<name>` that holds its manifest, with the checksums of all files.
 pub(super) const MANIFEST_SUFFIX: &str = ".manifest";
 
 /// Left free on the volume, so that a snapshot does not take the log's space.
 const SPACE_MARGIN_BYTES: u64 = 256 << 20;
 
-/// Synced as it comes in pieces of this size: a long sync would hold up everybody else's, this member's log among them.
+/// Received data is synced in pieces of this size, because a long sync would delay all other syncs, including this
+/// member's WAL.
 const SYNC_BYTES: u64 = 1 << 20;
 
-/// A snapshot being received. It survives broken connections: the sender goes on at `progress`.
+/// A snapshot being received. It survives broken connections: the sender resumes at `progress`.
 #[derive(Debug)]
 pub struct Incoming {
     directory: Directory,
@@ -35,7 +36,7 @@ pub struct Incoming {
     manifest: Manifest,
     next: Progress,
     open: Option<OpenFile>,
-    /// A file is not what was sent, or the disk failed: nothing goes on from here.
+    /// A file is corrupt or the disk failed, so the transfer cannot be resumed.
     damaged: bool,
     /// Time that syncs took.
     synced: Duration,
@@ -48,7 +49,7 @@ struct OpenFile {
 }
 
 impl Incoming {
-    /// Makes room for the snapshot beside the database in use.
+    /// Checks the free space and creates the snapshot's directory next to the active database.
     ///
     /// # Errors
     /// `NoSpace`, or a failing disk.
@@ -77,7 +78,7 @@ impl Incoming {
         Ok(incoming)
     }
 
-    /// Whether this receives the snapshot that a sender offers and can go on where it stopped; else it is to be discarded.
+    /// Whether this transfer is for the offered snapshot and can be resumed. Otherwise the caller must discard it.
     pub fn is_of(&self, offered: &Manifest) -> bool {
         !self.damaged && without_checksums(self.manifest.clone()) == without_checksums(offered.clone())
     }
@@ -91,7 +92,7 @@ impl Incoming {
         &self.manifest.meta
     }
 
-    /// How long the disk took to make it durable so far.
+    /// The total time spent in syncs so far.
     pub fn synced(&self) -> Duration {
         self.synced
     }
@@ -100,14 +101,14 @@ impl Incoming {
         self.manifest.file(self.next.file).is_none()
     }
 
-    /// Adds the next piece.
+    /// Writes the next chunk.
     ///
     /// # Errors
-    /// `Order` when it is another piece, `Checksum` when the file is not what was sent, `Chunk` when it is longer than its file, or a
-    /// failing disk.
+    /// `Order` if the chunk is out of order, `Checksum` if the file is corrupt, `Chunk` if the chunk extends beyond its
+    /// file, or a failing disk.
     pub fn write(&mut self, chunk: &Chunk) -> Result<(), Error> {
         let result = self.add(chunk);
-        // A piece that does not fit is refused before anything is touched.
+        // A chunk that does not fit is rejected before anything is written.
         self.damaged |= !matches!(&result, Ok(()) | Err(Error::Order { .. } | Error::Chunk { .. }));
         result
     }
@@ -147,7 +148,7 @@ impl Incoming {
         self.advance(Progress { file, offset: end })
     }
 
-    /// Moves on, creating the empty files on the way.
+    /// Advances to the next position, creating any empty files on the way.
     fn advance(&mut self, behind: Progress) -> Result<(), Error> {
         let next = self.manifest.settle(behind);
         for number in behind.file..next.file {
@@ -162,11 +163,11 @@ impl Incoming {
         Ok(())
     }
 
-    /// Makes everything durable and checks that it is the database which the manifest promises. After an error other than
-    /// `Incomplete` it is to be discarded.
+    /// Makes the snapshot durable and checks that the database matches the manifest. After an error other than
+    /// `Incomplete`, the caller must discard the snapshot.
     ///
     /// # Errors
-    /// `Incomplete`, a database that does not open or stands elsewhere, or a failing disk.
+    /// `Incomplete`, a database that cannot be opened or is at another index, or a failing disk.
     pub fn finish(&mut self) -> Result<Received, Error> {
         if !self.is_complete() {
             let Progress { file, offset } = self.next;
@@ -177,13 +178,13 @@ impl Incoming {
         result
     }
 
-    /// Gives up: the files go.
+    /// Aborts the transfer and deletes its files.
     pub fn discard(self) {
         remove(&self.path);
     }
 }
 
-/// Makes a snapshot of files that are synced and whose checksums are known: it must be the database that the manifest promises.
+/// Turns synced files with known checksums into a snapshot, after checking that the database matches the manifest.
 pub(super) fn settle_files(
     directory: &Directory,
     name: String,
@@ -196,7 +197,7 @@ pub(super) fn settle_files(
     Ok(Received { directory: directory.clone(), name, meta: manifest.meta.clone() })
 }
 
-/// A snapshot whose files are verified and durable, and in nobody's use.
+/// A snapshot whose files are verified and durable, but not yet in use.
 #[derive(Debug)]
 pub struct Received {
     directory: Directory,
@@ -209,23 +210,24 @@ impl Received {
         &self.meta
     }
 
-    /// What the log must hold, durably, before `install`.
+    /// The marker that must be durable in the log before `install`.
     pub fn marker(&self) -> SnapshotMarker {
         SnapshotMarker { meta: self.meta.clone(), directory: self.name.clone() }
     }
 
-    /// Puts the snapshot's database in the place of the old one. Call it after the marker is durable; then tell the old backend
-    /// `remove_when_closed`.
+    /// Replaces the old database with the snapshot's. Call it after the marker is durable, then call
+    /// `remove_when_closed` on the old backend.
     ///
     /// # Errors
-    /// All are fatal: the marker has discarded the old state, and the next start tries again.
+    /// All errors are fatal: the marker has discarded the old state, and the next start retries.
     pub fn install(self, options: backend::Options) -> Result<Backend, Error> {
         install(&self.directory, &self.name, &self.meta, options)
     }
 
-    /// Removes a snapshot that raft did not take.
+    /// Removes a snapshot that Raft did not accept.
     pub fn discard(self) {
-        // First: when the directory is gone, the next snapshot may get its name. What a crash leaves of it is swept up at the next start.
+        // The manifest is removed first: once the directory is gone, the next snapshot may reuse its name. The next
+        // start cleans up after a crash.
         drop(std::fs::remove_file(manifest_path(&self.directory, &self.name)));
         remove(&self.directory.databases().join(&self.name));
     }
@@ -252,7 +254,7 @@ pub(super) fn install(
     Ok(backend)
 }
 
-/// Checks a received directory that a crash left between marker and pointer: every byte of it.
+/// Verifies every byte of a received snapshot after a crash between writing the marker and switching the pointer.
 pub(super) fn verify(directory: &Directory, name: &str, meta: &SnapshotMeta) -> Result<(), Error> {
     let path = manifest_path(directory, name);
     let manifest = Manifest::decode(&std::fs::read(&path).map_err(Error::io("reading", &path))?)?;
@@ -326,7 +328,8 @@ pub(super) fn checksum_of(path: &Path) -> Result<u32, Error> {
     }
 }
 
-/// One above every database directory that exists or is pointed to: names only rise, so a marker tells new from old.
+/// A name one above every existing database directory and the pointer. Names only increase, so a marker's name shows
+/// whether it is newer.
 pub(super) fn next_name(directory: &Directory) -> Result<String, Error> {
     let mut highest = directory.database()?;
     let parent = directory.databases();

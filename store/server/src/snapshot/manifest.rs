@@ -1,6 +1,7 @@
-//! What a snapshot consists of and which point of the log it stands for; read out of the checkpoint itself.
+//! The snapshot manifest: a snapshot's files and log position, read from the checkpoint itself.
 //!
-//! Encoding: format version u32 and crc32c of the rest u32 (both little-endian), then a protobuf message of our own.
+//! Encoding: format version u32 and crc32c of the rest u32 (both little-endian), then a Quorate-specific protobuf
+//! message.
 
 use std::path::Path;
 
@@ -16,7 +17,7 @@ use crate::backend::{self, Backend};
 /// Version of manifest and chunks.
 pub const FORMAT: u32 = 1;
 
-/// A manifest of a hundred thousand files fits well; more is not believed.
+/// Larger manifests are rejected. This is ample for a hundred thousand files.
 pub const MANIFEST_BYTES_MAX: usize = 16 << 20;
 
 const NAME_BYTES_MAX: usize = 64;
@@ -24,20 +25,20 @@ const NAME_BYTES_MAX: usize = 64;
 /// A file of the database.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FileEntry {
-    /// A plain name: letters, digits, `-`, `_` and dots that do not lead it.
+    /// A plain name of letters, digits, `-`, `_` and dots. It does not start with a dot.
     pub name: String,
     pub bytes: u64,
-    /// crc32c of the whole file; known to the receiver, who adds it when the file is complete.
+    /// crc32c of the whole file. The receiver adds it when the file is complete.
     pub checksum: Option<u32>,
 }
 
-/// A snapshot. Two manifests are equal only if their snapshots are.
+/// Describes a snapshot. Two manifests are equal only if their snapshots are.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Manifest {
     pub meta: SnapshotMeta,
     /// The configuration in the snapshot, so that a receiver knows its peers before it opens it.
     pub members: Vec<Member>,
-    /// In the order in which they travel.
+    /// In transfer order.
     pub files: Vec<FileEntry>,
 }
 
@@ -108,10 +109,10 @@ impl Manifest {
         bytes
     }
 
-    /// Reads a manifest that may come from anywhere.
+    /// Decodes and validates an untrusted manifest.
     ///
     /// # Errors
-    /// A later format, damage, too large, or a file name that could lead out of the directory.
+    /// The manifest has a newer format, is corrupt or too large, or has a file name that could escape the directory.
     pub fn decode(bytes: &[u8]) -> Result<Manifest, Error> {
         let malformed = |reason: String| Error::Manifest { reason };
         if bytes.len() > MANIFEST_BYTES_MAX {
@@ -137,11 +138,11 @@ impl Manifest {
         let ManifestMessage { index, term, voters, learners, outgoing, learners_next, auto_leave, members, files } =
             message;
         if index == 0 || voters.is_empty() {
-            return Err("it stands for no point of a log".to_owned());
+            return Err("its index is 0 or it has no voters".to_owned());
         }
         for ids in [&voters, &learners, &outgoing, &learners_next] {
             if !ids.is_sorted_by(|a, b| a < b) {
-                return Err(format!("members {ids:x?} do not ascend"));
+                return Err(format!("members {ids:x?} are not in ascending order"));
             }
         }
         let mut names = std::collections::BTreeSet::new();
@@ -164,7 +165,7 @@ impl Manifest {
         self.files.iter().map(|file| file.bytes).sum()
     }
 
-    /// Where the transfer goes on when everything before `progress` is there: skips what has no bytes left.
+    /// The next position with data to send, given that everything before `progress` has arrived.
     pub(super) fn settle(&self, mut progress: Progress) -> Progress {
         while self.files.get(progress.file as usize).is_some_and(|file| progress.offset >= file.bytes) {
             progress = Progress { file: progress.file + 1, offset: 0 };

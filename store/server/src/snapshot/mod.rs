@@ -1,11 +1,12 @@
-//! Whole-state catch-up: a checkpoint of one member's database travels as files and replaces another's. Design:
-//! `docs/design/wal.md`, "Snapshots".
+//! Raft snapshots: a checkpoint of one member's database is sent as files and replaces another member's database.
+//! Design: `docs/design/wal.md`, "Snapshots".
 //!
-//! The sender: `Outgoing::build`, then `Outgoing::chunks`. The receiver: `Incoming::begin`, `write` for each chunk, `finish`
-//! (verified and synced) → raft steps the snapshot → a synced group of the log with `Received::marker` → `Received::install`
-//! (pointer, reopening) → the old database goes. `OnDisk::open` completes or undoes whatever a crash left of that.
+//! The sender calls `Outgoing::build`, then `Outgoing::chunks`. The receiver calls `Incoming::begin`, `write` for each
+//! chunk, and `finish` (verified and synced) → Raft steps the snapshot → the WAL syncs a group with `Received::marker`
+//! → `Received::install` (switches the pointer and reopens) → the old database is removed. After a crash,
+//! `OnDisk::open` completes or undoes these steps.
 //!
-//! Invariant: until the marker is durable the old state is whole and in force; from then on the new one is.
+//! Invariant: until the marker is durable, the old state is intact and authoritative; from then on the new one is.
 
 mod chunk;
 mod incoming;
@@ -32,7 +33,7 @@ pub use outgoing::{Chunks, Outgoing};
 pub use own::OwnCopy;
 pub use start::{OnDisk, StartError};
 
-/// Why a snapshot was not made, sent or received. None but `Install` harms the state that is in force.
+/// Why a snapshot could not be built, sent or received. Only a failed installation affects the current state.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("snapshot manifest has format {found}, this version reads up to {FORMAT}: upgrade this member")]
@@ -41,23 +42,26 @@ pub enum Error {
     Manifest { reason: String },
     #[error("snapshot chunk is malformed: {reason}")]
     Chunk { reason: String },
-    #[error("snapshot chunk for file {file} at {offset} came, but file {expected_file} at {expected_offset} is next")]
+    #[error(
+        "received the snapshot chunk for file {file} at {offset}, but expected file {expected_file} at \
+        {expected_offset}"
+    )]
     Order { file: u32, offset: u64, expected_file: u32, expected_offset: u64 },
-    #[error("snapshot file {name} does not have the checksum {expected:08x}, but {found:08x}: send the snapshot again")]
+    #[error("snapshot file {name} has the checksum {found:08x} instead of {expected:08x}: send the snapshot again")]
     Checksum { name: String, expected: u32, found: u32 },
     #[error("snapshot is not complete: file {file} at {offset} is next")]
     Incomplete { file: u32, offset: u64 },
     #[error("snapshot needs {needed} bytes, {} has {available} free: free space or grow the volume", .path.display())]
     NoSpace { path: PathBuf, needed: u64, available: u64 },
-    #[error("snapshot in {} stands at entry {found} of term {found_term}, not at {expected} of term {expected_term}", .path.display())]
+    #[error("snapshot in {} is at entry {found} of term {found_term}, not at {expected} of term {expected_term}", .path.display())]
     Point { path: PathBuf, found: Index, found_term: u64, expected: Index, expected_term: u64 },
-    #[error("snapshot in {} holds another configuration than its manifest says", .path.display())]
+    #[error("the membership of the snapshot in {} differs from its manifest", .path.display())]
     Configuration { path: PathBuf },
     #[error("{operation} of {} failed: {source}", .path.display())]
     Io { operation: &'static str, path: PathBuf, source: io::Error },
     #[error("snapshot of the database failed: {0}")]
     Backend(#[from] quorate_core::backend::Error),
-    #[error("snapshot does not open as a database: {0}")]
+    #[error("cannot open the snapshot as a database: {0}")]
     Open(#[from] backend::OpenError),
     #[error(transparent)]
     Directory(#[from] directory::Error),
@@ -68,7 +72,7 @@ pub enum Error {
 }
 
 impl Error {
-    /// Whether the same call may be repeated after space was made.
+    /// Whether the call can be retried after space was freed.
     pub fn is_no_space(&self) -> bool {
         match self {
             Error::NoSpace { .. } => true,
@@ -79,7 +83,7 @@ impl Error {
         }
     }
 
-    /// Whether the snapshot itself is at fault, and not the system that it is read from.
+    /// Whether the snapshot itself is invalid, as opposed to a failure of the system that reads it.
     pub(crate) fn is_refusal(&self) -> bool {
         match self {
             Error::Format { .. }

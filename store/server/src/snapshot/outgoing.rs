@@ -1,4 +1,4 @@
-//! The sender's side: a checkpoint, made of hard links, and its files as chunks.
+//! Sends a snapshot: creates a hard-link checkpoint and reads its files as chunks.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -12,14 +12,14 @@ use super::{Chunk, Error, Manifest, Progress};
 use crate::backend::{self, Backend};
 use crate::directory::Directory;
 
-/// Where checkpoints lie while they are sent, below the directory's `snapshots`.
+/// The subdirectory of `snapshots` that holds checkpoints while they are sent.
 pub(super) const OUTGOING: &str = "out";
 
 /// Reading a manifest needs no large cache.
 pub(super) const INSPECTION: backend::Options =
     backend::Options { memory_bytes: 16 << 20, compaction_threads: 1, write_bytes_per_second: 1 << 20 };
 
-/// A checkpoint to be sent, to any number of followers; its files go when it is dropped.
+/// A checkpoint that can be sent to any number of followers. Dropping it deletes its files.
 #[derive(Debug)]
 pub struct Outgoing {
     path: PathBuf,
@@ -27,7 +27,7 @@ pub struct Outgoing {
 }
 
 impl Outgoing {
-    /// Flushes the database and links its files. Blocks for the flush; the database goes on meanwhile.
+    /// Flushes the database and hard-links its files. Blocks for the flush; writes continue concurrently.
     ///
     /// # Errors
     /// A failing disk or database.
@@ -48,7 +48,7 @@ impl Outgoing {
         &self.manifest
     }
 
-    /// The files from `progress` on, in pieces of at most `SENT_BYTES_MAX`; the caller throttles.
+    /// The files from `progress` on, in chunks of at most `SENT_BYTES_MAX`. The caller throttles.
     pub fn chunks(&self, progress: Progress) -> Chunks<'_> {
         Chunks { outgoing: self, next: self.manifest.settle(progress), open: None }
     }
@@ -64,14 +64,14 @@ impl Drop for Outgoing {
     }
 }
 
-/// Removes files that nobody needs; a failure costs space until the next start.
+/// Removes a directory that is no longer needed. A failure wastes space until the next start.
 pub(super) fn remove(path: &Path) {
     if let Err(error) = std::fs::remove_dir_all(path) {
-        tracing::warn!(path = %path.display(), %error, "a snapshot's files were not removed");
+        tracing::warn!(path = %path.display(), %error, "cannot remove a snapshot's files");
     }
 }
 
-/// Pieces of a snapshot, in order. After an error it ends.
+/// The chunks of a snapshot, in order. The iterator ends after an error.
 #[derive(Debug)]
 pub struct Chunks<'a> {
     outgoing: &'a Outgoing,

@@ -1,5 +1,5 @@
-//! A member's own database as a snapshot of it: copied by hard links, changed in the copy, and put in the place of the original as a
-//! snapshot that came from elsewhere. Until its marker is in the log, the original is whole and in force.
+//! Builds a snapshot from the member's own database: copies it by hard links, modifies the copy, and installs it like a
+//! snapshot from a leader. Until its marker is in the log, the original is intact and authoritative.
 
 use std::path::{Path, PathBuf};
 
@@ -9,7 +9,7 @@ use super::{Error, Manifest, Received};
 use crate::backend::Backend;
 use crate::directory::Directory;
 
-/// Where the copy is changed, below the directory's `snapshots`; a start removes what was left there.
+/// The subdirectory of `snapshots` in which the copy is modified. Startup removes leftovers.
 const OWN: &str = "own";
 
 /// A copy of the database in use.
@@ -30,19 +30,20 @@ impl OwnCopy {
         Ok(OwnCopy { directory: directory.clone(), path })
     }
 
-    /// Where it can be opened and changed.
+    /// The directory in which the copy can be opened and modified.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Makes a snapshot of the changed copy: synced, every byte read once for its checksum, in nobody's use yet.
+    /// Turns the modified copy into a snapshot that is ready to install. Syncs all files and reads them once for their
+    /// checksums.
     ///
     /// # Errors
     /// A failing disk or database, or files that cannot be read.
     pub fn finish(&self, changed: &Backend) -> Result<Received, Error> {
         let name = next_name(&self.directory)?;
         let path = self.directory.databases().join(&name);
-        // A database that was open has files which its next opening changes; a checkpoint of it has none.
+        // Reopening a database modifies some of its files. A checkpoint has no such files.
         changed.checkpoint(&path)?;
         let mut manifest = Manifest::of_checkpoint(&path, INSPECTION)?;
         for entry in &mut manifest.files {

@@ -1,5 +1,5 @@
-//! Opens what a member has on disk: the database that counts and the log that continues it. Completes the installation of a snapshot that a
-//! crash interrupted.
+//! Opens a member's on-disk state: the active database and the log that continues it. Completes the installation of a
+//! snapshot that a crash interrupted.
 
 use std::path::Path;
 
@@ -11,7 +11,7 @@ use crate::backend::{self, Backend};
 use crate::directory::{self, Directory};
 use crate::wal::{self, LogState, Wal};
 
-/// Why a member does not start on its directory.
+/// Why a member cannot start on its data directory.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     #[error(transparent)]
@@ -34,15 +34,15 @@ pub enum StartError {
     #[error("the snapshot at entry {index} cannot be installed yet: {source}")]
     SnapshotWaits { index: Index, source: super::Error },
     #[error(
-        "the database {} ends at entry {applied}, before the snapshot at {index} that it was made of; rebuild this member from the \
-         others",
+        "the database {} ends at entry {applied}, before the snapshot at {index} that it was created from; \
+         rebuild this member from the others",
         .path.display()
     )]
     DatabaseOld { path: std::path::PathBuf, applied: Index, index: Index },
 }
 
 impl StartError {
-    /// Whether the disk is full, and opening may be tried anew when it has room.
+    /// Whether the disk is full, so that opening can be retried after space was freed.
     pub fn is_no_space(&self) -> bool {
         match self {
             StartError::Directory(error) => error.is_no_space(),
@@ -53,7 +53,7 @@ impl StartError {
         }
     }
 
-    /// Whether what is on disk is refused for good: no other try changes it.
+    /// Whether the data on disk is permanently unusable, so that a retry cannot help.
     pub fn is_refusal(&self) -> bool {
         match self {
             StartError::Directory(error) => error.is_refusal(),
@@ -67,33 +67,34 @@ impl StartError {
     }
 }
 
-/// Everything that a member has on disk, open.
+/// A member's open database and log.
 pub struct OnDisk {
     pub backend: Backend,
     pub wal: Wal,
-    /// What the log held. A marker in it is installed.
+    /// The state of the log when it was opened. The snapshot of its marker, if any, is installed.
     pub log_state: LogState,
 }
 
 impl OnDisk {
-    /// Opens the database that the pointer names and the log; completes an installation whose marker is durable, and removes what
-    /// earlier runs left: snapshots half received or being sent, replaced databases.
+    /// Opens the database that the pointer names, and the log. Completes an installation whose marker is durable, and
+    /// removes the leftovers of earlier runs: partially received or sent snapshots, and replaced databases.
     ///
     /// # Errors
-    /// A directory, database or log that must not be used; each error names the remedy. Nothing was removed then.
+    /// The directory, database or log is unusable; each error names the remedy. Nothing was removed.
     pub fn open(directory: &Directory, database: backend::Options, log: wal::Options) -> Result<OnDisk, StartError> {
         let name = directory.database()?;
         let path = directory.databases().join(&name);
         let mut backend = Backend::open(&path, database)?;
         backend.keep_locked(directory);
-        // RocksDB syncs what is in a new database, not its name.
+        // RocksDB syncs the content of a new database, but not its entry in the parent directory.
         directory::sync_directory(&directory.databases())?;
         let (applied, _) = backend.durable_applied()?;
         directory.check_log_is_there()?;
         let (wal, log_state) = Wal::open(directory.log(), log, applied)?;
         directory.check_log(log_state.last_group)?;
         match &log_state.marker {
-            // Names of databases rise, so a marker's is below, at, or above the pointer's: past, done, or interrupted.
+            // Database names increase. A marker's name below the pointer's is obsolete, equal means installed, and
+            // above means interrupted.
             Some(marker) if marker.directory > name => backend = complete(directory, marker, backend, database)?,
             Some(marker) if marker.directory == name && applied < marker.meta.index => {
                 return Err(StartError::DatabaseOld { path, applied, index: marker.meta.index });
@@ -143,8 +144,8 @@ fn remove_all_but(parent: &Path, kept: &str) {
         let path = entry.path();
         let removed = if path.is_dir() { std::fs::remove_dir_all(&path) } else { std::fs::remove_file(&path) };
         match removed {
-            Ok(()) => tracing::info!(path = %path.display(), "removed what an earlier run left"),
-            Err(error) => tracing::warn!(path = %path.display(), %error, "what an earlier run left was not removed"),
+            Ok(()) => tracing::info!(path = %path.display(), "removed a leftover of an earlier run"),
+            Err(error) => tracing::warn!(path = %path.display(), %error, "cannot remove a leftover of an earlier run"),
         }
     }
 }

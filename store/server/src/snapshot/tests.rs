@@ -1,4 +1,4 @@
-//! Whole transfers between two directories, and every crash point of an installation.
+//! Tests complete snapshot transfers between two directories, and every crash point of an installation.
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -19,9 +19,9 @@ const DATABASE: backend::Options =
 
 const TERM: u64 = 3;
 
-/// What a member has on disk, without the member: every step of an installation can be the last.
+/// A member's on-disk state without a running member, so that a test can stop after any step of an installation.
 struct Disk {
-    // Dropped first: a database that closes after its files went waits a second for them.
+    // Dropped first: a database that closes after its files were deleted waits a second for them.
     storage: OnDisk,
     directory: Directory,
     volume: TempDir,
@@ -42,7 +42,7 @@ impl Disk {
         Ok(Disk { volume, directory, storage })
     }
 
-    /// Ends the process here and starts another one.
+    /// Simulates a process exit and a restart.
     fn restart(self) -> Result<Disk, StartError> {
         let Disk { volume, directory, storage } = self;
         drop((storage, directory));
@@ -121,7 +121,7 @@ impl Disk {
         assert_eq!(self.databases(), [self.directory.database().unwrap()], "nothing else is left");
     }
 
-    /// Asserts that the old state, entries 1 to 8 with 5 applied, is in force.
+    /// Asserts that the old state, entries 1 to 8 with 5 applied, is still current.
     fn assert_old(&self) {
         assert_eq!(self.state(), Some(5));
         let log_state = &self.storage.log_state;
@@ -134,7 +134,7 @@ fn sender() -> (Disk, Outgoing) {
     let disk = Disk::new();
     disk.apply(100);
     let outgoing = Outgoing::build(&disk.storage.backend, &disk.directory).unwrap();
-    // The database goes on: the snapshot does not.
+    // This later write must not be in the snapshot.
     disk.apply(101);
     (disk, outgoing)
 }
@@ -149,7 +149,7 @@ fn follower() -> Disk {
 }
 
 #[test]
-fn the_directory_stays_locked_until_nobody_uses_the_database_any_more() {
+fn the_directory_stays_locked_until_the_last_database_handle_is_dropped() {
     let Disk { storage, directory, volume } = Disk::new();
     let lock = std::fs::File::open(volume.path().join("data/member/LOCK")).unwrap();
     let reader = storage.backend.snapshot();
@@ -160,7 +160,7 @@ fn the_directory_stays_locked_until_nobody_uses_the_database_any_more() {
 }
 
 #[test]
-fn a_manifest_is_read_out_of_the_checkpoint_and_its_files_go_with_it() {
+fn a_manifest_is_read_from_the_checkpoint_whose_files_are_deleted_on_drop() {
     let (disk, outgoing) = sender();
     let manifest = outgoing.manifest();
     assert_eq!((manifest.meta.index, manifest.meta.term), (100, TERM));
@@ -174,7 +174,7 @@ fn a_manifest_is_read_out_of_the_checkpoint_and_its_files_go_with_it() {
 }
 
 #[test]
-fn an_installed_snapshot_replaces_state_and_log_and_the_old_database_goes() {
+fn an_installed_snapshot_replaces_state_and_log_and_the_old_database_is_removed() {
     let (_sender, outgoing) = sender();
     let mut follower = follower();
     let received = follower.receive(&outgoing);
@@ -251,7 +251,7 @@ fn a_crash_before_the_old_database_is_removed_removes_it_at_the_next_start() {
 }
 
 #[test]
-fn entries_behind_the_marker_continue_the_snapshot() {
+fn entries_after_the_marker_continue_the_snapshot() {
     let (_sender, outgoing) = sender();
     let mut follower = follower();
     let received = follower.receive(&outgoing);
@@ -274,7 +274,7 @@ fn entries_behind_the_marker_continue_the_snapshot() {
 }
 
 #[test]
-fn a_marker_whose_database_is_missing_refuses_to_start_and_says_what_to_do() {
+fn a_marker_whose_database_is_missing_fails_the_start_with_a_remedy() {
     let (_sender, outgoing) = sender();
     let mut follower = follower();
     let received = follower.receive(&outgoing);
@@ -287,7 +287,7 @@ fn a_marker_whose_database_is_missing_refuses_to_start_and_says_what_to_do() {
 }
 
 #[test]
-fn a_marker_whose_database_was_damaged_refuses_to_start() {
+fn a_marker_whose_database_is_corrupt_fails_the_start() {
     for damage in ["truncated", "flipped", "missing"] {
         let (_sender, outgoing) = sender();
         let mut follower = follower();
@@ -315,7 +315,7 @@ fn a_marker_whose_database_was_damaged_refuses_to_start() {
 }
 
 #[test]
-fn a_database_older_than_the_marker_it_was_installed_with_is_refused() {
+fn a_database_older_than_the_marker_it_was_installed_with_is_rejected() {
     let (_sender, outgoing) = sender();
     let mut follower = follower();
     let received = follower.receive(&outgoing);
@@ -324,7 +324,7 @@ fn a_database_older_than_the_marker_it_was_installed_with_is_refused() {
     drop(received);
     let Disk { volume, directory, storage } = follower;
     drop(storage);
-    // Somebody restored an old copy of the database under the new name.
+    // Simulate an administrator who restored an old copy of the database under the new name.
     std::fs::remove_dir_all(directory.databases().join(&name)).unwrap();
     std::fs::rename(directory.databases().join("0000000000000001"), directory.databases().join(&name)).unwrap();
     directory.set_database(&name).unwrap();
@@ -334,7 +334,7 @@ fn a_database_older_than_the_marker_it_was_installed_with_is_refused() {
 }
 
 #[test]
-fn an_ignored_snapshot_is_discarded_at_once() {
+fn an_ignored_snapshot_is_discarded_immediately() {
     let (_sender, outgoing) = sender();
     let follower = follower();
     follower.receive(&outgoing).discard();
@@ -345,7 +345,7 @@ fn an_ignored_snapshot_is_discarded_at_once() {
 }
 
 #[test]
-fn a_transfer_goes_on_where_the_connection_broke() {
+fn a_transfer_resumes_where_the_connection_broke() {
     let (_sender, outgoing) = sender();
     let follower = follower();
     let mut incoming = Incoming::begin(&follower.directory, outgoing.manifest().clone()).unwrap();
@@ -367,7 +367,7 @@ fn a_transfer_goes_on_where_the_connection_broke() {
 }
 
 #[test]
-fn a_chunk_that_is_not_the_next_or_not_what_was_sent_is_refused() {
+fn an_out_of_order_or_corrupt_chunk_is_rejected() {
     let (_sender, outgoing) = sender();
     let follower = follower();
     let mut incoming = Incoming::begin(&follower.directory, outgoing.manifest().clone()).unwrap();
@@ -389,7 +389,7 @@ fn a_chunk_that_is_not_the_next_or_not_what_was_sent_is_refused() {
 }
 
 #[test]
-fn a_snapshot_that_is_not_what_its_manifest_says_is_refused() {
+fn a_snapshot_that_does_not_match_its_manifest_is_rejected() {
     let (_sender, outgoing) = sender();
     let follower = follower();
     let mut manifest = outgoing.manifest().clone();
@@ -408,7 +408,7 @@ fn a_snapshot_that_is_not_what_its_manifest_says_is_refused() {
 }
 
 #[test]
-fn a_snapshot_larger_than_the_free_space_is_refused_before_it_starts() {
+fn a_snapshot_larger_than_the_free_space_is_rejected_before_it_starts() {
     let (_sender, outgoing) = sender();
     let follower = follower();
     let mut manifest = outgoing.manifest().clone();
@@ -419,7 +419,7 @@ fn a_snapshot_larger_than_the_free_space_is_refused_before_it_starts() {
 }
 
 #[test]
-fn a_manifest_with_a_name_that_leads_elsewhere_or_of_a_later_version_is_refused() {
+fn a_manifest_with_an_unsafe_file_name_or_a_newer_format_is_rejected() {
     let (_sender, outgoing) = sender();
     for name in ["../member.json", "/etc/passwd", "", ".hidden", "a/b", "CURRENT"] {
         let mut manifest = outgoing.manifest().clone();
@@ -432,7 +432,8 @@ fn a_manifest_with_a_name_that_leads_elsewhere_or_of_a_later_version_is_refused(
     assert!(matches!(Manifest::decode(&future), Err(Error::Format { found: 2 })));
 }
 
-/// Manifest and chunk of format 1, as text so that a change of them is seen in review. A change needs a new format version.
+/// The manifest and a chunk of format 1, as text so that a change is visible in review. A change needs a new format
+/// version.
 #[test]
 fn format_1_of_manifest_and_chunk_is_written_and_read_as_it_was_released() {
     const RELEASED: &str = include_str!("../../tests/fixtures/v1/snapshot.hex");
@@ -470,8 +471,8 @@ fn format_1_of_manifest_and_chunk_is_written_and_read_as_it_was_released() {
 
 proptest! {
     #[test]
-    fn decoders_refuse_whatever_comes_without_a_panic(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
-        // A valid checksum by chance is out of the question.
+    fn decoders_reject_arbitrary_bytes_without_a_panic(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
+        // Random bytes practically never have a valid checksum.
         prop_assert!(Manifest::decode(&bytes).is_err());
         if let Ok(chunk) = Chunk::decode(bytes.clone().into()) {
             prop_assert!(chunk.data.len() < bytes.len());

@@ -1,5 +1,5 @@
-//! Applies committed entries. The entries that the driver hands over together become one write batch; after it is written, watchers and
-//! leases are updated and clients get their answers.
+//! Applies committed entries. The entries that the driver passes together become one write batch. After it is written,
+//! watchers and leases are updated and clients get their responses.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -17,7 +17,7 @@ use crate::fatal::Fatal;
 use crate::inbox::Input;
 use crate::store::Store;
 
-/// The result of applied entries while it is not in the database yet.
+/// The result of applied entries that is not yet written to the database.
 pub(super) struct Held {
     applied: Applied,
     /// The index of a membership change, which is applied alone.
@@ -30,7 +30,7 @@ impl Storage {
     pub(super) fn apply(&mut self, entries: Vec<Entry>) -> Result<(), Fatal> {
         let began = Instant::now();
         let mut parts = Writer::new(self);
-        match (self.made_of(&entries, &mut parts), parts.given_up) {
+        match (self.apply_in_memory(&entries, &mut parts), parts.given_up) {
             (Ok(applied), _) => self.hold(Held { applied, change: None, began, entries }),
             (Err(error), None) => self.halt(error, entries),
             (Err(_), Some(GivenUp::ForSnapshot)) => self.give_back(entries),
@@ -47,9 +47,9 @@ impl Storage {
         }
     }
 
-    /// Applies entries in memory and returns the batch to write. Only parts of a very large request are written already; no reader sees
-    /// them.
-    fn made_of(&mut self, entries: &[Entry], parts: &mut Writer) -> Result<Applied, apply::Error> {
+    /// Applies entries in memory and returns the batch to write. Parts of a very large request may already be written,
+    /// but no reader sees them.
+    fn apply_in_memory(&mut self, entries: &[Entry], parts: &mut Writer) -> Result<Applied, apply::Error> {
         let (identity, budget) = (&self.inner.identity, &self.inner.budget);
         let limits = Limits {
             quota_bytes: self.inner.limits.load().quota_bytes,
@@ -64,8 +64,8 @@ impl Storage {
         Ok(turn.finish())
     }
 
-    /// Stops applying because rows in the database are damaged. The process goes on, because it would find the same damage after a restart:
-    /// it serves no data, keeps the committed entries in the log, and waits to be repaired.
+    /// Stops applying because rows in the database are corrupt. The process keeps running, because a restart would find
+    /// the same corruption. It serves no data, keeps the committed entries in the log, and waits to be repaired.
     fn halt(&mut self, error: apply::Error, entries: Vec<Entry>) -> Result<(), Fatal> {
         if !Store(self.inner.clone()).report_damage_to_apply(&error) {
             return Err(error.into());
@@ -74,12 +74,12 @@ impl Storage {
         self.inner.access.repair().begin();
         tracing::error!(
             applied = self.machine.applied().index,
-            "nothing more is applied before this member is rebuilt"
+            "no further entries are applied until this member is rebuilt"
         );
         Ok(())
     }
 
-    /// Gives entries back to the node: none of them is in the database, and none will be written.
+    /// Returns entries to the node unapplied: none of them is in the database, and none will be written.
     fn give_back(&mut self, entries: Vec<Entry>) -> Result<(), Fatal> {
         // The turn may have changed the state in memory.
         self.machine.reopen(&self.backend.live())?;
@@ -87,7 +87,7 @@ impl Storage {
         Ok(())
     }
 
-    /// Gives the held entries back: a snapshot will replace the database, so they need not be written.
+    /// Returns the held entries to the node: a snapshot will replace the database, so they need not be written.
     pub(super) fn give_held_back(&mut self) -> Result<(), Fatal> {
         self.held.take().map_or(Ok(()), |held| self.give_back(held.entries))
     }
@@ -95,13 +95,13 @@ impl Storage {
     pub(super) fn apply_change(&mut self, entry: Entry, payload: Bytes) -> Result<(), Fatal> {
         let began = Instant::now();
         let change = Some(entry.index);
-        match self.made_of_change(&entry, payload) {
+        match self.apply_change_in_memory(&entry, payload) {
             Ok(applied) => self.hold(Held { applied, change, began, entries: vec![entry] }),
             Err(error) => self.halt(error, vec![entry]),
         }
     }
 
-    fn made_of_change(&mut self, entry: &Entry, payload: Bytes) -> Result<Applied, apply::Error> {
+    fn apply_change_in_memory(&mut self, entry: &Entry, payload: Bytes) -> Result<Applied, apply::Error> {
         let view = self.backend.live();
         let mut turn = self.machine.turn(&view, Limits::default());
         turn.change(entry.index, entry.term, payload)?;
@@ -109,7 +109,7 @@ impl Storage {
     }
 
     fn hold(&mut self, mut held: Held) -> Result<(), Fatal> {
-        assert!(self.held.is_none(), "the node hands entries over when those before are applied");
+        assert!(self.held.is_none(), "the node passes new entries only after the previous ones are applied");
         let Applied { size_peak_bytes, compact_revision, revision, keys_change, ref mut batch, .. } = held.applied;
         self.note_size(size_peak_bytes, compact_revision, batch);
         if revision > self.inner.status.load().revision {
@@ -119,18 +119,18 @@ impl Storage {
         self.write_held()
     }
 
-    /// How long the held batch still waits for its turn (`pace`).
+    /// How long the held batch is still delayed by the throttle (`pace`).
     pub(super) fn pause(&self) -> Option<Duration> {
         self.pace.left(Instant::now())
     }
 
-    /// Writes the held batch, if the database accepts writes now, and tells everybody concerned.
+    /// Writes the held batch if the database accepts writes now, and publishes the result.
     pub(super) fn write_held(&mut self) -> Result<(), Fatal> {
         if self.is_full() || self.pause().is_some() {
             return Ok(());
         }
         let Some(mut held) = self.held.take() else { return Ok(()) };
-        // Set the new permissions before the rows become visible, so that nobody reads them with older permissions.
+        // Set the new permissions before the rows become visible, so that no client reads them with older permissions.
         if let Some(auth) = held.applied.auth.take() {
             self.inner.access.set(auth);
         }
@@ -165,7 +165,8 @@ impl Storage {
                 self.reports.push(Input::ChangeApplied { index, outcome });
             }
         }
-        // RocksDB flushes by itself when a cursor has passed so many, but only at the second write after that, which may never come.
+        // RocksDB flushes automatically after a cursor has skipped this many tombstones, but only at the second write
+        // after that, which may never come.
         if deleted_keys >= FLUSHED_FROM_DELETED_KEYS {
             self.reports.push(Input::Event(Event::Flush));
         }
@@ -179,8 +180,8 @@ impl Storage {
         Ok(())
     }
 
-    /// Publishes the written state. Watchers and leases come before the answers, so that a client that has its answer finds them up to
-    /// date.
+    /// Publishes the written state. Watchers and leases are updated before the responses are sent, so that a client
+    /// that has its response finds them up to date.
     fn finish(&mut self, applied: Applied, took: Duration) {
         let Applied {
             batch: _,

@@ -1,5 +1,5 @@
-//! Describes applied entries for the log: the members in a membership change, and the largest command in an apply that took long. It
-//! contains no values.
+//! Describes applied entries for log messages: the members in a membership change, and the largest command in a slow
+//! apply. The descriptions contain no values.
 
 use quorate_core::command::{self, Request};
 use quorate_core::log::Entry;
@@ -29,7 +29,7 @@ fn show(member: &Member) -> String {
     format!("member {:x} ({}) at {}", member.id, member.name, member.peer_urls.join(","))
 }
 
-/// Describes the first command about keys in the largest of these entries.
+/// Describes the first key-value command in the largest of these entries.
 pub(super) fn largest(entries: &[Entry]) -> Option<String> {
     let entry = entries.iter().max_by_key(|entry| entry.data.len())?;
     let commands = command::decode(entry.data.clone()).ok()?;
@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_change_is_told_with_the_members_that_it_concerns() {
+    fn a_change_is_described_with_the_members_that_it_affects() {
         let member = |id, port: u16| Member {
             id,
             name: format!("m{id}"),
@@ -76,8 +76,8 @@ mod tests {
         assert_eq!(changes(&first, &now), "member a3 (m163) at http://h:3 added as a learner");
         now.apply(4, Change::UpdatePeerUrls { id: 2, peer_urls: vec!["http://h:9".to_owned()] });
         now.apply(5, Change::Remove(1));
-        let told = changes(&first, &now);
-        assert!(told.contains("member 2 (m2) at http://h:9 moved; "), "{told}");
-        assert!(told.ends_with("; member 1 (m1) at http://h:1 removed"), "{told}");
+        let text = changes(&first, &now);
+        assert!(text.contains("member 2 (m2) at http://h:9 moved; "), "{text}");
+        assert!(text.ends_with("; member 1 (m1) at http://h:1 removed"), "{text}");
     }
 }

@@ -1,4 +1,5 @@
-//! Installs a snapshot that raft accepted: switches to its database, and tells everybody that the state has jumped.
+//! Installs a snapshot that Raft accepted: switches to its database, and resets all components that depend on the
+//! applied state.
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
@@ -14,8 +15,8 @@ use crate::fatal::Fatal;
 use crate::inbox::Input;
 use crate::snapshot::Received;
 
-/// While the marker waits for room on a full disk: time between two checks whether the member stops.
-const LOOK: Duration = Duration::from_millis(100);
+/// How often to check for shutdown while the marker waits for free space on a full disk.
+const STOP_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A snapshot that will replace the state.
 pub struct Install {
@@ -31,20 +32,24 @@ impl Storage {
     pub(super) fn install(&mut self, install: Install) -> Result<(), Fatal> {
         let Install { number, meta, received, marked } = install;
         loop {
-            match marked.recv_timeout(LOOK) {
+            match marked.recv_timeout(STOP_CHECK_INTERVAL) {
                 Ok(()) => break,
                 // The next start will find out whether the marker was written.
                 Err(RecvTimeoutError::Timeout) if self.is_stopping() => return Ok(()),
                 Err(RecvTimeoutError::Timeout) => {}
-                // The log has failed, and says why.
+                // The WAL has failed and reports the reason itself.
                 Err(RecvTimeoutError::Disconnected) => return Ok(()),
             }
         }
         let backend = Arc::new(received.install(backend::Options::for_budget(self.inner.budget.bytes_max()))?);
         fail::fail_point!("snapshot::before_removing_the_old");
         self.machine = Machine::open(&backend.live())?;
-        assert_eq!(self.machine.applied().index, meta.index, "the installed database stands at the snapshot's point");
-        assert_eq!(self.machine.conf_state(), meta.conf_state, "and holds the snapshot's configuration");
+        assert_eq!(self.machine.applied().index, meta.index, "the installed database must be at the snapshot's index");
+        assert_eq!(
+            self.machine.conf_state(),
+            meta.conf_state,
+            "the installed database must have the snapshot's configuration"
+        );
         self.peak = Peak::load(&backend.live(), self.machine.size_in_use_bytes()).map_err(apply::Error::from)?;
         self.inner.access.reset(self.machine.auth().clone());
         self.inner.watch_hub.prepare_reset(self.machine.revision(), self.machine.compact_revision());
@@ -52,7 +57,7 @@ impl Storage {
         let old = std::mem::replace(&mut self.backend, backend);
         old.remove_when_closed();
         old.leave_parts();
-        // Closing it and deleting its files takes seconds, in which the entries that have come since would wait.
+        // Closing the old database and deleting its files takes seconds, which would delay newer entries.
         self.inner.runtime.spawn_blocking(move || drop(old));
         self.key_counter.move_to(&self.backend);
         let (inner, machine) = (&self.inner, &self.machine);
@@ -60,7 +65,7 @@ impl Storage {
         inner.peers.update(&membership);
         inner.membership.store(Arc::new(membership));
         inner.lessor.reset(machine.leases().iter().map(|(id, lease)| (*id, lease.ttl_seconds, lease.grant_index)));
-        // Whoever sees the new revision finds in the log how it came.
+        // Logged before publishing, so that the log already explains the new revision when a client sees it.
         tracing::info!(index = meta.index, revision = machine.revision(), "applied snapshot");
         self.publish(meta.index);
         inner.witness.reset();

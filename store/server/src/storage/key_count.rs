@@ -1,5 +1,5 @@
-//! Counts the keys for etcd's metric `etcd_debugging_mvcc_keys_total`. The number is stored with each batch. A database of an earlier
-//! version has no number, so its keys are counted once, on a thread of their own.
+//! Counts the keys for etcd's metric `etcd_debugging_mvcc_keys_total`. The count is stored with each batch. A database
+//! of an earlier version has no count, so its keys are counted once on a dedicated thread.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
@@ -20,17 +20,17 @@ struct Count {
 #[derive(Debug, Clone, Copy)]
 enum Counted {
     Known(i64),
-    /// The thread is still counting. This is the change since it began.
+    /// The thread is still counting. The value is the change since it started.
     Since(i64),
     /// The database was replaced.
     Gone,
 }
 
 impl KeyCounter {
-    /// Begins with the present content of the database. Nothing may be applied before this returns.
+    /// Starts from the current content of the database. Nothing may be applied before this returns.
     pub fn begin(backend: &Backend, gauge: &Keys) -> KeyCounter {
         let known = KeyCount::load(&backend.live()).unwrap_or_else(|error| {
-            tracing::warn!(%error, "the number of keys cannot be read: they are counted");
+            tracing::warn!(%error, "cannot read the stored key count; recounting the keys");
             None
         });
         let counted = known.map_or(Counted::Since(0), |count| Counted::Known(to_i64(count.keys)));
@@ -40,13 +40,13 @@ impl KeyCounter {
             let (waits, snapshot) = (Arc::downgrade(&count), backend.snapshot().past_the_cache());
             let walk = std::thread::Builder::new().name("key-count".into()).spawn(move || walk(&waits, snapshot));
             if let Err(error) = walk {
-                tracing::warn!(%error, "no thread to count the keys on: their number is not shown");
+                tracing::warn!(%error, "cannot start a thread to count the keys; the key count is not reported");
             }
         }
         KeyCounter(count)
     }
 
-    /// Begins anew, because another database has replaced the counted one.
+    /// Starts over, because another database has replaced the counted one.
     pub fn move_to(&mut self, backend: &Backend) {
         *self.0.lock() = Counted::Gone;
         *self = KeyCounter::begin(backend, &self.0.gauge);
@@ -59,7 +59,7 @@ impl KeyCounter {
         }
     }
 
-    /// The batch was written.
+    /// Updates the count after the batch was written.
     pub fn changed(&self, change: i64) {
         if change != 0 {
             self.0.update(|counted| match counted {
@@ -100,7 +100,7 @@ fn walk(waits: &Weak<Count>, snapshot: Snapshot) {
                 *counted = Counted::Known(to_i64(keys) + change);
             }
         }),
-        (Err(error), _) => tracing::warn!(%error, "the keys cannot be counted: their number is not shown"),
+        (Err(error), _) => tracing::warn!(%error, "cannot count the keys; the key count is not reported"),
         (Ok(_), _) => {}
     }
 }
@@ -120,9 +120,9 @@ mod tests {
     use crate::metrics::Metrics;
 
     #[test]
-    fn what_an_earlier_version_wrote_is_counted_once() {
-        let folder = tempfile::tempdir().unwrap();
-        let backend = Backend::open(&folder.path().join("db"), Options::default()).unwrap();
+    fn keys_written_by_an_earlier_version_are_counted_once() {
+        let dir = tempfile::tempdir().unwrap();
+        let backend = Backend::open(&dir.path().join("db"), Options::default()).unwrap();
         let mut batch = WriteBatch::default();
         for key in ["a", "b", "c"] {
             batch.put(Family::Keys, key, "row");

@@ -1,10 +1,12 @@
-//! Does everything that raft needs of the database: applies committed entries, deletes compacted rows (the sweep) and installs snapshots, in
-//! the order in which the driver hands work over.
+//! Raft's state machine on the database: applies committed entries, deletes compacted rows (the sweep) and installs
+//! snapshots, in the order in which the driver submits the work.
 //!
-//! It has a thread of its own (`thread`), so that the driver never waits for a disk or for RocksDB while other members expect its heartbeats.
-//! A sole voter sends no heartbeats that matter: there the driver's thread applies entries itself while the other thread is idle.
+//! It runs on a dedicated thread (`thread`), so that the driver never blocks on a disk or on RocksDB while other
+//! members expect its heartbeats. A sole voter needs no heartbeats, so its driver applies entries inline while the
+//! storage thread is idle.
 //!
-//! Invariant: a client gets its answer only after the batch is in the database, and after the log entry is durable on a majority.
+//! Invariant: a client gets its response only after the batch is in the database and the log entry is durable on a
+//! majority.
 
 mod apply;
 mod describe;
@@ -50,7 +52,7 @@ pub enum Work {
     },
     /// The database was rewritten by a defragmentation.
     Defragmented(oneshot::Sender<()>),
-    /// Continue what the driver's thread began and could not finish.
+    /// Continue work that the driver thread started and could not finish.
     GoOn,
 }
 
@@ -60,7 +62,7 @@ pub struct Storage {
     machine: Machine,
     /// The highest size in use since the last defragmentation, which etcd's `Status` shows as `dbSize`.
     peak: Peak,
-    /// It was lowered, and the next batch has to store that.
+    /// The peak was lowered, and the next batch must store it.
     notes_peak: bool,
     key_counter: key_count::KeyCounter,
     backend: Arc<Backend>,
@@ -71,11 +73,12 @@ pub struct Storage {
     /// A batch that the database has not accepted yet. Invariant: the node hands over no further entries before it is written and reported.
     held: Option<apply::Held>,
     pace: pace::Pace,
-    /// A snapshot waits to replace the database. Set when the driver hands it over, so that work under way can make room for it.
+    /// A snapshot is waiting to replace the database. Set when the driver submits it, so that work in progress can be
+    /// aborted.
     snapshot_waits: Arc<AtomicBool>,
-    /// Whether the present thread may wait for the database in the middle of a turn.
+    /// Whether the current thread may block on the database in the middle of a turn.
     may_wait: bool,
-    /// Work that only such a thread can do.
+    /// Work that needs a thread that may block.
     left: Option<Work>,
     /// The member stopped in the middle of a turn, whose changes are incomplete.
     is_broken_off: bool,
@@ -115,11 +118,11 @@ impl Storage {
         storage
     }
 
-    /// Does the work, or begins it. If the database refuses the batch now, it is held (`is_held`). If the work needs a thread that may
-    /// wait, and this one may not, it is left (`take_left`).
+    /// Performs or starts the work. If the database is stalled, the batch is held (`is_held`). If the work has to block
+    /// and this thread may not, it is left for the storage thread (`take_left`).
     ///
     /// # Errors
-    /// The member cannot go on.
+    /// The member cannot continue.
     pub fn perform(&mut self, work: Work, may_wait: bool) -> Result<(), Fatal> {
         self.may_wait = may_wait;
         match work {
@@ -145,7 +148,7 @@ impl Storage {
         std::mem::take(&mut self.reports)
     }
 
-    /// Whether a batch waits because the database refused it.
+    /// Whether a batch is waiting because the database has not accepted it yet.
     pub fn is_held(&self) -> bool {
         self.held.is_some()
     }
@@ -161,8 +164,8 @@ impl Storage {
         self.inner.inbox.is_closed()
     }
 
-    /// Publishes the applied state. This happens before clients get their answers, so that each client sees at least its own revision in
-    /// every later header.
+    /// Publishes the applied state. This happens before clients get their responses, so that each client sees at least
+    /// its own revision in every later header.
     fn publish(&self, applied: Index) {
         let (machine, this) = (&self.machine, self.inner.identity.member_id);
         let membership = machine.membership();

@@ -22,12 +22,12 @@ pub(super) fn holds(budget_bytes: usize) -> Holds {
     Holds { rows_bytes, events_bytes: 2 * rows_bytes }
 }
 
-/// Why a turn was given up.
+/// Why a turn was aborted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum GivenUp {
-    /// This thread may not wait; the storage thread has to do it. Nothing was written.
+    /// This thread may not block, so the storage thread must run the turn. Nothing was written.
     Elsewhere,
-    /// The member stops. Its next start removes the parts that were written.
+    /// The member is stopping. Its next start rolls back the parts that were written.
     Stopped,
     /// A snapshot waits to replace the database, and contains what the turn would write.
     ForSnapshot,
@@ -58,7 +58,7 @@ impl Writer {
 
     fn give_up(&mut self, why: GivenUp) -> Error {
         self.given_up = Some(why);
-        Error { operation: "write in parts", family: "all", reason: "it was given up".to_owned() }
+        Error { operation: "write in parts", family: "all", reason: "the turn was aborted".to_owned() }
     }
 
     fn wait(&mut self, pause: Duration) -> Result<(), Error> {
@@ -82,7 +82,7 @@ impl Parts for Writer {
         if !self.may_wait {
             return Err(self.give_up(GivenUp::Elsewhere));
         }
-        // Check for a stop also while the database accepts every part at once.
+        // Check for shutdown even if the database accepts every part immediately.
         self.wait(Duration::ZERO)?;
         while !self.began {
             self.began = self.backend.begin_parts();

@@ -15,7 +15,7 @@ use crate::inbox::{Inbox, Input};
 /// half of it.
 const WORK_MAX: usize = 256;
 
-/// See the module.
+/// The driver's handle to the storage thread.
 pub struct StorageThread {
     shared: Arc<Shared>,
     work: SyncSender<Work>,
@@ -32,7 +32,7 @@ struct Shared {
 
 impl Shared {
     fn lock(&self) -> MutexGuard<'_, Storage> {
-        // A panic ends the process, so nobody ever finds this lock poisoned.
+        // A panic terminates the process, so this lock is never found poisoned.
         self.storage.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -69,7 +69,7 @@ impl StorageThread {
         if matches!(work, Work::Install(_)) {
             self.shared.snapshot_waits.store(true, Ordering::Release);
         }
-        // If the thread has ended, it has reported why, and the driver is about to read that.
+        // If the thread has exited, it has reported why, and the driver is about to read that.
         let _ = self.work.send(work);
     }
 
@@ -82,11 +82,11 @@ impl StorageThread {
         self.shared.storage.try_lock().ok()
     }
 
-    /// Ends the thread after its last work. The inbox must be closed. A batch that the database refuses then is not written; it is still in
-    /// the log.
+    /// Stops the thread after its last work. The inbox must be closed. A batch that the database does not accept by
+    /// then is not written; its entries are still in the log.
     pub fn close(self) {
         drop(self.work);
-        // A panic has ended the process.
+        // A panic would have terminated the process.
         drop(self.thread.join());
     }
 }
@@ -118,8 +118,9 @@ fn run(shared: &Shared, work: &Receiver<Work>, inbox: &Inbox) -> Result<(), Fata
     }
 }
 
-/// Does the work to its end, however long the database refuses it. Returns `None` when the member stops before that. When a snapshot
-/// arrives, the held entries are given back: on a full or damaged disk they could wait for ever, and the snapshot behind them.
+/// Completes the work, however long the database stalls. Returns `None` if the member stops first. When a snapshot
+/// arrives, the held entries are returned to the node: on a full or corrupt disk they could wait indefinitely and block
+/// the snapshot.
 fn perform(shared: &Shared, work: Work) -> Result<Option<Vec<Input>>, Fatal> {
     let is_install = matches!(work, Work::Install(_));
     let mut tried = Instant::now();

@@ -1,5 +1,5 @@
-//! Files of segments that were cut from the log. The file system needs milliseconds to delete one, and dozens may go at once. So they are left
-//! to the caller, who does not hold the log meanwhile.
+//! Files of truncated WAL segments, pending deletion. Deleting one takes milliseconds, and a truncation may drop
+//! dozens. So the caller deletes them without holding the WAL's lock.
 
 use std::fs::File;
 use std::path::PathBuf;
@@ -7,21 +7,22 @@ use std::sync::Arc;
 
 use super::{Error, segment};
 
-/// Files to delete, the oldest first. Those of an earlier cut must be deleted before those of a later one.
+/// Files to delete, oldest first. Those of an earlier truncation must be deleted before those of a later one.
 #[derive(Debug)]
 #[must_use = "the files stay on the disk until they are deleted"]
 pub struct Gone {
     files: Vec<PathBuf>,
-    /// Files that stay as spares. Only their pages in the cache go, which takes time, too.
+    /// Files that are kept as spares. They are only evicted from the page cache, which also takes time.
     recycled: Vec<PathBuf>,
-    /// The folder, which is open already: the process may have no descriptor left when they go.
+    /// The WAL directory, opened in advance because the process may have no file descriptor left at deletion time.
     directory: Arc<File>,
     pending: Pending,
 }
 
-/// Counts the cuts whose files are not deleted yet.
+/// Counts the truncations whose files are not deleted yet.
 ///
-/// Invariant: no file of a segment goes before an older one. After a crash in between, the log would have a gap.
+/// Invariant: no segment file is deleted before an older one. Otherwise a crash in between would leave a gap in the
+/// log.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Pending(Arc<()>);
 
@@ -40,16 +41,16 @@ impl Gone {
         Gone { recycled, ..self }
     }
 
-    /// Deletes them for good.
+    /// Deletes the files durably.
     ///
     /// # Errors
-    /// A failing disk; the process must end.
+    /// A failing disk; the process must exit.
     pub fn delete(self) -> Result<(), Error> {
-        // One that cannot be opened is a segment again already.
+        // A file that cannot be opened has already become a segment again.
         self.recycled.iter().flat_map(File::open).for_each(|file| segment::forget_all(&file));
         for path in &self.files {
             if let Err(source) = std::fs::remove_file(path) {
-                // It counts for ever, so that nothing newer goes.
+                // This truncation stays pending permanently, so that no newer file is removed.
                 std::mem::forget(self.pending);
                 return Err(Error::io("removal", path)(source));
             }

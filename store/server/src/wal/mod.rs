@@ -49,17 +49,18 @@ const PAGE_BYTES: usize = 4096;
 /// The settings of the log.
 #[derive(Debug, Clone, Copy)]
 pub struct Options {
-    /// The disk id of the data directory. A log with another id is refused.
+    /// The disk id of the data directory. A log with another id is rejected.
     pub identity: [u8; 16],
     pub segment_bytes: u64,
-    /// So much of the volume stays free for the database when a segment is preallocated. 0 if the log has a volume of its own.
+    /// Preallocating a segment leaves this much of the volume free for the database. 0 if the log has a dedicated
+    /// volume.
     pub leave_bytes: u64,
     /// This much of the log is kept for disconnected followers, although the database already has the entries. When the disk lacks space,
     /// nothing is kept.
     pub keep_bytes: u64,
     /// This much of the log is kept for connected followers that still need it.
     pub keep_wanted_bytes: u64,
-    /// `false` only with `--unsafe-no-fsync`. A power cut then loses acknowledged writes.
+    /// `false` only with `--unsafe-no-fsync`. A power failure then loses acknowledged writes.
     pub fsync: bool,
 }
 
@@ -100,7 +101,7 @@ pub(super) struct Cut {
 
 impl Cut {
     /// Whether all entries below `base` can be deleted, if `left` bytes of the log remain.
-    fn lets_go(&self, base: Index, left: u64) -> bool {
+    fn may_delete(&self, base: Index, left: u64) -> bool {
         let wanted = base > self.wanted_from && left < self.keep_wanted_bytes;
         base <= self.below && left >= self.keep_bytes && !wanted
     }
@@ -114,12 +115,12 @@ pub enum Error {
     #[error(transparent)]
     Scan(#[from] format::Error),
     /// Nothing was written. The call can be repeated when there is free space, or a free file descriptor.
-    #[error("no space for another WAL segment of {bytes} bytes in {}: {source}; {}", .path.display(), room_remedy(.source))]
+    #[error("no space for another WAL segment of {bytes} bytes in {}: {source}; {}", .path.display(), space_remedy(.source))]
     NoSpace { path: PathBuf, bytes: u64, source: io::Error },
-    /// The process must end, because the state of the log on disk is unknown.
+    /// The process must exit, because the state of the log on disk is unknown.
     #[error("WAL: {operation} of {} failed: {source}; the member stops and recovers from what is on disk", .path.display())]
     Io { operation: &'static str, path: PathBuf, source: io::Error },
-    /// Like `Io`, but a restart does not help before somebody has repaired the disk.
+    /// Like `Io`, but a restart does not help until an administrator has repaired the disk.
     #[error("WAL: {operation} of {} failed: {source}; {}", .path.display(), crate::volume::MADE_READ_ONLY)]
     ReadOnly { operation: &'static str, path: PathBuf, source: io::Error },
     /// The log has failed before, for this reason.
@@ -127,7 +128,7 @@ pub enum Error {
     Failed(Arc<str>),
 }
 
-fn room_remedy(source: &io::Error) -> &'static str {
+fn space_remedy(source: &io::Error) -> &'static str {
     if crate::descriptors::is_out(source) {
         return crate::descriptors::REMEDY;
     }
@@ -219,7 +220,7 @@ impl Wal {
     }
 
     /// # Errors
-    /// Why the log takes nothing more, if it failed before.
+    /// The log has failed before and accepts no more writes.
     pub fn failure(&self) -> Result<(), Error> {
         self.failed.as_ref().map_or(Ok(()), |first| Err(Error::Failed(Arc::clone(first))))
     }
@@ -236,9 +237,9 @@ impl Wal {
 
     fn check(&self, group: &Group<'_>) {
         assert_eq!(group.number, self.tail.group + 1, "groups are numbered without gaps");
-        assert!(group.commit >= self.commit, "commit falls from {} to {}", self.commit, group.commit);
+        assert!(group.commit >= self.commit, "the commit index decreases from {} to {}", self.commit, group.commit);
         if let Some(hard_state) = group.hard_state {
-            assert!(hard_state.term >= self.hard_state.term, "the term falls");
+            assert!(hard_state.term >= self.hard_state.term, "the term decreases");
         }
         let last = match group.marker {
             Some(marker) => marker.meta.index,
@@ -249,7 +250,7 @@ impl Wal {
             assert!(first.index > self.commit, "entry {} replaces a committed one", first.index);
         }
         let last = group.entries.last().map_or(last, |entry| entry.index);
-        assert!(group.commit <= last, "commit {} lies beyond the last entry {last}", group.commit);
+        assert!(group.commit <= last, "commit {} is beyond the last entry {last}", group.commit);
     }
 
     fn write_group(&mut self, group: &Group<'_>) -> Result<Appended, Error> {
@@ -302,8 +303,9 @@ impl Wal {
         }
     }
 
-    /// Writes `commit` as a hint, without a sync. It survives a restart of the process, which then waits until it has applied so much, but
-    /// a power cut may lose it. Does nothing if the same or a higher index was written before.
+    /// Writes `commit` as a hint, without a sync. It survives a restart of the process, which then waits until it has
+    /// applied up to this index, but a power failure may lose it. Does nothing if the same or a higher index was
+    /// written before.
     ///
     /// # Errors
     /// A failing disk; final.
@@ -323,10 +325,11 @@ impl Wal {
         self.noted(result)
     }
 
-    /// Cuts off the entries below `below`, as far as whole segments allow. Files that are not recycled are returned, and the caller deletes them
-    /// without holding the log. The caller guarantees that the database durably has all these entries. `Options::keep_bytes` of them are kept,
-    /// and more if followers may still need entries from `wanted_from` on. When the disk lacks space, nothing is kept. Afterwards the first index
-    /// is at most `below`, or one above the index of the newest marker.
+    /// Truncates the entries below `below`, as far as whole segments allow. Files that are not recycled are returned,
+    /// and the caller deletes them without holding the log. The caller guarantees that the database durably has all
+    /// these entries. `Options::keep_bytes` of them are kept, and more if followers may still need entries from
+    /// `wanted_from` on. When the disk lacks space, nothing is kept. Afterwards the first index is at most `below`, or
+    /// one above the index of the newest marker.
     ///
     /// # Errors
     /// A failing disk; final.
@@ -349,8 +352,8 @@ impl Wal {
         self.noted(result)
     }
 
-    /// Lets the next cuts delete every entry up to `last`, whatever the options would keep. For this, the log begins a new segment after
-    /// the present entries.
+    /// Lets later truncations delete every entry up to `last`, regardless of the retention options. To allow this, the
+    /// log starts a new segment after the current entries.
     ///
     /// # Errors
     /// As [`Wal::append`].
@@ -372,7 +375,7 @@ impl Wal {
         Ok(())
     }
 
-    /// Makes spare files of the oldest segments, as far as they are needed.
+    /// Recycles the oldest dropped segments as spares, as far as spares are needed. Returns the others for deletion.
     fn discard(&mut self, dropped: Vec<Arc<SegmentFile>>) -> Result<Gone, Error> {
         let (mut files, mut recycled) = (Vec::new(), Vec::new());
         for segment in dropped {
@@ -392,7 +395,7 @@ impl Wal {
         Ok(self.pending.add(files, &self.directory_handle).and_recycled(recycled))
     }
 
-    /// Whether no older file is still to be deleted, of earlier cuts or of those in `files`.
+    /// Whether no older file is awaiting deletion, either from an earlier truncation or in `files`.
     fn may_recycle(&self, files: &[PathBuf]) -> bool {
         files.is_empty() && self.pending.is_empty()
     }
@@ -412,7 +415,7 @@ impl Wal {
         self.noted(checked)
     }
 
-    /// While `yields` is set, because the database on the same volume lacks space: gives it the space of the preallocated segments, and
+    /// Set `yields` while the database on the same volume lacks space. The log then frees its preallocated segments and
     /// preallocates no others.
     ///
     /// # Errors
@@ -427,9 +430,9 @@ impl Wal {
         self.spares.shortage()
     }
 
-    /// Begins the next segment, with room for a group of at least `bytes`. Returns the path that its file still has. The start of the
-    /// segment becomes durable by the same sync as its first group. This saves one sync; on a slow disk it is the longest time that a
-    /// leader's clients wait.
+    /// Starts the next segment, with space for a group of at least `bytes`. Returns the path that its file still has.
+    /// The segment header becomes durable with the same sync as its first group. This saves one sync at the point where
+    /// a leader's clients wait longest on a slow disk.
     fn roll(&mut self, bytes: u64) -> Result<PathBuf, Error> {
         let needed = SEGMENT_START_BYTES as u64 + bytes + HINT_BYTES as u64;
         let spare = self.spares.take_soon(needed)?;
@@ -461,7 +464,7 @@ impl Wal {
         fail::fail_point!("wal::after_segment");
         self.sync_directory()?;
         self.shared.write().segments.push_back(Arc::clone(&self.current));
-        tracing::debug!(segment = %self.current.name, "began a WAL segment");
+        tracing::debug!(segment = %self.current.name, "started a WAL segment");
         Ok(())
     }
 

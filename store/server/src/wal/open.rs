@@ -29,8 +29,8 @@ pub struct LogState {
     pub last_index: Index,
     /// The highest commit index in any remaining group.
     pub commit: Index,
-    /// The process may have answered clients up to this index before it ended; at least `commit`. Nobody may be served before it is
-    /// applied.
+    /// The previous process may have responded to clients up to this index; at least `commit`. No client may be served
+    /// before it is applied.
     pub hinted_commit: Index,
     /// Number of the last group; 0 in a new log.
     pub last_group: u64,
@@ -76,14 +76,14 @@ pub(super) fn open(directory: &Path, options: Options, durable_applied: Index) -
         settle(&current, &scanned)?;
         directory_handle.sync_all().map_err(Error::io("sync", directory))?;
     }
-    // Not before `settle`, which may find the last group nowhere else.
+    // Not before `settle`: the last group may exist only in the page cache.
     segment::forget_all(&current.file);
     Ok(assemble(directory, directory_handle, options, spares, current, segments, scanned))
 }
 
-/// Makes the last group durable before anything relies on it. If the process was killed between the write and the sync, the group may be
-/// only in the page cache. After a failed sync, the kernel may take these pages for clean, so the group is written again. All earlier
-/// groups are durable, because each was synced before the next was written.
+/// Makes the last group durable before anything relies on it. If the process was killed between the write and the sync,
+/// the group may be only in the page cache. After a failed sync, the kernel may consider these pages clean, so the
+/// group is written again. All earlier groups are durable, because each was synced before the next was written.
 fn settle(current: &SegmentFile, scanned: &Scanned) -> Result<(), Error> {
     let bytes = usize::try_from(scanned.tail.offset - scanned.last_group).expect("a group fits into memory");
     let mut group = vec![0; bytes];
@@ -121,8 +121,8 @@ fn assemble(
         tail,
         hard_state,
         commit,
-        // The old hint is not taken over. So the first new hint is written in any case: the old one may have been erased together with a
-        // torn group.
+        // The old hint is not carried over, so the first new hint is always written. The old one may have been erased
+        // together with a torn group.
         hint: commit,
         shared: Arc::new(Shared::new(Contents { index, segments, discarded_below: 0 })),
         spares,
@@ -213,7 +213,9 @@ fn list(directory: &Path) -> Result<Listing, Error> {
             (None, Some(false)) => listing.unfinished.push(entry.path()),
             // The lock file of the data directory, if the log is in another directory.
             (None, None) if name == "LOCK" => {}
-            (None, None) => tracing::warn!(file = %entry.path().display(), "ignored a file that is not the WAL's"),
+            (None, None) => {
+                tracing::warn!(file = %entry.path().display(), "ignored an unknown file in the WAL directory")
+            }
         }
     }
     listing.segments.sort_unstable();
@@ -221,9 +223,10 @@ fn list(directory: &Path) -> Result<Listing, Error> {
     Ok(listing)
 }
 
-/// Scans the log. If that fails only because of damage where the database needs the log no more, those segments are left out and returned:
-/// they are of use only to followers, which get a snapshot instead. The next segment repeats all state that they hold, except for the marker of a
-/// snapshot. That is installed then: its index is below the first of the next segment, and the database has everything up to there.
+/// Scans the log. If the scan fails only because of corruption in segments that the database no longer needs, those are
+/// skipped and returned. They are useful only to followers, which get a snapshot instead. The next segment repeats all
+/// their state except for a snapshot marker. Such a snapshot is already installed: its index is below the first of the
+/// next segment, and the database has everything up to there.
 fn scan_needed<'a>(
     directory: &Path,
     segments: &'a [SegmentName],
@@ -239,20 +242,20 @@ fn scan_needed<'a>(
     if dropped.is_empty() || !is_damage(&error) {
         return Err(error);
     }
-    // If this fails, too, the log is damaged where it is needed.
+    // If this fails too, the corruption is in a part of the log that is needed.
     let Ok(scanned) = scan(directory, rest, options, durable_applied) else { return Err(error) };
     let text = error.to_string();
-    // Without the remedy, which is for a log that cannot be used.
+    // Strip the remedy, which applies only to an unusable log.
     let reason = text.rsplit_once("; ").map_or(text.as_str(), |(reason, _)| reason);
     tracing::error!(
         reason,
         segments = dropped.len(),
-        "deleting a damaged part of the log, which the database does not need; see to the disk"
+        "deleting a corrupt part of the log, which the database does not need; check the disk"
     );
     Ok((scanned, dropped))
 }
 
-/// What disks and file systems answer when they cannot give back what was written. Other errors may pass.
+/// The errors that disks and file systems return for unreadable data. Other errors may be transient.
 const UNREADABLE: [Errno; 3] = [Errno::EIO, Errno::EUCLEAN, Errno::EBADMSG];
 
 /// Whether the content of a file is lost.

@@ -14,14 +14,14 @@ use quorate_core::wal_format::{self as format, Fault, Location, LogIndex};
 use super::Cut;
 use super::segment::SegmentFile;
 
-/// If two requested entries are this close together, they are read at once with the bytes between them. A group record has about a hundred
-/// bytes.
+/// If two requested entries are this close together, they are read in one call with the bytes between them. A group
+/// record has about a hundred bytes.
 const GAP_BYTES_MAX: u64 = 4096;
 
 /// Why entries cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
-    #[error("entry {index} was cut from the log, which starts at {first}")]
+    #[error("entry {index} was truncated from the log, which starts at {first}")]
     Compacted { index: Index, first: Index },
     #[error("entry {index} is not in the log, which ends at {last}")]
     Unavailable { index: Index, last: Index },
@@ -56,8 +56,8 @@ impl Shared {
         self.0.write().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Removes the oldest segments that the cut allows, and returns them. The segment with the number `current`, of which `current_bytes`
-    /// are written, stays.
+    /// Removes and returns the oldest segments that `cut` allows. The segment with the number `current`, of which
+    /// `current_bytes` are written, stays.
     pub fn drop_segments(&self, cut: &Cut, current: u64, current_bytes: u64) -> Vec<Arc<SegmentFile>> {
         let mut contents = self.write();
         let older = contents.segments.iter().filter(|segment| segment.name.seq < current);
@@ -67,7 +67,7 @@ impl Shared {
             let base = next.name.base;
             left = left.saturating_sub(oldest.bytes);
             let discarded = oldest.name.seq < contents.discarded_below;
-            if oldest.name.seq >= current || !(discarded || cut.lets_go(base, left)) {
+            if oldest.name.seq >= current || !(discarded || cut.may_delete(base, left)) {
                 break;
             }
             dropped.extend(contents.segments.pop_front());
@@ -124,7 +124,7 @@ impl WalReader {
         self.shared.read().index.term(index)
     }
 
-    /// The size on disk of all entries after this one, or of the whole log if this one was cut.
+    /// The size on disk of all entries after `index`, or of the whole log if that entry was truncated.
     pub fn bytes_above(&self, index: Index) -> u64 {
         let contents = self.shared.read();
         let first = (index + 1).max(contents.index.first());
@@ -214,7 +214,7 @@ impl Run {
     }
 }
 
-/// The log as raft reads it.
+/// The adapter through which Raft reads the log.
 pub struct RaftReader(pub WalReader);
 
 impl LogReader for RaftReader {

@@ -47,8 +47,8 @@ pub(super) fn random_id() -> u64 {
     rand::random::<u64>().max(1)
 }
 
-/// Writes the start of segment `start` into a spare file. Invariant: the caller syncs it before `name`, so a file that is named as a segment
-/// always starts as one.
+/// Writes the segment header `start` into a spare file. Invariant: the caller syncs it before `name`, so a file that is
+/// named as a segment always has a valid header.
 pub(super) fn begin(
     directory: &Path,
     spare: Spare,
@@ -65,13 +65,13 @@ pub(super) fn begin(
     Ok((segment, tail))
 }
 
-/// Gives the file that was the spare at `from` its name as a segment. The caller syncs the directory.
+/// Renames the spare file at `from` to its segment name. The caller syncs the directory.
 pub(super) fn name(segment: &SegmentFile, from: &Path) -> Result<(), Error> {
     std::fs::rename(from, &segment.path).map_err(Error::io("rename", from))
 }
 
 pub(super) fn open(path: &Path) -> io::Result<File> {
-    OpenOptions::new().read(true).write(true).open(path).inspect(read_nothing_ahead)
+    OpenOptions::new().read(true).write(true).open(path).inspect(disable_readahead)
 }
 
 fn create(path: &Path) -> io::Result<File> {
@@ -82,18 +82,19 @@ fn create(path: &Path) -> io::Result<File> {
         .truncate(true)
         .mode(0o600)
         .open(path)
-        .inspect(read_nothing_ahead)
+        .inspect(disable_readahead)
 }
 
-/// Otherwise a follower that reads the log would bring the space behind its end into the page cache, in large folios (see `fill`).
-fn read_nothing_ahead(file: &File) {
+/// Disables readahead. Otherwise reading the log for a follower would load the space after its end into the page cache,
+/// in large folios (see `fill`).
+fn disable_readahead(file: &File) {
     let _ = posix_fadvise(file, 0, 0, PosixFadviseAdvice::POSIX_FADV_RANDOM);
 }
 
-/// Creates a file of `bytes` that are merely reserved: at once, where `create_filled` takes as long as it takes to write them.
+/// Creates a file whose `bytes` are only reserved. This is immediate, whereas `create_filled` has to write them.
 ///
 /// # Errors
-/// No space, or a file system that cannot reserve.
+/// The disk is full, or the file system does not support `fallocate`.
 pub(super) fn create_reserved(path: &Path, bytes: u64) -> io::Result<File> {
     let file = create(path)?;
     fallocate(&file, FallocateFlags::empty(), 0, i64::try_from(bytes).map_err(|_| Errno::EFBIG)?)?;
@@ -108,13 +109,14 @@ pub(super) fn create_filled(path: &Path, bytes: u64) -> io::Result<File> {
     Ok(file)
 }
 
-/// Grows a file from `from` to `bytes`: reserves the whole first, so that a full disk is noticed before anything is written. The zeros
-/// are synced piece by piece: one sync of a whole segment held up every other sync on the disk, this log's own among them, for 40 ms.
+/// Grows a file from `from` to `bytes`. Reserves all the space first, so that a full disk is noticed before anything is
+/// written. The zeros are synced in pieces: one sync of a whole segment delayed every other sync on the disk, including
+/// this log's, by 40 ms.
 pub(super) fn extend(file: &File, from: u64, bytes: u64) -> io::Result<()> {
     let length = i64::try_from(bytes - from).map_err(|_| Errno::EFBIG)?;
     let offset = i64::try_from(from).map_err(|_| Errno::EFBIG)?;
     match fallocate(file, FallocateFlags::empty(), offset, length) {
-        // Some network file systems cannot reserve; there the fill itself meets the full disk.
+        // Some network file systems cannot reserve space. There the fill detects a full disk.
         Ok(()) | Err(Errno::EOPNOTSUPP | Errno::ENOSYS) => {}
         Err(errno) => return Err(errno.into()),
     }

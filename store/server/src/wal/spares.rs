@@ -1,5 +1,5 @@
-//! Files that are ready to become segments: recycled ones, or new ones that a helper thread fills with zeros. So the thread that syncs
-//! groups neither waits for this, nor is it the first to find the disk full.
+//! Spare files that are ready to become segments: recycled ones, or new ones that a helper thread fills with zeros. So
+//! the thread that syncs groups never waits for preallocation, and a full disk is detected before that thread hits it.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -16,14 +16,14 @@ use super::{Error, Options, SPARES};
 use crate::descriptors;
 use crate::volume::{Volume, is_full};
 
-/// Limit of spare files. If cuts free more segments than this, their files are deleted.
+/// Maximum number of spare files. If truncation frees more segments than this, their files are deleted.
 const RECYCLED_MAX: usize = 4;
 
 /// Size of a log's first segment. Each further one is twice as large, up to the full size. So a small log uses little disk space.
 const FIRST_BYTES: u64 = 4 << 20;
 
 /// How long to wait for the helper before a file with merely reserved blocks is used instead. Syncs of such a file take longer.
-const PATIENCE: Duration = Duration::from_millis(100);
+const HELPER_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// A file of `bytes` bytes with written blocks. Its content does not matter.
 pub(super) struct Spare {
@@ -40,7 +40,7 @@ pub(super) struct Spares {
     leave_bytes: u64,
     /// The database lacks space: no files are created in advance, and only one small file is kept.
     yields: bool,
-    /// Number of segments that the log has begun so far. The size of the next one depends on it.
+    /// Number of segments that the log has started so far. The size of the next one depends on it.
     begun: u64,
     /// The number in the next file's name. A process uses no name twice.
     number: u64,
@@ -56,13 +56,13 @@ pub(super) struct Spares {
 
 struct Helper {
     /// `None` only while this value is being dropped.
-    orders: Option<SyncSender<Order>>,
+    requests: Option<SyncSender<Request>>,
     results: Receiver<io::Result<Spare>>,
     thread: Option<JoinHandle<()>>,
 }
 
 /// A request to create a file, unless less than `leave_bytes` would then be free.
-struct Order {
+struct Request {
     number: u64,
     bytes: u64,
     leave_bytes: u64,
@@ -111,21 +111,23 @@ impl Spares {
         }
         let asks = !self.yields && (self.shortage.is_none() || self.retry);
         while asks && self.ready.len() + self.asked < SPARES {
-            self.order(self.size_after(self.ready.len() + self.asked), self.leave_bytes);
+            self.request(self.size_after(self.ready.len() + self.asked), self.leave_bytes);
         }
     }
 
-    fn order(&mut self, bytes: u64, leave_bytes: u64) {
+    fn request(&mut self, bytes: u64, leave_bytes: u64) {
         let number = self.next_number();
-        let orders = self.helper.orders.as_ref().expect("the helper lives as long as the log");
-        orders.send(Order { number, bytes, leave_bytes }).expect("the helper ends only when its orders end");
+        let requests = self.helper.requests.as_ref().expect("the helper lives as long as the log");
+        requests
+            .send(Request { number, bytes, leave_bytes })
+            .expect("the helper exits only when its request channel closes");
         self.asked += 1;
     }
 
     /// While the database lacks space (`yields`), gives it the space of the spare files, except for one small file. Requests that free
     /// space need that one, because they are written to the log first.
     pub fn yield_room(&mut self, yields: bool) -> Result<(), Error> {
-        // A log on a volume of its own has no space for the database, and goes on as usual.
+        // A log on a dedicated volume cannot free space for the database, and continues as usual.
         self.yields = yields && self.leave_bytes > 0;
         if !self.yields {
             return Ok(());
@@ -163,7 +165,7 @@ impl Spares {
     }
 
     fn receive(&mut self) {
-        let result = self.helper.results.recv().expect("the helper answers every order");
+        let result = self.helper.results.recv().expect("the helper responds to every request");
         self.collect(result);
     }
 
@@ -193,7 +195,7 @@ impl Spares {
         }
         if self.ready.is_empty() && self.leave_bytes > 0 {
             // A write waits for this file. Half of the space that is usually left free is enough for one flush.
-            self.order(FIRST_BYTES.min(self.segment_bytes), self.leave_bytes / 2);
+            self.request(FIRST_BYTES.min(self.segment_bytes), self.leave_bytes / 2);
             self.receive();
         }
         let Some(mut spare) = self.ready.pop_front() else {
@@ -217,7 +219,7 @@ impl Spares {
     pub fn take_soon(&mut self, needed: u64) -> Result<Spare, Error> {
         self.top_up();
         if self.ready.is_empty() && self.asked > 0 {
-            match self.helper.results.recv_timeout(PATIENCE) {
+            match self.helper.results.recv_timeout(HELPER_TIMEOUT) {
                 Ok(result) => self.collect(result),
                 Err(_) => self.reserve(),
             }
@@ -229,7 +231,8 @@ impl Spares {
         let bytes = self.size_after(0);
         let number = self.next_number();
         let path = self.directory.join(file_name(number));
-        match check_room(&self.directory, bytes, self.leave_bytes).and_then(|()| segment::create_reserved(&path, bytes))
+        match check_free_space(&self.directory, bytes, self.leave_bytes)
+            .and_then(|()| segment::create_reserved(&path, bytes))
         {
             Ok(file) => self.ready.push_back(Spare { path, file, bytes }),
             // The helper will report the reason. If the removal fails, too, the next start repeats it.
@@ -255,15 +258,15 @@ impl Spares {
     }
 
     fn shortage_error(&self) -> Error {
-        let source = self.shortage.as_ref().expect("asked after a file could not be made");
+        let source = self.shortage.as_ref().expect("called only after a file could not be created");
         let source = source.raw_os_error().map_or_else(|| source.kind().into(), io::Error::from_raw_os_error);
         error_for(&self.directory, self.segment_bytes, source)
     }
 
-    /// Whether a segment that is cut from the log should become a spare.
+    /// Whether a truncated segment should become a spare.
     pub fn wants(&self, bytes: u64) -> bool {
         if self.shortage.is_some() {
-            // Others need the space more, but the log needs one file to go on.
+            // The space is needed elsewhere, but the log needs one file to continue.
             return self.ready.is_empty() && bytes <= self.segment_bytes;
         }
         bytes == self.segment_bytes && self.ready.len() + self.asked < RECYCLED_MAX
@@ -321,14 +324,14 @@ pub(super) fn classify(name: &str) -> Option<bool> {
 
 impl Helper {
     fn start(directory: &Path) -> Result<Helper, Error> {
-        let (orders, inbox) = sync_channel::<Order>(SPARES);
+        let (requests, inbox) = sync_channel::<Request>(SPARES);
         let (outbox, results) = sync_channel(SPARES);
         let path = directory.to_owned();
         let thread = std::thread::Builder::new()
             .name("wal-spares".to_owned())
             .spawn(move || {
-                for Order { number, bytes, leave_bytes } in inbox {
-                    let made = check_room(&path, bytes, leave_bytes).and_then(|()| make(&path, number, bytes));
+                for Request { number, bytes, leave_bytes } in inbox {
+                    let made = check_free_space(&path, bytes, leave_bytes).and_then(|()| make(&path, number, bytes));
                     // An error means that the log was closed.
                     if outbox.send(made).is_err() {
                         break;
@@ -336,12 +339,12 @@ impl Helper {
                 }
             })
             .map_err(Error::io("start of the preallocation thread", directory))?;
-        Ok(Helper { orders: Some(orders), results, thread: Some(thread) })
+        Ok(Helper { requests: Some(requests), results, thread: Some(thread) })
     }
 }
 
-/// Returns the error of a full disk if a file of so many bytes would leave less than `leave_bytes` free.
-fn check_room(directory: &Path, bytes: u64, leave_bytes: u64) -> io::Result<()> {
+/// Returns `ENOSPC` if a file of `bytes` would leave less than `leave_bytes` free.
+fn check_free_space(directory: &Path, bytes: u64, leave_bytes: u64) -> io::Result<()> {
     if leave_bytes == 0 {
         return Ok(());
     }
@@ -352,13 +355,13 @@ fn check_room(directory: &Path, bytes: u64, leave_bytes: u64) -> io::Result<()> 
     Ok(())
 }
 
-/// Makes room for the start of a process on a volume with less than `needed` free bytes: deletes the spare files of an earlier process, except
-/// for one small file. The caller holds the lock of the log's directory.
+/// Frees space for startup on a volume with less than `needed` free bytes: deletes the spare files of an earlier
+/// process, except for one small file. The caller holds the lock of the log's directory.
 ///
 /// # Errors
 /// The directory cannot be listed or changed.
 pub fn make_room(directory: &Path, needed: u64) -> io::Result<()> {
-    if !directory.exists() || check_room(directory, 0, needed).is_ok() {
+    if !directory.exists() || check_free_space(directory, 0, needed).is_ok() {
         return Ok(());
     }
     let mut keeps = false;
@@ -394,9 +397,9 @@ fn make(directory: &Path, number: u64, bytes: u64) -> io::Result<Spare> {
 
 impl Drop for Helper {
     fn drop(&mut self) {
-        self.orders = None;
+        self.requests = None;
         if let Some(thread) = self.thread.take() {
-            // A panic of the helper has already been reported, or has ended the process.
+            // A panic of the helper has already been reported, or has terminated the process.
             drop(thread.join());
         }
     }

@@ -13,7 +13,8 @@ use tempfile::TempDir;
 
 use super::*;
 
-/// There are no syncs, because these tests could not notice a missing one. Power cuts are tested on real disks (`e2e`).
+/// Syncs are disabled, because these tests could not detect a missing one. Power failures are tested on real disks
+/// (`e2e`).
 const SMALL: Options = Options { segment_bytes: 16 << 10, fsync: false, ..Options::new([7; 16]) };
 
 fn open(directory: &TempDir, applied: Index) -> Result<(Wal, LogState), Error> {
@@ -75,11 +76,11 @@ fn a_log_with_syncs_holds_the_same() {
 }
 
 #[test]
-fn a_log_that_failed_names_the_first_cause_whatever_is_asked_of_it_next() {
+fn a_failed_log_returns_its_first_error_for_every_later_call() {
     let directory = TempDir::new().unwrap();
     let (mut wal, _) = open(&directory, 0).unwrap();
     fill(&mut wal, 3);
-    // A file handle that refuses writes.
+    // A read-only file handle makes writes fail.
     let SegmentFile { name, id, ref path, bytes, .. } = *wal.current;
     let file = File::open(path).unwrap();
     wal.current = Arc::new(SegmentFile { name, id, path: path.clone(), file, bytes });
@@ -116,7 +117,7 @@ fn segments_roll_and_are_recycled_after_a_cut_without_their_old_content() {
 }
 
 #[test]
-fn what_is_kept_for_followers_is_bounded_in_bytes_and_goes_first_when_space_is_short() {
+fn retention_for_followers_is_bounded_in_bytes_and_dropped_when_space_is_short() {
     let directory = TempDir::new().unwrap();
     let segment_bytes = SMALL.segment_bytes;
     let options = Options { keep_bytes: 3 * segment_bytes, keep_wanted_bytes: 48 * segment_bytes, ..SMALL };
@@ -142,7 +143,7 @@ fn what_is_kept_for_followers_is_bounded_in_bytes_and_goes_first_when_space_is_s
     assert!(wal.reader().first_index() > first, "not without end");
     assert!(kept(&wal) <= 50 * segment_bytes, "{} of {segment_bytes}", kept(&wal));
     let cut = Cut { below: 10, wanted_from: 4, keep_bytes: 0, keep_wanted_bytes: 0 };
-    assert!(cut.lets_go(10, 0) && !cut.lets_go(11, 0), "without space everything goes that the database holds");
+    assert!(cut.may_delete(10, 0) && !cut.may_delete(11, 0), "without space everything goes that the database holds");
 }
 
 #[test]
@@ -163,7 +164,7 @@ fn the_newest_entries_are_found_by_the_bytes_of_their_segments() {
 }
 
 #[test]
-fn a_log_that_leaves_everything_behind_holds_no_entry_and_goes_on() {
+fn a_fully_released_log_is_empty_and_accepts_new_entries() {
     let directory = TempDir::new().unwrap();
     let options = Options { keep_bytes: 48 * SMALL.segment_bytes, ..SMALL };
     let (mut wal, _) = Wal::open(&directory.path().join("wal"), options, 0).unwrap();
@@ -186,7 +187,7 @@ fn a_log_that_leaves_everything_behind_holds_no_entry_and_goes_on() {
 }
 
 #[test]
-fn the_bytes_behind_an_entry_are_those_of_its_followers_over_all_segments() {
+fn bytes_above_sums_the_later_entries_across_segments() {
     let directory = TempDir::new().unwrap();
     let (mut wal, _) = Wal::open(directory.path(), SMALL, 0).unwrap();
     assert_eq!(wal.reader().bytes_above(0), 0);
@@ -204,7 +205,7 @@ fn the_bytes_behind_an_entry_are_those_of_its_followers_over_all_segments() {
 }
 
 #[test]
-fn what_is_kept_by_default_is_known_before_the_directory_is_made() {
+fn the_default_retention_is_known_before_the_directory_exists() {
     let directory = TempDir::new().unwrap();
     let kept = keep_wanted_bytes(directory.path());
     assert!(kept > 0 && kept <= KEEP_WANTED_BYTES, "{kept}");
@@ -239,7 +240,7 @@ fn segments_grow_to_their_full_size_so_that_a_small_log_is_small() {
 }
 
 #[test]
-fn a_log_goes_on_while_the_files_of_a_cut_are_deleted_and_gives_no_newer_one_away_before() {
+fn a_log_accepts_writes_while_deletions_are_pending_and_recycles_no_newer_file_before_them() {
     let directory = TempDir::new().unwrap();
     let (mut wal, _) = open(&directory, 0).unwrap();
     let segments = || files(&directory).iter().filter(|name| !name.starts_with("spare")).count();
@@ -305,7 +306,7 @@ fn a_lower_index_replaces_the_suffix_for_readers_and_after_reopening() {
 }
 
 #[test]
-fn a_marker_discards_every_entry_and_older_segments_can_go() {
+fn a_marker_discards_every_entry_and_allows_deleting_older_segments() {
     let directory = TempDir::new().unwrap();
     let (mut wal, _) = open(&directory, 0).unwrap();
     let entries: Vec<_> = (1..=400).map(|index| entry(index, 1, 200)).collect();
@@ -363,7 +364,7 @@ fn a_torn_tail_is_dropped_erased_and_written_over() {
 }
 
 #[test]
-fn corruption_in_the_middle_refuses_to_open_and_says_what_to_do() {
+fn corruption_in_the_middle_fails_the_open_with_a_remedy() {
     let directory = TempDir::new().unwrap();
     let (mut wal, _) = open(&directory, 0).unwrap();
     fill(&mut wal, 2);
@@ -381,7 +382,7 @@ fn corruption_in_the_middle_refuses_to_open_and_says_what_to_do() {
 }
 
 #[test]
-fn damage_is_refused_only_where_the_database_still_needs_the_log() {
+fn corruption_is_fatal_only_where_the_database_still_needs_the_log() {
     let directory = TempDir::new().unwrap();
     let (mut wal, _) = open(&directory, 0).unwrap();
     fill(&mut wal, 300);
@@ -402,14 +403,14 @@ fn damage_is_refused_only_where_the_database_still_needs_the_log() {
 }
 
 #[test]
-fn a_part_of_the_log_that_cannot_be_read_now_is_not_taken_for_damaged() {
+fn a_transient_read_error_is_not_treated_as_corruption() {
     use nix::libc::{EACCES, EIO, EMFILE};
     let reading = |code| Error::io("reading", Path::new("/wal"))(io::Error::from_raw_os_error(code));
     assert_eq!([EIO, EMFILE, EACCES].map(|code| super::open::is_damage(&reading(code))), [true, false, false]);
 }
 
 #[test]
-fn a_damaged_last_group_is_refused_when_a_hint_stands_behind_it() {
+fn a_corrupt_last_group_is_rejected_when_a_hint_follows_it() {
     let directory = TempDir::new().unwrap();
     let (mut wal, _) = open(&directory, 0).unwrap();
     fill(&mut wal, 3);
@@ -427,7 +428,7 @@ fn a_damaged_last_group_is_refused_when_a_hint_stands_behind_it() {
 }
 
 #[test]
-fn a_log_that_ends_before_the_database_is_refused() {
+fn a_log_that_ends_before_the_database_is_rejected() {
     let directory = TempDir::new().unwrap();
     let (mut wal, _) = open(&directory, 0).unwrap();
     fill(&mut wal, 2);
@@ -438,7 +439,7 @@ fn a_log_that_ends_before_the_database_is_refused() {
 }
 
 #[test]
-fn files_are_private_and_leftovers_of_an_interrupted_fill_go() {
+fn files_are_private_and_leftovers_of_an_interrupted_fill_are_removed() {
     use std::os::unix::fs::PermissionsExt;
     let directory = TempDir::new().unwrap();
     drop(open(&directory, 0).unwrap());

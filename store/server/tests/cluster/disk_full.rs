@@ -304,7 +304,7 @@ async fn a_member_that_is_started_while_its_disk_is_full_waits_for_room() {
             assert_eq!(state.phase(), Phase::Starting, "an operator hears of it");
         }
         disk.free();
-        until_log(&member, before, "the disk has room again; starting").await;
+        until_log(&member, before, "the disk has free space again; starting").await;
         member.put("after", "v").await;
         assert_eq!(count(&member, "first", false).await.unwrap(), 1);
     }

@@ -420,7 +420,7 @@ async fn a_member_that_goes_on_alone_by_mistake_ends_no_quorum_and_makes_no_dire
         members[0].start();
         assert_eq!(members[0].until_exit().await, Some(0), "{}", members[0].log());
     }
-    assert!(members[0].log().contains("stop them, and start this one again"), "{}", members[0].log());
+    assert!(members[0].log().contains("stop them, and start this member again"), "{}", members[0].log());
     stray.kill();
     members.iter_mut().for_each(Member::start);
     members[1].put("after", "v").await;

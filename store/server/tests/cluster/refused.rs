@@ -143,7 +143,7 @@ async fn damage_is_told_and_is_over_when_it_is_repaired() {
     fs::write(&segment, good).unwrap();
 
     fs::rename(&log, folder.path().join("kept")).unwrap();
-    tells(&mut member, &["holds no write-ahead log although one was begun", "--wal-dir"]).await;
+    tells(&mut member, &["holds no write-ahead log although this member has written one", "--wal-dir"]).await;
     assert!(!log.exists(), "nothing is made in its place");
     fs::rename(folder.path().join("kept"), &log).unwrap();
 
@@ -151,7 +151,7 @@ async fn damage_is_told_and_is_over_when_it_is_repaired() {
     let table = first(database, |name| name.ends_with(".sst"));
     let aside = folder.path().join("table");
     fs::rename(&table, &aside).unwrap();
-    tells(&mut member, &["is damaged", table.file_name().unwrap().to_str().unwrap(), "rebuild this member"]).await;
+    tells(&mut member, &["is corrupt", table.file_name().unwrap().to_str().unwrap(), "rebuild this member"]).await;
     fs::rename(&aside, &table).unwrap();
 
     member.start();
@@ -188,7 +188,7 @@ async fn a_member_that_waits_never_takes_the_log_of_another_and_starts_once_it_i
     assert_eq!(new.terminate(), Some(0), "{}", new.log());
     fs::remove_dir_all(&log).unwrap();
     fs::rename(&kept, &log).unwrap();
-    tells(&mut new, &[&format!("has disk id {disk_id}"), &format!("(disk id {waiting}) has begun none")]).await;
+    tells(&mut new, &[&format!("has disk id {disk_id}"), &format!("(disk id {waiting}) has not written one")]).await;
 
     first.start();
     first.until_phase(Phase::Running).await;
@@ -212,7 +212,8 @@ async fn a_member_is_told_when_its_log_is_lost_or_that_of_another() {
     }
     let kept = folder.path().join("kept");
     fs::rename(log(0), &kept).unwrap();
-    let state = tells(&mut members[0], &["holds no write-ahead log although one was begun", "--wal-dir"]).await;
+    let state =
+        tells(&mut members[0], &["holds no write-ahead log although this member has written one", "--wal-dir"]).await;
     fs::remove_dir_all(log(0)).unwrap();
     fs::rename(log(1), log(0)).unwrap();
     let segment = first_name(&log(0), ".wal");

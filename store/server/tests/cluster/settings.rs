@@ -34,7 +34,7 @@ async fn a_member_that_was_removed_says_so_and_ends_whenever_it_is_started_again
     members[0].cluster().member_remove(pb::MemberRemoveRequest { id }).await.unwrap();
     assert_eq!(members[1].until_exit().await, Some(0), "{}", members[1].log());
     for _ in 0..2 {
-        refused(&mut members[1], &[&format!("member {id:x} was removed from cluster"), "add the member anew"]).await;
+        refused(&mut members[1], &[&format!("member {id:x} was removed from cluster"), "add the member again"]).await;
     }
     members[0].put("k", "w").await;
 }

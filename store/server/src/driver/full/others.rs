@@ -1,5 +1,5 @@
-//! Asks the other voters whether they have room on their disks, because this member's disk is full. `quorate_core::membership::OthersRoom`
-//! decides by the answers whether the cluster goes on without this member.
+//! While this member's disk is full, polls the other voters for their free space. From the responses,
+//! `quorate_core::membership::OthersRoom` decides whether the cluster continues without this member.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -11,12 +11,13 @@ use quorate_core::membership::{Membership, OthersRoom};
 use crate::peer::{Call, Reply};
 use crate::store::Store;
 
-/// Time between two rounds of questions.
-const ASK_AGAIN: Duration = Duration::from_secs(1);
-/// How long one answer may take. The next rounds do not wait for it: on a slow machine an answer may take longer than `ASK_AGAIN`.
-const PATIENCE: Duration = Duration::from_secs(10);
+/// Time between two polls.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Timeout of one call. Later polls do not wait for it, because on a slow machine a response may take longer than
+/// `POLL_INTERVAL`.
+const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The answers since the disk became full.
+/// The responses since the disk became full.
 #[derive(Debug, Default)]
 pub(super) struct Others {
     heard: Arc<Mutex<OthersRoom>>,
@@ -28,9 +29,9 @@ fn lock(heard: &Mutex<OthersRoom>) -> MutexGuard<'_, OthersRoom> {
 }
 
 impl Others {
-    /// Asks the others, unless the last round was less than `ASK_AGAIN` ago.
+    /// Polls the other voters, unless the last poll was less than `POLL_INTERVAL` ago.
     pub fn ask(&mut self, store: Store) {
-        if self.asked.is_some_and(|at| at.elapsed() < ASK_AGAIN) {
+        if self.asked.is_some_and(|at| at.elapsed() < POLL_INTERVAL) {
             return;
         }
         self.asked = Some(Instant::now());
@@ -44,24 +45,25 @@ impl Others {
         });
     }
 
-    /// Whether a majority of the voters can store writes without the member `this`. `None` until enough of them have answered.
+    /// Whether a majority of the voters can store writes without the member `this`. `None` until enough of them have
+    /// responded.
     pub fn go_on(&self, membership: &Membership, this: MemberId) -> Option<bool> {
         lock(&self.heard).go_on(membership, this)
     }
 
-    /// Describes for the log what the others have answered to the member `this`.
+    /// Describes the responses that the member `this` has received, for logging.
     pub fn describe(&self, this: MemberId) -> String {
         lock(&self.heard).describe(this)
     }
 
-    /// Whether another voter says that this member's NOSPACE alarm is raised.
+    /// Whether another voter reports that this member's NOSPACE alarm is raised.
     pub fn know_alarm(&self) -> bool {
         lock(&self.heard).know_alarm()
     }
 }
 
 async fn ask_one(store: &Store, id: MemberId, heard: &Mutex<OthersRoom>) {
-    if let Ok(Reply::DiskRoom(room)) = store.peers().call(id, Call::DiskRoom, PATIENCE).await {
+    if let Ok(Reply::DiskRoom(room)) = store.peers().call(id, Call::DiskRoom, CALL_TIMEOUT).await {
         lock(heard).answered(id, room);
     }
 }

@@ -11,7 +11,7 @@ fn append_large(wal: &mut Wal) {
     append(wal, first - 1, &(first..first + 40).map(|index| entry(index, 1, 64 << 10)).collect::<Vec<_>>());
 }
 
-/// Only kernels and file systems with large folios can fail it.
+/// Can fail only on kernels and file systems with large folios.
 fn assert_small_groups_dirty_few_pages(wal: &mut Wal) {
     // Folios grow with the distance from where a read or a write began, so the groups cover 1 MiB.
     const GROUPS: u64 = 64;
@@ -33,7 +33,8 @@ fn assert_small_groups_dirty_few_pages(wal: &mut Wal) {
 fn a_small_group_dirties_few_pages_after_a_start_and_after_a_follower_has_read_the_log() {
     let directory = TempDir::new().unwrap();
     append_large(&mut Wal::open(directory.path(), FOLIOS, 0).unwrap().0);
-    // The folios of a scan depend on how far the disk reads ahead. Those of a copy of the files are large anywhere.
+    // The folio size after a scan depends on the disk's readahead. Rewriting the files produces large folios on any
+    // disk.
     for entry in std::fs::read_dir(directory.path()).unwrap() {
         let path = entry.unwrap().path();
         std::fs::write(&path, std::fs::read(&path).unwrap()).unwrap();

@@ -21,7 +21,7 @@ fn on_a_small_volume(bytes: u64, test: impl FnOnce(&Path) + Send) {
 }
 
 #[test]
-fn a_full_disk_is_reported_while_writes_still_succeed_and_costs_nothing_in_the_end() {
+fn a_full_disk_is_reported_while_writes_still_succeed_and_loses_no_data() {
     on_a_small_volume(256 << 10, |volume| {
         let path = volume.join("wal");
         let options = Options { segment_bytes: 64 << 10, ..SMALL };
@@ -62,7 +62,7 @@ fn a_full_disk_is_reported_while_writes_still_succeed_and_costs_nothing_in_the_e
 }
 
 #[test]
-fn what_is_kept_ready_leaves_the_database_its_room_and_is_given_to_one_that_finds_none() {
+fn spares_leave_space_for_the_database_and_are_freed_when_it_runs_out() {
     on_a_small_volume(512 << 10, |volume| {
         let options = Options { segment_bytes: 64 << 10, leave_bytes: 128 << 10, ..SMALL };
         let (mut wal, _) = Wal::open(&volume.join("wal"), options, 0).unwrap();
@@ -87,7 +87,7 @@ fn what_is_kept_ready_leaves_the_database_its_room_and_is_given_to_one_that_find
 }
 
 #[test]
-fn a_log_on_a_volume_of_its_own_goes_on_while_the_database_finds_no_room() {
+fn a_log_on_a_dedicated_volume_continues_while_the_database_lacks_space() {
     let directory = TempDir::new().unwrap();
     let (mut wal, _) = open(&directory, 0).unwrap();
     wal.spares.settle();
