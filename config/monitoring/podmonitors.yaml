@@ -1,4 +1,4 @@
-# Has the Prometheus Operator scrape all members, each under the names of its pod and its QuorateCluster, and the operator.
+# Prometheus Operator scrape targets: all members, labelled with their pod and QuorateCluster names, and the Quorate operator.
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:
@@ -13,7 +13,7 @@ spec:
   podMetricsEndpoints:
   - port: metrics
     relabelings:
-    # The alerts look for this name.
+    # The alerts select on this job name.
     - {targetLabel: job, replacement: quorate}
     - {targetLabel: cluster, sourceLabels: [__meta_kubernetes_pod_label_quorate_io_cluster]}
     - {targetLabel: instance, sourceLabels: [__meta_kubernetes_pod_name]}
@@ -29,7 +29,7 @@ spec:
       app.kubernetes.io/name: quorate-operator
   podMetricsEndpoints:
   - port: metrics
-    # Its metrics name the namespace of the cluster that they are about.
+    # The operator's metrics carry the namespace of the cluster that they describe.
     honorLabels: true
     relabelings:
     - {targetLabel: job, replacement: quorate-operator}

@@ -16,8 +16,8 @@ import { Prometheus } from './prometheus';
 
 /** Each picture, with its rows. */
 const PICTURES: Record<string, string[]> = {
-  'dashboard-members.png': ['Quorum', 'Who is slow, and why'],
-  'dashboard-latency.png': ['Latency by stage (99 of 100 are faster)'],
+  'dashboard-members.png': ['Quorum', 'Member performance'],
+  'dashboard-latency.png': ['Latency by stage (p99)'],
 };
 
 /** In pixels of the page. A picture has twice as many each way, for sharp text on every screen. */

@@ -23,7 +23,7 @@ const CASES: [Case; 6] = [
         ],
         &[("{}", 1)],
     ),
-    // "Members that may still fail": a learner is none of them, whether it has a leader or not.
+    // "Failure tolerance": a learner is none of them, whether it has a leader or not.
     (
         3,
         &[
@@ -60,7 +60,7 @@ const CASES: [Case; 6] = [
         ],
         &[(r#"{action="Found", result="done"}"#, 1)],
     ),
-    // "Days of disk": the disk of a member in the place of another receives all data at once, which is no pace.
+    // "Days until disk full": the disk of a member in the place of another receives all data at once, which is no pace.
     (
         22,
         &[
@@ -72,7 +72,7 @@ const CASES: [Case; 6] = [
         ],
         &[(r#"{instance="fills"}"#, 13), (r#"{instance="replaced"}"#, 365)],
     ),
-    // "Days of quota": the same for the data.
+    // "Days until quota": the same for the data.
     (
         23,
         &[
