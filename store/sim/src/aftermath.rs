@@ -1,5 +1,5 @@
-//! What follows in some runs when everything else was judged: a mistake of an administrator, after which members have to know better than what
-//! others say. Each has promises of its own, and changes nothing of the run before it.
+//! An optional last phase of a run, after all other checks: an administrator's mistake, after which members must not
+//! trust what their peers claim. Each scenario has its own guarantees and does not affect the earlier part of the run.
 
 use quorate_core::log::MemberId;
 
@@ -7,21 +7,22 @@ use crate::chance::Chance;
 use crate::cluster::Cluster;
 use crate::options::Bug;
 
-/// Fewer voters cannot do without one of them.
+/// With fewer voters, the cluster cannot tolerate the loss of one.
 const VOTERS_MIN: usize = 3;
 
-/// See the module.
+/// The mistake that is simulated at the end of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Aftermath {
     Nothing,
-    /// See `alone`.
+    /// One member is started with `--force-new-cluster` (`alone`).
     Alone,
-    /// See `forgotten`.
+    /// A majority is rolled back to old disk copies (`forgotten`).
     Forgotten,
 }
 
 impl Aftermath {
-    /// That of a seed, or the one that shows this planted bug; the other bugs must be found before.
+    /// The scenario for this seed, or the one that exposes the planted bug. Other planted bugs must be found before
+    /// this phase.
     pub fn of(seed: u64, bug: Option<Bug>) -> Aftermath {
         match (bug, Chance::new(seed ^ 0x6166_7465).between(0, 4)) {
             (None, 0) | (Some(Bug::BelieveAnybody), _) => Aftermath::Alone,
@@ -46,7 +47,8 @@ impl Cluster {
         }
     }
 
-    /// The leader and all voters, when every member runs on right data, and a majority is left without one of them.
+    /// The leader and all voters, if every member is running with correct data and the quorum survives the loss of one
+    /// voter.
     pub(crate) fn voters_at_rest(&self) -> Option<(MemberId, Vec<MemberId>)> {
         let leader = self.leader()?;
         let membership = leader.process.as_ref()?.machine.membership();

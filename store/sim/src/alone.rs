@@ -1,6 +1,6 @@
-//! A member is started with `--force-new-cluster` although the others live. Its configuration has nobody else, and it tells each that calls it that
-//! it was removed. The others have a quorum that ran with it, and must go on, as by the server's `driver/removal.rs`. What becomes of the one that is
-//! alone is not simulated.
+//! Scenario: a member is started with `--force-new-cluster` while the others are still running. Its configuration
+//! contains only itself, so it tells every peer that connects that the peer was removed. The others still have a quorum
+//! and must keep running, as in the server's `driver/removal.rs`. The split-off member itself is not simulated further.
 
 use quorate_core::log::MemberId;
 
@@ -8,8 +8,9 @@ use crate::cluster::Cluster;
 use crate::host::Host;
 use crate::options::Bug;
 
-/// How long the others are told so, before and after their leader hands over. Only after a minute without a leader would they believe it.
-const TOLD_MICROS: u64 = 2_000_000;
+/// How long the others receive the removal claim, before and after a leadership transfer. They would believe it only
+/// after a minute without a leader.
+const CLAIM_MICROS: u64 = 2_000_000;
 
 impl Cluster {
     pub(crate) fn one_goes_on_alone(&mut self) {
@@ -25,10 +26,10 @@ impl Cluster {
             host.broken = Some("it goes on alone".to_owned());
         });
         self.alone = Some(alone);
-        self.run_until(self.now + TOLD_MICROS);
-        // For a moment nobody leads.
+        self.run_until(self.now + CLAIM_MICROS);
+        // The transfer leaves the cluster briefly without a leader.
         self.hand_over(next);
-        self.run_until(self.now + TOLD_MICROS);
+        self.run_until(self.now + CLAIM_MICROS);
         if self.boots(&others) != before {
             self.world.violate(format!("not all of {others:?} go on when member {alone} says that they were removed"));
         } else if self.leader().is_none() {
@@ -36,13 +37,14 @@ impl Cluster {
         }
     }
 
-    /// The processes of these members.
+    /// The boot numbers of these members' running processes.
     fn boots(&self, ids: &[MemberId]) -> Vec<Option<u64>> {
         let process = |id: &MemberId| self.hosts.get(id).and_then(|host| host.process.as_ref());
         ids.iter().map(|id| process(id).map(|process| process.boot)).collect()
     }
 
-    /// The one that is alone says that this member was removed. Whoever believes it ends, and asks again when it is started.
+    /// The split-off member claims that this member was removed. A member that believes it exits, and asks again after
+    /// its restart.
     pub(crate) fn said_removed(&mut self, host: &mut Host, by: MemberId) {
         let Some(process) = &host.process else { return };
         if process.lines.doubts(by) && self.options.bug != Some(Bug::BelieveAnybody) {

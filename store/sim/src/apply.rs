@@ -1,5 +1,5 @@
-//! Applies committed entries and answers who waits for them, as the server's `storage/apply.rs`. In between the database may not take what they
-//! came to (`held`).
+//! Applies committed entries and responds to the waiting clients, like the server's `storage/apply.rs`. The database
+//! may delay writing the resulting batch (`held`).
 
 use bytes::Bytes;
 use quorate_core::apply::{Applied, Limits};
@@ -36,7 +36,7 @@ impl Cluster {
         for entry in made_of.iter_mut().filter(|entry| bug == Some(Bug::ApplyTwice) && entry.index % 16 == 7) {
             entry.data = doubled(entry.data.clone());
         }
-        // What one member alone applies is marked in its last batch, which must not come later.
+        // A divergence is marked in the last batch of the apply, so that batch must not be deferred.
         let in_parts = self.falls_behind && !diverges;
         let holds = if in_parts { parts::holds(&mut host.chance, self.options.parts_percent) } else { None };
         let mut machine = process.machine.clone();
@@ -53,7 +53,7 @@ impl Cluster {
         }
     }
 
-    /// The database takes what entries came to.
+    /// Writes the result of applying entries to the database, then responds.
     pub(crate) fn applied(&mut self, host: &mut Host, applied: Applied) {
         let Some(process) = &host.process else { return };
         let level = process.machine.feature_level();
@@ -70,7 +70,7 @@ impl Cluster {
         }
     }
 
-    /// Writes the batch; nothing is told when the process dies right after it.
+    /// Writes the batch. Returns `None` if the process crashes right afterwards, so that no response is sent.
     fn write_applied(&mut self, host: &mut Host, mut applied: Applied) -> Option<Applied> {
         let process = host.process.as_mut()?;
         let batch = std::mem::take(&mut applied.batch);
@@ -94,7 +94,7 @@ impl Cluster {
         (!self.crash_point(host)).then_some(applied)
     }
 
-    /// Watchers and leases before the answers, so that whoever got one finds them moved.
+    /// Updates watchers and leases before responding, so that a client with a response sees them up to date.
     fn answer(&mut self, host: &mut Host, applied: Applied) {
         self.follow_leases(host, &applied.leases);
         let Some(process) = &mut host.process else { return };
@@ -174,7 +174,7 @@ impl Cluster {
         self.hold(host, Held::of_change(machine, applied, entry, payload));
     }
 
-    /// The database takes a membership change; `before` it the configuration was this one.
+    /// Writes an applied membership change to the database. `before` is the previous configuration.
     pub(crate) fn change_applied(
         &mut self,
         host: &mut Host,

@@ -1,4 +1,5 @@
-//! What clients ask for: every kind of request, with every option that changes its meaning, over few keys and leases so that they meet.
+//! Generates client requests: every kind, with every option that changes its meaning, over few keys and leases so that
+//! they conflict.
 
 use bytes::Bytes;
 use quorate_api::etcdserverpb::{self as pb, compare::CompareTarget, compare::TargetUnion, request_op::Request as Op};
@@ -8,13 +9,13 @@ use quorate_core::{mvcc, validate};
 use crate::clients::Asked;
 use crate::cluster::Cluster;
 
-/// Few keys, so that operations meet.
+/// Few keys, so that operations conflict.
 const KEYS: u64 = 6;
-/// Clients beside the others that keep leases.
+/// Additional clients that only work with leases.
 pub(crate) const KEEPERS: u64 = 2;
-/// Few leases, so that their ids are used again.
+/// Few leases, so that their ids are reused.
 const LEASES: u64 = 4;
-/// A server with the default election timeout grants no shorter one, in seconds.
+/// Lease TTLs. The lower bound is the minimum that a server with the default election timeout grants.
 const TTL_SECONDS: std::ops::Range<u64> = 2..5;
 /// etcd's default limit for the operations of a transaction.
 const TXN_OPS_MAX: usize = 128;
@@ -85,8 +86,8 @@ impl Cluster {
         }
     }
 
-    /// What a client asks for that does nothing but keep leases; `only_asks` = it never waits for a write, so that it goes on asking a
-    /// leader that was cut off.
+    /// The next request of a lease-only client. With `only_asks` the client never waits for a write, so it keeps
+    /// querying a partitioned leader.
     pub(crate) fn ask_of_lease(&mut self, only_asks: bool) -> Asked {
         let id = self.lease();
         match self.chance.between(0, if only_asks { 8 } else { 10 }) {
@@ -103,7 +104,7 @@ impl Cluster {
         }
     }
 
-    /// Lowers the NOSPACE of some member.
+    /// Disarms the NOSPACE alarm of a random member.
     fn disarm(&mut self) -> pb::AlarmRequest {
         let no_space = i32::from(pb::AlarmType::Nospace);
         let raised = self.world.model.alarms.iter().copied().filter(|(alarm, _)| *alarm == no_space);
@@ -117,7 +118,7 @@ impl Cluster {
         let key = self.key();
         let mut value = format!("v{}", self.next_operation).into_bytes();
         if self.chance.percent(5) {
-            // Over several pages of the log.
+            // Spans several pages of the log.
             value.resize(self.chance.between(1_000, 9_000) as usize, b'.');
         }
         let lease = if self.chance.percent(20) { self.lease() } else { 0 };
@@ -150,12 +151,12 @@ impl Cluster {
         range
     }
 
-    /// A transaction whose shape a server lets through.
+    /// A transaction that passes the server's validation.
     fn ask_txn(&mut self) -> Asked {
         let txn = if self.chance.percent(50) { self.swap() } else { self.random_txn(NESTED_MAX) };
         let allowed = validate::txn(&txn, TXN_OPS_MAX).is_ok() && !mvcc::is_read_only(&txn);
         if !allowed {
-            // Refused before anything is proposed, or served as a read.
+            // The server would reject it before proposing it, or serve it as a read.
             return write(Request::Put(self.put()));
         }
         if txn.success.iter().chain(&txn.failure).any(|op| matches!(op.request, Some(Op::RequestTxn(_)))) {
@@ -186,8 +187,8 @@ impl Cluster {
         pb::TxnRequest { compare: vec![compare], success, failure: vec![get] }
     }
 
-    /// Compares of all kinds, operations of all kinds, and transactions in them. A put and a delete up to the open end may change
-    /// one key twice.
+    /// A transaction with all kinds of compares and operations, including nested transactions. A put and an open-ended
+    /// delete may change one key twice.
     fn random_txn(&mut self, nested: u64) -> pb::TxnRequest {
         let compares = self.chance.between(0, 3);
         let compare = (0..compares).map(|_| self.compare()).collect();

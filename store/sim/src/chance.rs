@@ -1,6 +1,6 @@
-//! The only source of chance in a run: everything random is drawn from one seed (splitmix64).
+//! The only source of randomness in a run: everything random derives from one seed (splitmix64).
 
-/// See the module.
+/// A seeded pseudo-random number generator.
 #[derive(Debug, Clone)]
 pub struct Chance(u64);
 
@@ -27,7 +27,7 @@ impl Chance {
         self.next() % 100 < percent
     }
 
-    /// One of a non-empty list.
+    /// A random element of a non-empty list.
     pub fn pick<T: Copy>(&mut self, from: &[T]) -> T {
         from[self.between(0, from.len() as u64) as usize]
     }

@@ -1,4 +1,5 @@
-//! Clients: what they ask, whom, and how long they wait. Each has one operation at a time.
+//! Simulated clients: they choose a member, send a request and wait until a timeout. Each has one operation in flight
+//! at a time.
 
 use quorate_api::Error as ApiError;
 use quorate_api::etcdserverpb as pb;
@@ -16,7 +17,7 @@ use crate::options::Bug;
 use crate::taint;
 use crate::world::Floor;
 
-/// How long a client waits, for a clients' library's usual patience; once the faults have ended everybody has the longest.
+/// Client timeouts, typical of client libraries. After the faults have ended, all clients use the longest.
 const TIMEOUTS_MICROS: [u64; 3] = [300_000, 1_000_000, TIMEOUT_MICROS_MAX];
 const TIMEOUT_MICROS_MAX: u64 = 3_000_000;
 
@@ -27,7 +28,7 @@ pub(crate) enum Asked {
     },
     Linearizable(pb::RangeRequest),
     Serializable(pb::RangeRequest),
-    /// Of this lease; asked of a leader's memory, as the next.
+    /// Renews this lease. Like `TimeToLive`, it is served from the leader's memory.
     KeepAlive(i64),
     TimeToLive(i64),
 }
@@ -37,14 +38,14 @@ pub(crate) struct Operation {
     pub asked: Asked,
     floor: Floor,
     pub began: u64,
-    /// How long its client waits, in microseconds.
+    /// The client's timeout, in microseconds.
     pub patience: u64,
 }
 
-/// Answers a range from a member's state as it is.
+/// Serves a range from a member's current state.
 ///
 /// # Errors
-/// A row that cannot be read; what a client may cause is an answer.
+/// A row cannot be read. Errors that a client can cause are returned as an `Answer`.
 pub(crate) fn read(process: &Process, request: &pb::RangeRequest) -> Result<Answer, mvcc::Error> {
     let view = process.counting.view(&process.live);
     let answered = State::load(&view).and_then(|state| mvcc::range(&view, &state, request));
@@ -83,7 +84,7 @@ impl Cluster {
         }
     }
 
-    /// A member that serves; once the faults ended, one that the leader counts as such.
+    /// A serving member. After the faults have ended, it must also be a voter according to the leader.
     fn choose_member(&mut self) -> Option<MemberId> {
         let known = if self.faults { None } else { self.leader().map(|leader| leader.id) };
         let known = known.and_then(|leader| self.hosts.get(&leader)?.process.as_ref());
@@ -93,7 +94,8 @@ impl Cluster {
         (!members.is_empty()).then(|| self.chance.pick(&members))
     }
 
-    /// A member that keeps the times of leases, or believes so; the one of the oldest term, which may long be replaced.
+    /// The member with the oldest term among those that believe they own the lease timers. It may have been deposed
+    /// long ago.
     fn choose_leader(&mut self) -> Option<MemberId> {
         let term = |host: &&Host| host.process.as_ref().and_then(|process| process.lessor.term());
         let up = self.hosts.values().filter(|host| host.paused_until <= self.now && term(host).is_some());
@@ -163,7 +165,7 @@ impl Cluster {
         true
     }
 
-    /// Answers a read from the member's state, which is checked against the history at once.
+    /// Serves a read from the member's state, and immediately checks it against the history.
     pub(crate) fn serve_read(&mut self, host: &mut Host, operation: u64) {
         if self.applied_question(host, operation) {
             return;
@@ -199,11 +201,11 @@ impl Cluster {
         self.reply(operation, answer);
     }
 
-    /// The client is told nothing that counts: the member refuses, or its data are wrong and nobody knows yet.
+    /// Ends an operation without a checked response: the member rejected it, or the member has undetected corruption.
     pub(crate) fn unheard(&mut self, operation: u64) {
         let Some(Operation { client, asked, began, .. }) = self.operations.remove(&operation) else { return };
         if let Asked::Write { id, .. } = &asked {
-            // The history knows what became of it, and needs no guess.
+            // The command history has the outcome, so the linearizability checker need not guess it.
             let executed = self.world.executed(*id).map(|executed| (self.now, executed.answer.clone()));
             self.record(&asked, began, executed);
         }
@@ -211,7 +213,7 @@ impl Cluster {
         self.at(self.now + think, What::Client { client });
     }
 
-    /// Sends an answer on its way.
+    /// Schedules the delivery of a response.
     pub(crate) fn reply(&mut self, operation: u64, answer: Answer) {
         let at = self.now + self.chance.between(50, 3_000);
         self.at(at, What::Answer { operation, answer });
@@ -225,7 +227,8 @@ impl Cluster {
         if let Asked::Write { request: Request::LeaseRevoke { id, .. }, .. } = &asked
             && answer.error.is_none()
         {
-            // Is it gone for the leader too, which may apply later than the member that answered?
+            // Next, check that the leader also considers the lease revoked. It may apply later than the member that
+            // responded.
             self.ended.insert(client, *id);
             think = 0;
         }
@@ -233,13 +236,13 @@ impl Cluster {
             Asked::Write { id, .. } => self.world.acknowledged(id, answer, floor),
             Asked::Linearizable(_) => self.world.read(&answer, floor),
             Asked::KeepAlive(lease) | Asked::TimeToLive(lease) => self.world.lease_told(began, lease, &answer),
-            // What a stale member shows was committed, so nothing later may lie before it.
+            // A stale member still shows committed data, so no later response may have a lower revision.
             Asked::Serializable(_) => self.world.floor.revision = self.world.floor.revision.max(answer.revision),
         }
         self.at(self.now + think, What::Client { client });
     }
 
-    /// Keeps what the independent check of the clients' history looks at.
+    /// Records a call for the linearizability checker.
     fn record(&mut self, asked: &Asked, began: u64, answered: Option<(u64, Answer)>) {
         let asked = match asked {
             Asked::Write { request, .. } => history::Asked::Write(request.clone()),
@@ -249,7 +252,7 @@ impl Cluster {
         self.history.push(history::Call { asked, began, answered });
     }
 
-    /// Whether some order of all requests explains all answers.
+    /// Checks that the clients' history is linearizable.
     pub(crate) fn check_history(&mut self) {
         let open: Vec<u64> = self.operations.keys().copied().collect();
         for operation in open {
@@ -272,7 +275,7 @@ impl Cluster {
         self.note(0, "operation {} times out", [operation, 0, 0]);
         self.world.counts.add("operations timed out");
         self.give_up(&asked);
-        // A lease that expires under CORRUPT cannot be answered for before the alarm is lowered.
+        // Requests for a lease that expires under CORRUPT get no response until the alarm is disarmed.
         if began >= self.settled_at() && self.now > self.world.corrupt_at + TIMEOUT_MICROS_MAX {
             self.world.violate(format!("operation {operation} was not answered although the faults ended long ago"));
         }

@@ -1,4 +1,4 @@
-//! The event loop: one queue of what happens when, over all machines, clients and faults.
+//! The event loop: one time-ordered queue of events for all machines, clients and faults.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,21 +28,21 @@ use crate::plan::{self, Fault};
 use crate::trace;
 use crate::world::World;
 
-/// A heartbeat interval, as the server's default.
+/// The heartbeat interval, equal to the server's default.
 pub(crate) const TICK_MICROS: u64 = 100_000;
-/// Without faults: this long to elect, install and catch up; operations may still time out.
+/// Time after the faults to elect a leader, install snapshots and catch up. Operations may still time out.
 pub(crate) const SETTLE_MICROS: u64 = 8_000_000;
-/// Of that, how long the members have to rebuild those that apply nothing, before somebody repairs these.
+/// The part of that time in which halted members may be rebuilt automatically, before they are repaired manually.
 const REBUILD_MICROS: u64 = 3_000_000;
-/// Then leadership goes to the youngest voter, and later a member joins, which has to catch up like all others.
+/// When leadership is transferred to the newest voter. Later a member joins, and must catch up like all others.
 const YOUNGEST_LEADS_MICROS: u64 = 3_500_000;
 const JOIN_MICROS: u64 = 5_000_000;
-/// Then this long in which every operation must be answered.
+/// Length of the next phase, in which every operation must get a response.
 pub(crate) const CALM_MICROS: u64 = 6_000_000;
-/// Then nobody asks any more, and all members must come to the same state.
+/// Length of the last phase, in which clients are idle and all members must converge.
 const REST_MICROS: u64 = 5_000_000;
 
-/// What happens at some time.
+/// An event in the queue.
 pub(crate) enum What {
     Tick {
         id: MemberId,
@@ -58,7 +58,7 @@ pub(crate) enum What {
         id: MemberId,
         boot: u64,
     },
-    /// The storage thread has done the oldest thing that it was handed.
+    /// The storage thread has finished its oldest work item.
     Worked {
         id: MemberId,
         boot: u64,
@@ -82,20 +82,20 @@ pub(crate) enum What {
         id: MemberId,
         boot: u64,
         range: LogRange,
-        /// What was read; `None` = it is read when this happens.
+        /// The entries that were read; `None` = they are read when this event fires.
         read: Option<Result<Vec<Entry>, LogReadError>>,
     },
     Unreachable {
         id: MemberId,
         to: MemberId,
     },
-    /// What could not be forwarded.
+    /// Proposals that could not be forwarded.
     GivenBack {
         id: MemberId,
         boot: u64,
         proposals: Vec<Proposal>,
     },
-    /// The end of a connection.
+    /// A connection was closed.
     HungUp {
         from: Caller,
         to: MemberId,
@@ -104,7 +104,7 @@ pub(crate) enum What {
     Start {
         id: MemberId,
     },
-    /// The member may die, a moment after a sync; the seed of what becomes of its last group.
+    /// The member may crash shortly after a sync. The seed decides what happens to its last log group.
     Die {
         id: MemberId,
         boot: u64,
@@ -113,49 +113,49 @@ pub(crate) enum What {
     Gone {
         id: MemberId,
     },
-    /// Another one knows the member with another disk.
+    /// A peer knows this member by a different disk id.
     OtherDisk {
         id: MemberId,
         boot: u64,
         by: MemberId,
     },
-    /// Another one says that this member was removed.
+    /// A peer claims that this member was removed.
     SaidRemoved {
         id: MemberId,
         boot: u64,
         by: MemberId,
     },
-    /// All directories are copied, for what follows in the end.
+    /// All data directories are copied, for the aftermath phase.
     CopyAll,
-    /// A copy of the member's directory may be used now; somebody looks so many times.
+    /// Tries to use a copy of the member's data directory. `looks` attempts remain.
     UseCopy {
         id: MemberId,
         copy: Box<Directory>,
         way: Use,
         looks: u8,
     },
-    /// The copy that runs beside its original is stopped.
+    /// The copy that runs concurrently with its original is stopped.
     StopCopy {
         id: MemberId,
         boot: u64,
     },
-    /// After the faults.
+    /// Removes members that lost their disk, after the faults.
     RemoveLost,
     /// The member is started at another address.
     Move {
         id: MemberId,
     },
-    /// Somebody looks whether the member that moved is where the configuration has it.
+    /// Checks whether the configuration has the new address of the member that moved.
     LookForMoved,
     Client {
         client: u64,
     },
-    /// The member's watch streams work.
+    /// The member serves its watch streams.
     Streams {
         id: MemberId,
         boot: u64,
     },
-    /// A client that watches does something.
+    /// A watching client takes its next step.
     Observe {
         number: usize,
     },
@@ -168,45 +168,45 @@ pub(crate) enum What {
     Timeout {
         operation: u64,
     },
-    /// The member notices that the client of this has gone.
+    /// The member notices that this command's client has disconnected.
     Withdraw {
         command: CommandId,
     },
     Fault(Fault),
-    /// The end of the cut or of the bad weather that began at this number.
+    /// Ends the partition or network degradation with this number.
     Heal {
         number: u64,
     },
-    /// The disk has room again.
+    /// The disk has free space again.
     DiskBack {
         id: MemberId,
     },
     Administer,
     Calm,
     Repair,
-    /// After the faults.
+    /// Transfers leadership to the newest voter, after the faults.
     YoungestLeads,
     Join,
-    /// Long enough after the faults: nobody campaigns any more.
+    /// The faults ended long enough ago that no member may campaign any more.
     Settled,
 }
 
 /// A whole cluster with its clients. Everything in it follows from the seed and the options.
 pub struct Cluster {
-    /// Of the members' timeouts and disks: the run's seed and salt.
+    /// Seeds the members' timeouts and disks. Derived from the run's seed and salt.
     pub(crate) seed: u64,
     pub(crate) options: Options,
-    /// The faults that strike.
+    /// The faults to inject.
     plan: Vec<Fault>,
-    /// Of clients and operator.
+    /// Randomness for the clients and the operator.
     pub(crate) chance: Chance,
-    /// Of the network.
+    /// Randomness for the network.
     pub(crate) network: Chance,
     pub(crate) now: u64,
     queue: BTreeMap<(u64, u64), What>,
     queued: u64,
     pub(crate) hosts: BTreeMap<MemberId, Host>,
-    /// A copy that runs beside the member whose directory it has.
+    /// A copy that runs concurrently with the member whose data directory it was taken from.
     pub(crate) beside: Option<Box<Host>>,
     pub(crate) world: World,
     pub(crate) faults: bool,
@@ -217,44 +217,44 @@ pub struct Cluster {
     pub(crate) cut_number: u64,
     /// Last arrival by (from, to, ordered).
     pub(crate) arrivals: BTreeMap<(MemberId, MemberId, bool), u64>,
-    /// Connections that were made.
+    /// Number of connections opened so far.
     pub(crate) lines: u64,
-    /// Log indexes of membership changes that were carried out.
+    /// Log indexes of the membership changes that were applied.
     pub(crate) changes: BTreeSet<u64>,
     /// How many voters the operator wants.
     pub(crate) wanted: u64,
     pub(crate) next_id: MemberId,
     pub(crate) displaced: Option<Displaced>,
-    /// So many times some member has moved.
+    /// Number of address changes so far.
     pub(crate) moves: u64,
-    /// Log index of the last founder.
+    /// Log index of the entry that adds the last initial member.
     pub(crate) founded: u64,
     /// Applied entries that stay in the log.
     pub(crate) keep_entries: u64,
-    /// Members reread their rows.
+    /// Whether members scrub their rows.
     pub(crate) scrubs: bool,
-    /// Databases take nothing now and then, requests are written in parts, and whoever has a full disk asks the others.
+    /// Whether databases occasionally stall, requests are written in parts, and a member with a full disk queries its peers.
     pub(crate) falls_behind: bool,
-    /// Of the versions that founders begin with.
+    /// Randomness for the versions that the initial members start with.
     older: Chance,
-    /// The term that was led when everything had come to rest.
+    /// The leader's term when the cluster had settled.
     pub(crate) settled_term: u64,
     pub(crate) operations: BTreeMap<u64, Operation>,
     pub(crate) next_operation: u64,
-    /// The lease whose end a client was told of, to be asked for next.
+    /// By client: the lease that it has just revoked, and will query next.
     pub(crate) ended: BTreeMap<u64, i64>,
-    /// What clients asked for and were answered.
+    /// The clients' requests and responses.
     pub(crate) history: Vec<Call>,
     pub(crate) observers: Vec<Observer>,
-    /// Long before the end; what every watcher must have in the end.
+    /// The revision some time before the end. Every watcher must have reached it at the end.
     pub(crate) settled_revision: i64,
-    /// At the same time; what every member must have applied in the end.
+    /// The log index at the same time. Every member must have applied it at the end.
     pub(crate) settled_index: u64,
-    /// What follows then.
+    /// The scenario that follows the final checks.
     pub(crate) aftermath: Aftermath,
-    /// Copies of directories from a while before.
+    /// Earlier copies of the data directories.
     pub(crate) old_copies: BTreeMap<MemberId, Directory>,
-    /// The member that goes on alone, and says to the others that they were removed.
+    /// The member that was started with `--force-new-cluster`, and tells the others that they were removed.
     pub(crate) alone: Option<MemberId>,
 }
 
@@ -265,7 +265,7 @@ impl Cluster {
         let grows = Chance::new(seed ^ 0x6772_6f77).percent(30);
         let aftermath = Aftermath::of(seed, options.bug);
         let seed = seed ^ options.salt.wrapping_mul(0x9e37_79b9_7f4a_7c15);
-        // Now and then a cluster begins with one member and grows.
+        // Some clusters start with one member and grow.
         let founders: Vec<MemberId> = if grows { vec![1] } else { (1..=options.members).collect() };
         let mut cluster = Cluster {
             seed,
@@ -306,11 +306,11 @@ impl Cluster {
             aftermath,
             old_copies: BTreeMap::new(),
             alone: None,
-            // Some clusters keep their log: who joins replays it from its beginning.
+            // Some clusters never truncate their log, so a new member replays it from the start.
             keep_entries: if Chance::new(seed ^ 0x6b65_6570).percent(25) { u64::MAX } else { options.catch_up_entries },
             options,
         };
-        // Some clusters have a quota that their clients go over.
+        // Some clusters have a quota that their clients exceed.
         let mut quota = Chance::new(seed ^ 0x7175_6f74);
         cluster.world.quota_bytes = quota.percent(40).then(|| quota.between(26_000, 70_000));
         for id in &founders {
@@ -325,7 +325,8 @@ impl Cluster {
             self.world.counts.add("clocks skewed");
         }
         let mut host = Host::new(id, seeds, founds, self.seed, TICK_MICROS * skew / 100);
-        // In half of the clusters some founders begin with the older version; who comes later has the newer one.
+        // In half of the clusters, some initial members start with the older version. Members that join later run the
+        // newer one.
         if founds && self.seed.is_multiple_of(2) && self.older.percent(50) {
             host.knows = feature::FOUNDING;
         }
@@ -348,12 +349,12 @@ impl Cluster {
         trace::note(self.now, member, what, numbers);
     }
 
-    /// As `note`, of what a person looks for first.
+    /// Like `note`, for the major events that a reader of the trace looks for first.
     pub(crate) fn mark(&self, member: MemberId, what: &'static str, numbers: [u64; 3]) {
         trace::landmark(self.now, member, what, numbers);
     }
 
-    /// Runs faults, calm and rest; the violation, if one was found, stands in the world.
+    /// Runs the fault, calm and idle phases. A violation, if any, is stored in the world.
     pub fn run(&mut self) {
         let calm = self.options.fault_micros;
         let end = calm + SETTLE_MICROS + CALM_MICROS + REST_MICROS;
@@ -387,7 +388,7 @@ impl Cluster {
         }
     }
 
-    /// Lets everything happen that is due before this time.
+    /// Processes all events that are due before this time.
     pub(crate) fn run_until(&mut self, end: u64) {
         while let Some(next) = self.queue.first_entry() {
             let (at, _) = *next.key();
@@ -401,26 +402,27 @@ impl Cluster {
         }
     }
 
-    /// When everything works again.
+    /// The time by which the cluster must have recovered from the faults.
     pub(crate) fn settled_at(&self) -> u64 {
         self.options.fault_micros + SETTLE_MICROS
     }
 
-    /// What was found, and how long it took, in simulated microseconds.
+    /// The world with its findings, and the duration of the run in simulated microseconds.
     pub fn end(self) -> (World, u64) {
         (self.world, self.now)
     }
 
-    /// Takes a machine out, so that it and the rest of the cluster can change each other.
+    /// Takes a machine out of the map, so that it and the rest of the cluster can both be borrowed mutably.
     pub(crate) fn with(&mut self, id: MemberId, what: impl FnOnce(&mut Cluster, &mut Host)) {
         if let Some(mut host) = self.hosts.remove(&id) {
-            // Others look the receiver's or sender's boot up meanwhile; a machine does not send to itself.
+            // The closure may look up the boot of a receiver or sender. That is safe, because a machine never sends to
+            // itself.
             what(self, &mut host);
             self.hosts.insert(id, host);
         }
     }
 
-    /// The machine that this concerns, and the boot that it was meant for.
+    /// The machine that an event is for, and the boot that it was meant for.
     pub(crate) fn target(what: &What) -> Option<(MemberId, Option<u64>)> {
         match what {
             What::Tick { id, boot }

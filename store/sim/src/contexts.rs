@@ -1,16 +1,16 @@
-//! A planted bug: a member that asks for every round of reads with one context. Its shell writes it over the one that the core made, and
-//! an answer, to whichever round it is, belongs to the round that began last.
+//! A planted bug: a member uses the same context for every ReadIndex round. The shell overwrites the context that the
+//! core generated, and attributes every response to the latest round.
 
 use bytes::{Bytes, BytesMut};
 use quorate_core::log::MemberId;
 
-/// On the wire: a question, and its answer (`core/replica/message.rs`).
+/// Wire tags of a ReadIndex request and its response (`core/replica/message.rs`).
 const ASKS: u8 = 10;
 const ANSWERS: u8 = 11;
-/// Member and boot, and the counter of rounds behind them (`core/node/read.rs`).
+/// A context consists of member and boot, followed by the round counter (`core/node/read.rs`).
 const WHO_BYTES: usize = 16;
 const COUNTER_BYTES: usize = 8;
-/// No counter comes so far.
+/// A value that no real counter reaches.
 const SAME: [u8; COUNTER_BYTES] = [0xff; COUNTER_BYTES];
 
 /// The contexts of a process.
@@ -24,14 +24,14 @@ impl Contexts {
         Contexts { who: [member, boot].iter().flat_map(|part| part.to_be_bytes()).collect(), newest: Vec::new() }
     }
 
-    /// What leaves the process.
+    /// Rewrites an outgoing message.
     pub fn outgoing(&mut self, message: Bytes) -> Bytes {
         let Some(counter) = self.counter(ASKS, &message) else { return message };
         self.newest = message[counter..counter + COUNTER_BYTES].to_vec();
         replaced(&message, counter, &SAME)
     }
 
-    /// What comes to it.
+    /// Rewrites an incoming message.
     pub fn incoming(&self, message: Bytes) -> Bytes {
         match self.counter(ANSWERS, &message) {
             Some(counter) if !self.newest.is_empty() => replaced(&message, counter, &self.newest),
@@ -39,7 +39,7 @@ impl Contexts {
         }
     }
 
-    /// Where the counter of a context of this process stands in a message of this kind.
+    /// The offset of the counter in a message of this kind, if the message has a context of this process.
     fn counter(&self, kind: u8, message: &[u8]) -> Option<usize> {
         let is_of_kind = message.first() == Some(&kind);
         let at = message.windows(WHO_BYTES).rposition(|bytes| bytes == self.who).filter(|_| is_of_kind)?;

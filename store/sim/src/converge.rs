@@ -1,4 +1,4 @@
-//! Who leads, and what must hold when the faults are long over: all members stand at the same state.
+//! Finds the leader, and checks that all members have converged to the same state long after the faults.
 
 use quorate_core::log::MemberId;
 
@@ -7,7 +7,7 @@ use crate::host::Host;
 use crate::taint;
 
 impl Cluster {
-    /// Where each member stands at the end of a run that failed.
+    /// Traces each member's state at the end of a failed run.
     pub(crate) fn show_members(&self) {
         for host in self.hosts.values().filter(|host| !host.removed) {
             let Some(process) = &host.process else {
@@ -21,7 +21,7 @@ impl Cluster {
         }
     }
 
-    /// The member that leads and knows what is committed, of the highest term.
+    /// The leader with the highest term among those that know the commit index.
     pub(crate) fn leader(&self) -> Option<&Host> {
         let term = |host: &&Host| {
             let status = host.process.as_ref()?.node.status();
@@ -30,15 +30,15 @@ impl Cluster {
         self.hosts.values().filter(|host| term(host).is_some()).max_by_key(term)
     }
 
-    /// 0 when nobody leads.
+    /// The leader's term, or 0 if there is no leader.
     pub(crate) fn leader_term(&self) -> u64 {
         self.leader().and_then(|host| host.process.as_ref()).map_or(0, |process| process.node.status().term)
     }
 
-    /// No storm of elections, and no change of members that never ends.
+    /// Checks that elections have stopped and that no joint membership change is stuck.
     fn check_at_rest(&mut self) {
         let (settled, term) = (self.settled_term, self.leader_term());
-        // Under CORRUPT a leader whose data are wrong hands over.
+        // Under CORRUPT, a leader with corrupt data transfers leadership.
         if settled != term && self.world.corrupt_at < self.settled_at() {
             self.world.violate(format!("term {settled} was led long after the faults ended, and {term} in the end"));
         }
@@ -61,7 +61,7 @@ impl Cluster {
         self.check_at_rest();
         self.check_observers(&members);
         self.check_history();
-        // What came later may still be on its way: a lease can end at any time.
+        // Later entries may still be in flight, because a lease can expire at any time.
         let settled = self.settled_index;
         for id in members {
             let process = self.hosts.get(&id).and_then(|host| host.process.as_ref());

@@ -1,14 +1,17 @@
-//! Copies of directories: an administrator puts an old one back in its member's place, or starts one beside its original.
+//! Faults with copies of data directories: an administrator rolls a member back to an old copy, or starts a copy next
+//! to its original.
 //!
-//! An old copy ends before what the member has acknowledged, and the member cannot know. A leader that heard the acknowledgements tells it
-//! (`core/replica/loss.rs`), and it ends; another leader gives it what it lacks. Until then its votes are worth nothing, and no other member
-//! can tell: a copy is put back only where a majority of the voters has, without this one, all that it acknowledged, and where they still are
-//! those that the copy knows.
+//! An old copy lacks entries that the member has acknowledged, and the member cannot know that. A leader that received
+//! the acknowledgements notifies it (`core/replica/loss.rs`), and it exits; any other leader sends it the missing
+//! entries. Until then its votes are unsafe, and no other member can detect this. So a member is only rolled back if a
+//! majority of the voters, not counting it, has everything that it acknowledged, and if the voters are still those that
+//! the copy knows.
 //!
-//! A copy beside its original speaks in that one's name and hears nothing, because the others answer where the configuration has the member
-//! (`core/membership/reach.rs`). Where they do not reach the original they would answer the copy: an old copy in its place, as above.
+//! A copy that runs next to its original sends under the original's identity and receives nothing, because peers
+//! respond to the address in the configuration (`core/membership/reach.rs`). Peers that cannot reach the original would
+//! respond to the copy, which is the rollback case above.
 //!
-//! What comes of old copies in most places is looked at when everything else was judged (`forgotten`).
+//! Rolling back a majority is tested after all other checks (`forgotten`).
 
 use std::ops::Range;
 
@@ -25,12 +28,12 @@ use crate::taint::is_wrong;
 
 /// How old a copy is when it is used.
 const AGE_MICROS: Range<u64> = 100_000..5_000_000;
-/// Somebody looks so many times whether it may be used, and this long after the time before.
+/// Number of attempts to use a copy, and the interval between them.
 const LOOKS: u8 = 10;
 const LOOK_MICROS: u64 = 200_000;
-/// How long a copy runs beside its original.
+/// How long a copy runs next to its original.
 const BESIDE_MICROS: Range<u64> = 1_000_000..4_000_000;
-/// Of the directories that made place for an old copy, so many come back in their turn.
+/// Share of the data directories displaced by an old copy that are later restored themselves.
 const RETURNS_PERCENT: u64 = 30;
 
 /// What a copy of a member's directory holds.
@@ -40,7 +43,7 @@ pub struct Directory {
     database: Memory,
     received: Option<Received>,
     marked: Vec<Received>,
-    /// Of `Host::disks`, which names the disk.
+    /// The value of `Host::disks`, which determines the disk id.
     disks: u64,
     boot: u64,
 }
@@ -52,12 +55,12 @@ impl Directory {
     }
 }
 
-/// What becomes of a copy.
+/// How a copy is used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Use {
-    /// It takes the place of what the member has.
+    /// It replaces the member's data directory.
     PutBack,
-    /// It is started beside the member.
+    /// It is started next to the member.
     Beside,
 }
 
@@ -81,13 +84,13 @@ impl Host {
         (self.disks, self.boot) = (disks, boot);
     }
 
-    /// A copy of anything else would look right, and not be.
+    /// Whether the disk is free of corruption. A copy of a corrupt disk would wrongly appear to be sound.
     fn has_right_disk(&self) -> bool {
         !self.database.is_damaged() && !is_wrong(&self.database) && !self.log.lock().is_damaged()
     }
 
-    /// Whether it runs on a right disk that has applied every change of members in its log, and is not the only voter: the copy of that one
-    /// would lead by itself.
+    /// Whether the member is running on a sound disk, has applied every membership change in its log, and is not the
+    /// only voter. A copy of a sole voter would elect itself.
     pub fn is_worth_a_copy(&self) -> bool {
         let knows_others = open_machine(&self.database).is_ok_and(|machine| {
             machine.membership().voters() > 1 && !self.holds_change_after(machine.applied().index)
@@ -108,7 +111,7 @@ impl Cluster {
         self.at(at, What::UseCopy { id, copy, way, looks: LOOKS });
     }
 
-    /// Now, or at another time.
+    /// Uses the copy now if that is safe, and otherwise retries later.
     pub(crate) fn use_copy(&mut self, id: MemberId, copy: Box<Directory>, way: Use, looks: u8) {
         if !self.faults || looks == 0 {
             return;
@@ -131,9 +134,9 @@ impl Cluster {
             && self.is_held_without(id, &voters)
     }
 
-    /// Whether a majority of the voters has, without this one, all that it acknowledged, up to an entry of the term that is led: then nobody
-    /// is elected without those, nor in that term or an earlier one, whatever this member says. The leader itself may have acknowledged less,
-    /// when its disk is slower than theirs.
+    /// Whether a majority of the voters, not counting this one, has everything that it acknowledged, up to an entry of
+    /// the current term. Then no member can be elected without those entries, or in that term or an earlier one,
+    /// however this member votes. The leader itself may have acknowledged less, if its disk is slower than theirs.
     fn is_held_without(&self, id: MemberId, voters: &[MemberId]) -> bool {
         let leader = self.leader().and_then(|host| host.process.as_ref());
         let Some(status) = leader.map(|process| process.node.status()) else { return false };
@@ -179,7 +182,7 @@ impl Cluster {
         self.beside = Some(Box::new(host)).filter(|host| host.process.is_some());
     }
 
-    /// Whether this concerns the copy that runs beside its original.
+    /// Whether this event is for the copy that runs next to its original.
     pub(crate) fn is_for_copy(&self, what: &What) -> bool {
         let target = match what {
             What::Deliver { to, boot, .. } => Some((*to, Some(*boot))),
@@ -188,7 +191,7 @@ impl Cluster {
         self.beside.as_ref().is_some_and(|copy| target == Some((copy.id, Some(copy.boot))))
     }
 
-    /// Meanwhile the copy stands where the original does.
+    /// Processes an event with the copy temporarily substituted for the original.
     pub(crate) fn happen_to_copy(&mut self, what: What) {
         let Some(copy) = self.beside.take() else { return };
         let id = copy.id;

@@ -1,4 +1,5 @@
-//! Counts by an index, as the server's `count_index`: it follows some time after something was written, and goes with its database.
+//! Index-based key counts, like the server's `count_index`. The index lags behind writes and is discarded with its
+//! database.
 
 use std::cell::Cell;
 
@@ -8,22 +9,22 @@ use quorate_core::log::Index;
 use quorate_core::memory::Memory;
 use quorate_core::mvcc::{CountIndex, CountLimits, State};
 
-/// There are few keys and revisions.
+/// Small limits, because a run has few keys and revisions.
 const LIMITS: CountLimits = CountLimits { block_keys: 2, versions_max: 8, bytes_max: 1 << 20 };
-/// The index follows after entries whose number is a multiple of this.
+/// The index is updated after entries whose number is a multiple of this.
 const FOLLOWS_EVERY: Index = 5;
 
 /// The index of one database.
 #[derive(Default)]
 pub struct Counting {
-    /// `None` before the first time, and after damaged rows were met.
+    /// `None` before the first update, and after corrupt rows were found.
     index: Option<CountIndex>,
-    /// It has answered a count.
+    /// Whether the index has served a count.
     was_used: Cell<bool>,
 }
 
 impl Counting {
-    /// Everything up to this entry is written.
+    /// Reports that everything up to this entry is written.
     pub fn wrote(&mut self, rows: &Memory, applied: Index) {
         if applied.is_multiple_of(FOLLOWS_EVERY) {
             self.index = CountIndex::renew(self.index.as_ref(), rows, LIMITS).ok().flatten();
@@ -35,7 +36,7 @@ impl Counting {
         Counted { rows, counting: self }
     }
 
-    /// Whether it has answered a count since this was asked last.
+    /// Whether the index has served a count since the last call.
     pub fn take_used(&self) -> bool {
         self.was_used.take()
     }

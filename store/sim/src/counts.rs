@@ -1,4 +1,5 @@
-//! How often each fault struck and each checker judged. A name that stays at zero over a suite fails it.
+//! Coverage counters: how often each fault was injected and each check ran. A counter that stays at zero fails the
+//! suite.
 
 use std::collections::BTreeMap;
 
@@ -142,7 +143,7 @@ pub const CHECKS: [&str; 62] = [
     "integrity: requests refused by a member with wrong data",
 ];
 
-/// What may happen, and need not in every suite.
+/// Events that are counted, but need not occur in every suite.
 pub const RARE: [&str; 19] = [
     "snapshots that went back",
     "linearizable reads without a round",

@@ -1,24 +1,25 @@
-//! A file on a simulated disk: what processes see (the kernel's page cache), what is durable, and what becomes of the difference.
+//! A file on a simulated disk: the contents that processes see (the page cache), the durable contents, and how unsynced
+//! writes are lost.
 
 use crate::chance::Chance;
 
-/// What a disk writes at once; a page that is being written may be torn at this grain.
+/// The disk's atomic write unit. A page that is being written may be torn at this granularity.
 const SECTOR_BYTES: usize = 512;
-/// What the kernel writes back at once, in any order.
+/// The kernel's writeback unit. Pages are written back in any order.
 const PAGE_BYTES: usize = 4096;
 
 #[derive(Debug, Clone)]
 pub struct File {
-    /// As processes see it.
+    /// The contents that processes see.
     bytes: Vec<u8>,
     durable: Vec<u8>,
     /// Written and not synced, oldest first.
     unsynced: Vec<(usize, Vec<u8>)>,
-    /// A sync failed: pages may be seen that no later sync makes durable, because the kernel takes them for clean.
+    /// A sync failed, so some visible pages may never become durable, because the kernel considers them clean.
     stained: bool,
 }
 
-/// What became of unsynced writes.
+/// Whether unsynced writes were lost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Loss {
     Nothing,
@@ -50,7 +51,8 @@ impl File {
         }
     }
 
-    /// The disk refuses: of the pages to be synced some were written. All still look written, and are clean for the kernel.
+    /// Fails a sync: only some of the dirty pages are written. All still look written, and the kernel considers them
+    /// clean.
     pub fn fail_sync(&mut self, chance: &mut Chance) {
         let seen = self.bytes.clone();
         self.power_cut(chance);
@@ -58,14 +60,15 @@ impl File {
         self.stained = true;
     }
 
-    /// The process dies, the kernel lives: everything written is still seen, and durable only if the kernel came to it.
+    /// The process crashes but the kernel survives: all writes stay visible, and are durable only if the kernel wrote
+    /// them back.
     pub fn kill(&mut self, chance: &mut Chance) {
         if !self.unsynced.is_empty() && chance.percent(50) {
             self.sync();
         }
     }
 
-    /// Turns over bits of a byte, for processes and for good.
+    /// Flips bits of a byte, in the page cache and on disk.
     pub fn flip(&mut self, offset: usize, mask: u8) {
         self.bytes[offset] ^= mask;
         self.durable[offset] ^= mask;
@@ -116,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_synced_survives_everything_and_what_is_not_may_be_torn() {
+    fn synced_writes_always_survive_and_unsynced_writes_may_be_torn() {
         let mut chance = Chance::new(3);
         let mut synced = written();
         synced.sync();
@@ -132,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn after_a_kill_what_is_seen_may_still_be_lost_with_the_power() {
+    fn after_a_kill_visible_writes_may_still_be_lost_in_a_power_cut() {
         let lost = |seed| {
             let mut chance = Chance::new(seed);
             let mut file = written();

@@ -1,5 +1,6 @@
-//! When a started member serves clients, as the server's `member/ready.rs`: when it has joined the others, or without a quorum after a
-//! timeout where the options say so. A restarted member has an old state and knows no leader; its clients may have seen a newer state.
+//! Readiness of a started member, like the server's `member/ready.rs`. It serves clients once it has joined the cluster
+//! or, if so configured, after a timeout without a quorum. A restarted member has an old state and knows no leader,
+//! while its clients may have seen a newer state.
 
 use quorate_core::command::Request;
 use quorate_core::feature;
@@ -13,38 +14,39 @@ use crate::leases::propose;
 use crate::options::Bug;
 use crate::world::Floor;
 
-/// So long a member waits for a quorum before it serves what needs none, in clusters that ask for it (`--wait-cluster-ready-timeout`).
-const PATIENCE_MICROS: u64 = 5_000_000;
-/// What was published without effect for so long is published again.
-const AGAIN_MICROS: u64 = 1_000_000;
+/// How long a member waits for a quorum before it serves requests that need none, if enabled
+/// (`--wait-cluster-ready-timeout`).
+const READY_TIMEOUT_MICROS: u64 = 5_000_000;
+/// Interval after which a member publishes its attributes again, if the proposal had no effect.
+const REPUBLISH_MICROS: u64 = 1_000_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Stage {
-    /// Until it has applied what it may have answered before.
+    /// Applying the entries that it may have responded to before the restart.
     CatchingUp,
-    /// Until a quorum has confirmed this read.
+    /// Waiting for a quorum to confirm this read.
     Confirming(u64),
-    /// Until this is applied.
+    /// Waiting for this index to be applied.
     Applying(Index),
-    /// Until the others know of it.
+    /// Publishing its attributes to the cluster.
     Publishing,
     Joined,
 }
 
-/// Of one process.
+/// The readiness state of one process.
 #[derive(Debug)]
 pub struct Doors {
     stage: Stage,
     is_open: bool,
-    /// They were opened because there was nobody to join.
+    /// The member started serving without a quorum.
     alone: bool,
-    /// This member may have answered up to here.
+    /// The highest index that this member may have responded to before the restart.
     serve_from: Index,
     began: u64,
-    /// What had been answered to anybody when it began.
+    /// The newest state that any client had seen when the process started.
     floor: Floor,
     has_known_leader: bool,
-    /// When it last told the others about itself.
+    /// When the member last published its attributes.
     published: u64,
 }
 
@@ -79,7 +81,7 @@ impl Doors {
         }
     }
 
-    /// What is wrong with serving a client from the state at this revision.
+    /// Checks that a client may be served from the state at this revision.
     pub fn judge(&self, revision: i64) -> Result<(), String> {
         let Floor { revision: floor, .. } = self.floor;
         if !self.alone && revision < floor {
@@ -88,7 +90,7 @@ impl Doors {
         Ok(())
     }
 
-    /// What is wrong with a client that wants a leader and finds none here.
+    /// Checks that a client that requires a leader may be rejected here for lack of one.
     pub fn judge_leaderless(&self) -> Result<(), String> {
         if !self.alone && !self.has_known_leader {
             return Err("ends the watch of a client that wants a leader: it serves and has not heard of one".to_owned());
@@ -97,7 +99,7 @@ impl Doors {
     }
 }
 
-/// What the member has to tell the cluster about itself.
+/// The next request with which the member must publish its attributes, if any.
 fn unpublished(host: &Host, process: &Process) -> Option<Request> {
     let member = host.id;
     let level = process.machine.feature_level();
@@ -117,7 +119,7 @@ fn unpublished(host: &Host, process: &Process) -> Option<Request> {
 }
 
 impl Cluster {
-    /// At every tick: one step or several towards serving.
+    /// Advances the member's readiness. Called on every tick.
     pub(crate) fn open_doors(&mut self, host: &mut Host) {
         let Some(process) = &host.process else { return };
         let (status, applied) = (process.node.status(), process.machine.applied().index);
@@ -148,9 +150,9 @@ impl Cluster {
                 (doors.stage, doors.is_open, doors.alone) = (Stage::Joined, true, false);
                 self.world.counts.add("members that joined before they served");
             }
-            // Also one that has joined: the cluster may have learned since what a disk is.
+            // Also after joining: the cluster may since have reached the feature level that records disk ids.
             (Stage::Publishing | Stage::Joined, Some(request))
-                if status.leader != 0 && now >= doors.published + AGAIN_MICROS =>
+                if status.leader != 0 && now >= doors.published + REPUBLISH_MICROS =>
             {
                 doors.published = now;
                 propose(process, host.id, request);
@@ -159,12 +161,17 @@ impl Cluster {
         }
         let doors = &mut process.doors;
         let is_asked_for = self.seed & 8 == 0;
-        if is_asked_for && !doors.is_open && caught_up && now >= doors.began + PATIENCE_MICROS && status.leader == 0 {
+        if is_asked_for
+            && !doors.is_open
+            && caught_up
+            && now >= doors.began + READY_TIMEOUT_MICROS
+            && status.leader == 0
+        {
             (doors.is_open, doors.alone) = (true, true);
             self.world.counts.add("members that served without a quorum");
         }
         if self.options.bug == Some(Bug::EarlyTerm) && applied >= doors.serve_from {
-            // It shows only when requests wait for the term.
+            // This bug only shows when requests are waiting for the term.
             (doors.is_open, doors.alone) = (true, true);
         }
     }

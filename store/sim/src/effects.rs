@@ -1,4 +1,5 @@
-//! Performs what the node decides, in the order of the server's driver: `driver/mod.rs`, `apply.rs`, `install.rs`, `log_thread.rs`.
+//! Performs the node's effects in the same order as the server's driver: `driver/mod.rs`, `apply.rs`, `install.rs`,
+//! `log_thread.rs`.
 
 use bytes::{Bytes, BytesMut};
 use quorate_core::log::{Entry, SnapshotMeta};
@@ -13,7 +14,7 @@ use crate::options::Bug;
 use crate::storage::Work;
 
 impl Cluster {
-    /// Lets the node decide until nothing is left to do now.
+    /// Runs the node until it has no more events to process.
     pub(crate) fn turn(&mut self, host: &mut Host) {
         self.note_pause(host);
         loop {
@@ -53,7 +54,7 @@ impl Cluster {
         self.tell_lessor(host);
     }
 
-    /// Raft cannot go on without an entry that its log does not give back: the process ends.
+    /// Crashes the process, because Raft cannot continue when a log entry is unreadable.
     fn stop_on_damage(&mut self, host: &mut Host, said: &str) {
         if !said.contains("cannot be read") {
             return self.world.violate(format!("member {}: an assertion failed: {said}", host.id));
@@ -136,7 +137,7 @@ impl Cluster {
         }
     }
 
-    /// The entries are read at some moment before they arrive: now, or then.
+    /// Reads the entries at a random one of two moments: now, or when the result is delivered.
     fn read_log_for_follower(&mut self, host: &mut Host, range: LogRange) {
         self.world.counts.add("old entries read for followers");
         let read = host.chance.percent(50).then(|| read_log(host, range));
@@ -159,7 +160,7 @@ impl Cluster {
     }
 }
 
-/// What the log gives back for a follower.
+/// Reads log entries for a follower.
 pub(crate) fn read_log(host: &Host, range: LogRange) -> Result<Vec<Entry>, LogReadError> {
     host.log.entries(range.low, range.high, range.bytes_max)
 }

@@ -1,4 +1,4 @@
-//! What goes wrong: performs the faults of the plan, each with chances of its own, and heals everything in the end.
+//! Fault injection: applies the faults of the plan, each with its own random seed, and heals everything at the end.
 
 use quorate_core::log::MemberId;
 use quorate_core::node::Event;
@@ -16,15 +16,15 @@ use crate::room::FullDisk;
 
 /// A pause beyond this outlasts every election timeout.
 const LONG_PAUSE_MICROS: u64 = 2_000_000;
-/// Segments of the log that are made before they are needed.
+/// Number of preallocated log segments.
 const SPARE_SEGMENTS: u8 = 2;
-/// The slowest clock, in percent of the time between two ticks of a right one.
+/// Tick interval of the slowest clock, in percent of the correct interval.
 const SLOWEST_PERCENT: u64 = 115;
-/// Of crashes, how many damage the last group of the log.
+/// Share of crashes that corrupt the last group of the log.
 const LAST_GROUP_PERCENT: u64 = 15;
-/// Of damage, how much strikes the leader, if there is one.
+/// Share of corruption faults that hit the leader, if there is one.
 const LEADER_DAMAGED_PERCENT: u64 = 50;
-/// Ticks of a clock that jumps.
+/// Maximum size of a clock jump, in ticks.
 const JUMP_TICKS_MAX: u64 = 25;
 
 impl Cluster {
@@ -32,7 +32,7 @@ impl Cluster {
         self.hosts.iter().filter(|(_, host)| !host.removed).map(|(id, _)| *id).collect()
     }
 
-    /// One fault of the plan.
+    /// Injects one fault of the plan.
     pub(crate) fn fault(&mut self, fault: Fault) {
         if !self.faults {
             return;
@@ -128,7 +128,7 @@ impl Cluster {
         self.hosts.insert(id, host);
     }
 
-    /// Several ticks come at once, as from a timer that was held up.
+    /// Delivers several ticks in a burst, as a delayed timer would.
     fn jump(&mut self, id: MemberId, ticks: u64) {
         for _ in 0..ticks {
             self.tell_member(id, Event::Tick);
@@ -136,14 +136,14 @@ impl Cluster {
         self.world.counts.add("clocks that jump");
     }
 
-    /// Bits of the log or of a row turn over; it is found when they are read again.
+    /// Flips bits in the log or in a row. The corruption is detected on the next read.
     fn damage(&mut self, id: MemberId, chance: &mut Chance) {
         let leader = self.leader().map(|leader| leader.id);
-        // A leader reads old entries while it runs, for others.
+        // A leader reads old entries at run time, for its followers.
         let id = leader.filter(|_| chance.percent(LEADER_DAMAGED_PERCENT)).unwrap_or(id);
         let Some(host) = self.hosts.get_mut(&id).filter(|host| host.broken.is_none()) else { return };
         if matches!(host.last_group, LastGroupDamage::Unproven(_)) {
-            // More damage could show what must not be known here: that the group was synced.
+            // More corruption could reveal that the group was synced, which must stay unknown here.
             return;
         }
         if chance.percent(30) {
@@ -164,7 +164,8 @@ impl Cluster {
         }
     }
 
-    /// Two segments of the log are preallocated; then it cannot grow, and the database cannot be flushed. Where it has noticed, it takes nothing.
+    /// Fills the disk. The log cannot grow beyond its two preallocated segments, and the database cannot be flushed. A
+    /// database that has noticed rejects all writes.
     fn fill_disk(&mut self, id: MemberId, chance: &mut Chance) {
         let at = self.now + chance.between(500_000, 6_000_000);
         let Some(host) = self.hosts.get_mut(&id).filter(|host| !host.log.lock().is_full()) else { return };
@@ -175,7 +176,7 @@ impl Cluster {
         self.at(at, What::DiskBack { id });
     }
 
-    /// There is room again: what was held up goes on.
+    /// Frees disk space, and resumes the blocked work.
     pub(crate) fn disk_back(&mut self, host: &mut Host) {
         if self.make_room(host) {
             self.begin_sync(host);
@@ -183,7 +184,7 @@ impl Cluster {
         }
     }
 
-    /// False when there was room.
+    /// Frees disk space. Returns false if the disk was not full.
     pub(crate) fn make_room(&mut self, host: &mut Host) -> bool {
         if !host.log.lock().make_room() {
             return false;
@@ -203,7 +204,7 @@ impl Cluster {
         self.at(at, What::Heal { number });
     }
 
-    /// Cuts a random side off, both ways.
+    /// Partitions off a random set of members, in both directions.
     fn partition(&mut self, ids: &[MemberId], with: MemberId, chance: &mut Chance) {
         let mut side = vec![with];
         for id in ids {
@@ -222,7 +223,7 @@ impl Cluster {
         self.begin_cut("symmetric partitions", with, chance);
     }
 
-    /// Cuts this member off from all others, and slows its clock down.
+    /// Isolates this member, and slows its clock down.
     fn strand(&mut self, ids: &[MemberId], alone: MemberId, chance: &mut Chance) {
         self.blocked = ids.iter().filter(|id| **id != alone).flat_map(|id| [(alone, *id), (*id, alone)]).collect();
         if let Some(host) = self.hosts.get_mut(&alone) {
@@ -231,7 +232,7 @@ impl Cluster {
         self.begin_cut("leaders cut off alone", alone, chance);
     }
 
-    /// What this member sends is lost, or what is sent to it, or only between two.
+    /// Drops messages from this member, messages to it, or only its messages to one peer.
     fn one_way(&mut self, ids: &[MemberId], with: MemberId, chance: &mut Chance) {
         self.blocked.clear();
         let kind = chance.between(0, 3);
@@ -266,7 +267,8 @@ impl Cluster {
         self.heal_later(2 * self.weather_number + 1, chance);
     }
 
-    /// Even numbers are cuts, odd ones weather; a later fault of the kind has taken the earlier one's place.
+    /// Heals a fault, unless a later one of the same kind has replaced it. Even numbers are partitions, odd ones
+    /// network degradation.
     pub(crate) fn heal(&mut self, number: u64) {
         if number == 2 * self.cut_number {
             self.blocked.clear();
@@ -289,7 +291,7 @@ impl Cluster {
         self.hosts.insert(id, host);
     }
 
-    /// Everything heals; who is down starts within a moment.
+    /// Heals all faults, and restarts the members that are down.
     pub(crate) fn calm(&mut self) {
         self.faults = false;
         self.blocked.clear();
@@ -318,8 +320,8 @@ impl Cluster {
         self.at(self.now, What::RemoveLost);
     }
 
-    /// Who applies nothing and was not rebuilt by now is repaired by hand: of two voters one may have committed that the other leaves,
-    /// and raft lets nobody campaign before such a change is applied.
+    /// Manually repairs halted members that have not been rebuilt by now. With two voters, the removal of one may be
+    /// committed, and Raft lets no member campaign until such a change is applied.
     pub(crate) fn repair_halted(&mut self) {
         for id in self.ids() {
             self.with(id, |cluster, host| {

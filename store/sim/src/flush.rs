@@ -1,4 +1,4 @@
-//! Flushes a member's database when its node says so, and cuts its log, as the server's `driver/flush.rs`.
+//! Flushes a member's database and truncates its log when the node requests it, like the server's `driver/flush.rs`.
 
 use quorate_core::apply::AppliedIndex;
 use quorate_core::backend::{Family, Write, WriteBatch};
@@ -10,14 +10,14 @@ use crate::cluster::{Cluster, What};
 use crate::host::{Host, Process};
 use crate::options::Bug;
 
-/// A flush under way.
+/// A flush in progress.
 #[derive(Debug)]
 pub struct Flushing {
     /// The database that it flushes.
     name: String,
-    /// What was written to it and not flushed when it began.
+    /// Number of unflushed batches when the flush started.
     batches: usize,
-    /// How far it was applied then.
+    /// The applied index at that time.
     applied: Index,
 }
 
@@ -34,7 +34,7 @@ impl Cluster {
         self.begin_flush(host);
     }
 
-    /// Begins the flush that waits, when the disk has room.
+    /// Starts the pending flush, if the disk has free space.
     pub(crate) fn begin_flush(&mut self, host: &mut Host) {
         let Some(process) = &mut host.process else { return };
         if !process.flush_waits || host.log.lock().is_full() {
@@ -53,7 +53,8 @@ impl Cluster {
         let keep_entries = self.keep_entries;
         let Flushing { name, batches, applied } = flushing;
         if name != host.name {
-            // A snapshot replaced the database meanwhile; the server's old one ends its flush all the same.
+            // A snapshot replaced the database during the flush. In the server, the old database still completes its
+            // flush.
             process.events.push(Event::Flushed { applied, keep_entries });
             return;
         }
@@ -67,7 +68,7 @@ impl Cluster {
         process.events.push(Event::Flushed { applied, keep_entries });
     }
 
-    /// Half of all members have room for what followers may still ask for.
+    /// Truncates the log. Half of all members have enough space to keep the entries that followers may still need.
     pub(crate) fn cut_log(&mut self, host: &mut Host, below: Index, wanted_from: Index) {
         let has_room = (self.seed ^ host.id) & 2 == 0;
         let Some(process) = &mut host.process else { return };
@@ -81,7 +82,7 @@ impl Cluster {
     }
 }
 
-/// The planted bug: the family with the applied index is flushed further than the others.
+/// The planted bug: the column family with the applied index is flushed further than the others.
 fn flush_meta_alone(process: &Process, database: &mut Memory) {
     let mut meta = WriteBatch::default();
     for write in process.unflushed.iter().flat_map(WriteBatch::writes) {

@@ -1,8 +1,11 @@
-//! Most members are put back to old copies of their disks. They elect a leader, and go on without what was committed since. A member that was not
-//! put back has it still: it must end, and say how its data can be used (`core/replica/loss.rs`). Else its leader would count on it for entries that
-//! it never gets, and clients would read there what nobody else knows. Nothing else is promised then, so nothing else is judged.
+//! Scenario: a majority is rolled back to old copies of its disks, elects a leader, and continues without the entries
+//! committed since. A member that was not rolled back still has them. It must exit and explain how its data can be used
+//! (`core/replica/loss.rs`). Otherwise its leader would count it towards the quorum for entries that it never receives,
+//! and clients would read data there that no other member has. No other guarantee holds in this scenario, so nothing
+//! else is checked.
 //!
-//! Only a member that must find out is started again (`Host::knows_better_than`), however much of its log was cut.
+//! Only members that must detect the rollback are restarted (`Host::knows_better_than`), however much of their log was
+//! truncated.
 
 use quorate_core::apply::AppliedIndex;
 use quorate_core::log::{Index, MemberId};
@@ -11,19 +14,20 @@ use quorate_core::replica::Loss;
 use crate::cluster::{CALM_MICROS, Cluster, What};
 use crate::host::Host;
 
-/// The directories are copied so long before clients ask for nothing more: so much is written afterwards that most logs are cut above the end
-/// of the copies.
+/// How long before the clients stop the data directories are copied. Enough is written afterwards that most logs are
+/// truncated past the end of the copies.
 const COPIED_MICROS: u64 = 3_000_000;
-/// Somebody looks so many times whether those that were put back have a leader, after this long each.
+/// How often, and at what interval, the rolled-back members are polled for a leader.
 const LOOKS: u64 = 20;
 const LOOK_MICROS: u64 = 500_000;
-/// How long a member that knows better may take to find out.
+/// Time limit for a member with newer data to detect the rollback.
 const NOTICED_MICROS: u64 = 2_000_000;
 
 impl Host {
-    /// Whether this member must find out, when it is started, that the other one leads without what is committed here. It must if that one has an
-    /// entry of a later term than it knows itself where one is committed here. The other's log has to reach back to before such terms: else it
-    /// sends a snapshot, which may end above everything that is committed here, and looks like that of any leader.
+    /// Whether this member must detect at startup that `other` leads without entries that are committed here. That is
+    /// so if `other` has an entry of a later term than this member knows, at an index that is committed here. The log
+    /// of `other` must reach back to before such terms. Otherwise it sends a snapshot, which may end above everything
+    /// that is committed here and looks like that of any leader.
     fn knows_better_than(&self, other: &Host) -> bool {
         let applied = AppliedIndex::load(&self.database).map_or(0, |applied| applied.index);
         let (own, theirs) = (self.log.lock(), other.log.lock());
@@ -55,7 +59,7 @@ impl Cluster {
         for (id, copy) in copies.into_iter().take(most) {
             self.put_back(id, copy);
         }
-        // The others stay away until these have a leader.
+        // The other members stay down until the rolled-back ones have a leader.
         let others: Vec<MemberId> =
             self.hosts.values().filter(|host| host.process.is_some()).map(|host| host.id).collect();
         for id in &others {
@@ -74,7 +78,7 @@ impl Cluster {
         }
     }
 
-    /// Whoever knows better than the leader must notice.
+    /// Restarts the members that have newer data than the leader. Each must detect the rollback.
     fn others_return(&mut self, others: &[MemberId]) {
         let Some(leader) = self.leader() else { return };
         let membership = leader.process.as_ref().map(|process| process.machine.membership());
@@ -98,7 +102,7 @@ impl Cluster {
         }
     }
 
-    /// The member has what its leader and most others forgot.
+    /// Stops a member that has committed entries which its leader and the majority lost.
     pub(crate) fn end_with_the_rest(&mut self, host: &mut Host, loss: &Loss) {
         self.world.counts.add("members that ended with what most had forgotten");
         if let Loss::Others { index, .. } = loss

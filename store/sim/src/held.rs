@@ -1,6 +1,7 @@
-//! What entries came to, until the database takes it, as the server's `storage/apply`: not while its disk is full, and now and then not for a
-//! while. What was written of it in parts is in the database before, and nobody sees it. A member that ends meanwhile takes that back
-//! when it is started; one that is sent a snapshot gives the entries back.
+//! Holds the result of applied entries until the database accepts it, like the server's `storage/apply`. The database
+//! accepts nothing while its disk is full, and occasionally stalls. Parts that were already written are in the database
+//! but invisible. A member that crashes in this state rolls them back at startup. A member that receives a snapshot
+//! returns the entries to the node.
 
 use std::ops::Range;
 
@@ -15,23 +16,25 @@ use crate::host::{Host, Process, open_machine};
 use crate::options::Bug;
 use crate::storage::Work;
 
-/// Of batches, how many are not taken at once, and how long. What is written in parts takes long.
+/// Share of batches that are delayed, and for how long. Requests written in parts are slow, so they are delayed more
+/// often.
 const HELD_PERCENT: u64 = 1;
 const IN_PARTS_HELD_PERCENT: u64 = 15;
 const HELD_MICROS: Range<u64> = 20_000..2_500_000;
-/// Of members that end in the middle of a request, how many have some of it on their disk: RocksDB also flushes by itself.
+/// Share of members that have some parts on disk when they crash in the middle of a request. RocksDB also flushes
+/// automatically.
 const FLUSHED_PERCENT: u64 = 70;
 
-/// See the module.
+/// The result of applied entries that the database has not accepted yet.
 pub struct Held {
-    /// The state with it; the process keeps the one that everybody else sees.
+    /// The state after these entries. The process keeps the previous state, which is the visible one.
     machine: Machine,
     parts: Vec<WriteBatch>,
     applied: Applied,
     entries: Vec<Entry>,
-    /// The membership change that it is.
+    /// The payload, if the entry is a membership change.
     change: Option<Bytes>,
-    /// The database takes it then, if its disk has room.
+    /// When the database accepts the batch, if its disk has free space.
     due: u64,
 }
 
@@ -66,7 +69,7 @@ impl Cluster {
         }
     }
 
-    /// What was held is tried again, unless a snapshot waits to replace the database.
+    /// Retries the held batch, unless a snapshot is waiting to replace the database.
     pub(crate) fn go_on_with(&mut self, host: &mut Host, held: Held) {
         let Some(process) = &host.process else { return };
         if process.work.iter().any(|work| matches!(work, Work::Reopen { .. })) {
@@ -75,7 +78,7 @@ impl Cluster {
         self.try_held(host, held);
     }
 
-    /// Writes it, unless the database takes nothing now.
+    /// Writes the held batch, unless the database is still blocked.
     fn try_held(&mut self, host: &mut Host, held: Held) {
         let is_full = host.database_is_full();
         let Some(process) = &mut host.process else { return };
@@ -92,13 +95,13 @@ impl Cluster {
         }
     }
 
-    /// What the database did not take need not be written any more.
+    /// Drops the held batch and returns its entries to the node.
     fn give_back(&mut self, host: &mut Host, held: Held) {
         let Held { parts, applied, entries, .. } = held;
         self.world.counts.add("held batches given back");
         self.mark(host.id, "gives back {} entries that its database did not take", [entries.len() as u64, 0, 0]);
         let Some(process) = &mut host.process else { return };
-        // As the server, which finds the parts in its database.
+        // Like the server, which finds the parts in its database.
         let mut rows = process.live.clone();
         parts.iter().for_each(|part| rows.write(part));
         match open_machine(&rows) {
@@ -111,7 +114,7 @@ impl Cluster {
         process.events.push(Event::CannotApply { entries });
     }
 
-    /// The process ended, perhaps in the middle of a request.
+    /// After a crash in the middle of a request, makes a random prefix of its parts durable.
     pub(crate) fn flush_some(&mut self, host: &mut Host, process: &Process) {
         let parts = process.held.as_ref().map_or(0, |held| held.parts.len());
         if parts == 0 || !host.chance.percent(FLUSHED_PERCENT) {

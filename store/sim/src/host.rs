@@ -1,5 +1,5 @@
-//! One simulated machine: the disk that survives a crash, and the process that does not. The process is opened as the server's
-//! `member/open.rs` and `snapshot/start.rs` do it.
+//! One simulated machine: a disk that survives crashes, and a process that does not. Startup follows the server's
+//! `member/open.rs` and `snapshot/start.rs`.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -28,24 +28,24 @@ use crate::room::FullDisk;
 use crate::storage::Work;
 use crate::watchers::Hub;
 
-/// Ticks of 100 ms without a leader before a campaign, as the server's default.
+/// The election timeout in ticks of 100 ms, equal to the server's default.
 const ELECTION_TICKS: usize = 10;
 
-/// Half of all members hold next to nothing of the log in memory, and read it for followers.
+/// Half of all members cache almost none of the log in memory, so they read it from disk for followers.
 fn memory_bytes_max(seed: u64) -> usize {
     if seed.is_multiple_of(2) { 256 } else { MEMORY_BYTES_MAX }
 }
 
-/// Half of all members send others little ahead of their answers.
+/// Half of all members have a small window of in-flight messages.
 fn window(seed: u64) -> Window {
     if seed & 4 == 0 { Window { message_bytes_max: 1 << 10, messages_max: 4 } } else { Window::default() }
 }
 
-/// Where rows are damaged, each as often as it stands here: those that every write reads most of all.
+/// Column families to corrupt, weighted by repetition. The one that every write reads is the most likely.
 const DAMAGED_FAMILIES: [Family; 6] =
     [Family::Keys, Family::Keys, Family::Keys, Family::Values, Family::Log, Family::Meta];
 
-/// A snapshot that arrived whole.
+/// A snapshot that was received completely.
 #[derive(Clone)]
 pub struct Received {
     pub name: String,
@@ -57,32 +57,32 @@ pub struct Host {
     pub id: MemberId,
     pub log: SharedLog,
     pub boot: u64,
-    /// Where it listens for the others.
+    /// The peer URL.
     pub url: String,
-    /// The configuration that it was founded with or admitted to.
+    /// The configuration that it was bootstrapped with or admitted to.
     pub seeds: Membership,
-    /// Disks that it had before this one.
+    /// Number of disks that it had before this one.
     pub disks: u64,
-    /// The last one was lost, with what the member had acknowledged.
+    /// The previous disk was lost, along with the entries that the member had acknowledged.
     pub lost: bool,
-    /// It began its log with that.
+    /// Whether it bootstraps its log from `seeds`.
     pub founds: bool,
-    /// The database in use: its name, and what of it is flushed.
+    /// The database in use: its name, and its flushed contents.
     pub name: String,
     pub database: Memory,
     pub received: Option<Received>,
-    /// Those whose marker was written to the log: each takes the place of the database.
+    /// Snapshots whose marker was written to the log. Each replaces the database.
     pub marked: Vec<Received>,
     pub next_name: u64,
     /// For a planted bug.
     pub backup: Option<Directory>,
-    /// In a box, because machines are moved often.
+    /// Boxed, because machines are moved often.
     pub process: Option<Box<Process>>,
-    /// Crash after so many effects; the flag says that the power fails.
+    /// Crash after this many effects. The flag selects a power cut.
     pub crash_in: Option<(u64, bool)>,
     pub paused_until: u64,
     pub removed: bool,
-    /// The feature level that its version knows.
+    /// The highest feature level that its version supports.
     pub knows: u32,
     /// The member's clock: microseconds between two ticks.
     pub tick_micros: u64,
@@ -91,35 +91,35 @@ pub struct Host {
     pub cut_in_sync: bool,
     /// The next sync of the log fails.
     pub sync_fails: bool,
-    /// It dies right after the next sync of the log; the seed of what becomes of its last group.
+    /// It crashes right after the next sync of the log. The seed decides what happens to its last group.
     pub dies_after_sync: Option<u64>,
-    /// When the member dies next its last group is damaged, if it may be; the seed of how.
+    /// The next crash corrupts the last group, if that is allowed. The seed decides how.
     pub last_group_fails: Option<u64>,
-    /// That damage, until the member starts.
+    /// The corruption of the last group, until the member starts.
     pub last_group: LastGroupDamage,
-    /// While its disk is full the database takes nothing.
+    /// The database rejects all writes while the disk is full.
     pub takes_nothing: bool,
-    /// Since it runs, or its disk has room.
+    /// When the process started, or the disk last regained free space.
     pub has_room_since: u64,
-    /// When it last proposed NOSPACE for its disk, until it has taken that back; a mark on the disk.
+    /// When it last proposed NOSPACE for its disk, until it disarms the alarm. Stands for a marker on disk.
     pub alarmed: Option<u64>,
-    /// The planted bug: what a request had written when the process ended is not taken back.
+    /// The planted bug: parts that a request had written before a crash are not rolled back.
     pub keeps_parts: bool,
-    /// The next put that it applies has another value for it.
+    /// The next put that it applies gets a different value on this member.
     pub diverges: bool,
     /// It was sent a snapshot.
     pub was_sent_snapshot: bool,
     /// The last entry that it dropped although it had acknowledged it; 0 = none.
     pub dropped: Index,
-    /// It did so because an old copy of its directory was put back.
+    /// The entries were dropped because its data directory was rolled back to an old copy.
     pub is_old_copy: bool,
-    /// Why its disk is refused; it does not start again before it is repaired.
+    /// Why its disk is rejected. It does not start again until it is repaired.
     pub broken: Option<String>,
-    /// Of everything that this machine and its disk do.
+    /// Randomness for this machine and its disk.
     pub chance: Chance,
 }
 
-/// Entries and hard state that wait for the log.
+/// Entries and hard state that are waiting to be written to the log.
 pub struct Job {
     pub number: u64,
     pub hard_state: Option<HardState>,
@@ -131,26 +131,27 @@ pub struct Process {
     pub node: Node,
     pub machine: Machine,
     pub live: Memory,
-    /// By which the keys in `live` are counted.
+    /// The count index for the keys in `live`.
     pub counting: Counting,
     /// Written to `live` and not flushed, oldest first.
     pub unflushed: Vec<WriteBatch>,
     /// A flush was asked for and is not reported yet.
     pub flushing: bool,
-    /// It waits for room on the disk.
+    /// The flush is waiting for free disk space.
     pub flush_waits: bool,
     pub events: Vec<Event>,
     pub jobs: VecDeque<Job>,
-    /// What the storage thread was handed and has not done.
+    /// Work queued for the storage thread.
     pub work: VecDeque<Work>,
-    /// What the database does not take yet. Invariant: nothing else is written to it meanwhile.
+    /// The batch that the database has not accepted yet. Invariant: nothing else is written to the database while this
+    /// is set.
     pub held: Option<Box<Held>>,
     pub disk: FullDisk,
-    /// Answers other members whose disks are full.
+    /// Responds to other members whose disks are full.
     pub answers: RoomAnswers,
-    /// When it last proposed the end of its NOSPACE alarm.
+    /// When it last proposed to disarm its NOSPACE alarm.
     pub asked_back_ms: Option<u64>,
-    /// Number of the persist whose sync is under way.
+    /// Number of the persist whose sync is in progress.
     pub syncing: Option<u64>,
     pub built: Option<(SnapshotMeta, Memory)>,
     /// When the next tick should come.
@@ -166,9 +167,9 @@ pub struct Process {
     pub doors: Doors,
     pub hub: Hub,
     pub lessor: Lessor,
-    /// The newest revision that an answer of this process showed.
+    /// The newest revision in any response of this process.
     pub answered: i64,
-    /// It met damage and applies nothing before it is rebuilt.
+    /// It found corruption, and applies nothing until it is rebuilt.
     pub halted: bool,
     pub lines: Lines,
     pub integrity: Integrity,
@@ -176,15 +177,15 @@ pub struct Process {
     pub contexts: Contexts,
 }
 
-/// What opening found.
+/// What recovery found at startup.
 pub struct Found {
     pub torn: bool,
     pub completed: bool,
-    /// Something was left of a request that was written in parts.
+    /// Leftover parts of an unfinished request were rolled back.
     pub taken_back: bool,
 }
 
-/// Where a member listens that has moved so many times.
+/// The peer URL of a member after this many address changes.
 pub fn peer_url(id: MemberId, moves: u64) -> String {
     format!("http://peer-{id}-{moves}:2380")
 }
@@ -193,7 +194,7 @@ pub fn member(id: MemberId) -> Member {
     Member { id, peer_urls: vec![peer_url(id, 0)], ..Default::default() }
 }
 
-/// The state machine on these rows, with hashes that are kept as often as short histories need it.
+/// Opens the state machine on these rows, with a hash interval that suits short histories.
 ///
 /// # Errors
 /// As `Machine::open`.
@@ -247,7 +248,7 @@ impl Host {
         }
     }
 
-    /// The configuration that these found.
+    /// The initial configuration of these members.
     pub fn founders(ids: &[MemberId]) -> Membership {
         Membership::seeded(ids.iter().map(|id| member(*id)))
     }
@@ -257,7 +258,7 @@ impl Host {
         database_name(self.next_name - 1)
     }
 
-    /// Keeps what the disk holds now.
+    /// Saves a copy of the data directory.
     pub fn back_up(&mut self) {
         self.backup = Some(self.copy_directory());
     }
@@ -268,7 +269,7 @@ impl Host {
         }
     }
 
-    /// Damages a row that is flushed and in use; false when there is none.
+    /// Corrupts a row that is flushed and in use. Returns false if there is none.
     pub fn damage_row(&mut self, chance: &mut Chance) -> bool {
         let family = chance.pick(&DAMAGED_FAMILIES);
         let rows: Vec<&Bytes> = self.database.rows(family).map(|(key, _)| key).collect();
@@ -277,7 +278,7 @@ impl Host {
         }
         let key = chance.pick(&rows).clone();
         if let Some(process) = &mut self.process {
-            // A newer version of the row hides the damaged one.
+            // A newer version of the row would hide the corrupt one.
             if process.live.get(family, &key).ok() != self.database.get(family, &key).ok() {
                 return false;
             }
@@ -305,10 +306,10 @@ impl Host {
         (self.seeds, self.founds) = (seeds, false);
     }
 
-    /// Starts the process on what the disk holds.
+    /// Starts the process from the contents of the disk.
     ///
     /// # Errors
-    /// What is on disk is refused, as text.
+    /// The reason why the data on disk is rejected.
     pub fn open(&mut self, seed: u64, now: u64, flush: FlushPolicy) -> Result<Found, String> {
         let durable = AppliedIndex::load(&self.database).map_err(|error| error.to_string())?.index;
         let mut log = self.log.lock();
@@ -394,7 +395,7 @@ impl Host {
         Ok(Found { torn: opened.torn, completed, taken_back })
     }
 
-    /// Whether clients may be sent here: it runs, votes, and has not been told to go.
+    /// Whether clients may be sent here: the member is running, is a voter, and has not been removed.
     pub fn serves(&self) -> bool {
         let votes = |process: &Process| process.machine.membership().get(self.id).is_some_and(|m| !m.learner);
         !self.removed && self.process.as_deref().is_some_and(votes)

@@ -1,4 +1,4 @@
-//! The log of simulated hours: one line for each run of a suite, and the totals of them.
+//! The log of simulated hours: one line for each run of a suite, and their totals.
 
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
@@ -12,7 +12,7 @@ use crate::suite::{Suite, Summary};
 pub enum Error {
     #[error("{operation} of {} failed: {source}", .path.display())]
     Io { operation: &'static str, path: PathBuf, source: io::Error },
-    #[error("line {line} of {} is not one of the log of hours: {text:?}; remove it", .path.display())]
+    #[error("line {line} of {} is not a valid record of simulated hours: {text:?}; remove it", .path.display())]
     Line { path: PathBuf, line: usize, text: String },
 }
 
@@ -93,7 +93,7 @@ pub fn append(path: &Path, line: &Line) -> Result<(), Error> {
 /// All lines, oldest first.
 ///
 /// # Errors
-/// The file cannot be read, or a line is not one of the log.
+/// The file cannot be read, or a line is malformed.
 pub fn read(path: &Path) -> Result<Vec<Line>, Error> {
     let text = std::fs::read_to_string(path).map_err(io_error("reading", path))?;
     let decode = |(number, text): (usize, &str)| {
@@ -103,7 +103,7 @@ pub fn read(path: &Path) -> Result<Vec<Line>, Error> {
     text.lines().enumerate().map(decode).collect()
 }
 
-/// What all runs of a log came to.
+/// The totals of all runs in a log.
 pub fn totals(lines: &[Line]) -> String {
     let seeds: u64 = lines.iter().map(|line| line.seeds).sum();
     let hours: f64 = lines.iter().map(|line| line.simulated_hours).sum();
@@ -129,14 +129,14 @@ mod tests {
 
     #[test]
     fn a_log_keeps_every_run_and_sums_them_up() {
-        let folder = std::env::temp_dir().join(format!("quorate-sim-hours-{}", std::process::id()));
-        let log = folder.join("hours.tsv");
+        let dir = std::env::temp_dir().join(format!("quorate-sim-hours-{}", std::process::id()));
+        let log = dir.join("hours.tsv");
         let runs = [line("a", 1), line("b", 2), line("a", 3)];
         for run in &runs {
             append(&log, run).unwrap();
         }
         let lines = read(&log).unwrap();
-        std::fs::remove_dir_all(&folder).unwrap();
+        std::fs::remove_dir_all(&dir).unwrap();
         assert_eq!(lines, runs);
         assert_eq!(totals(&lines), "6 seeds, 4.5 simulated hours, 1 failed");
     }

@@ -1,5 +1,6 @@
-//! What a member does about wrong data, its own and others': it rereads its rows, says what it found, compares the members when it leads,
-//! and is rebuilt; as the server's `scrub`, `integrity`, `store/damage` and `driver/rebuild`. The decisions are `quorate_core::integrity`.
+//! Corruption handling of a member: it scrubs its rows, reports corruption, compares the members' hashes when it leads,
+//! and is rebuilt. Mirrors the server's `scrub`, `integrity`, `store/damage` and `driver/rebuild`. The decisions are
+//! made by `quorate_core::integrity`.
 
 use std::collections::BTreeMap;
 
@@ -20,42 +21,42 @@ use crate::network::Packet;
 use crate::options::Bug;
 use crate::taint;
 
-/// The hash is kept at every multiple of so many revisions: histories are short.
+/// The hash is recorded at every multiple of this many revisions. It is small because histories are short.
 pub const HASHED_EVERY: i64 = 16;
-/// A step of the scrub; one a tick.
+/// Limits of a scrub step. One step runs per tick.
 pub const SCRUB: ScrubLimits = ScrubLimits { versions: 12, bytes: usize::MAX };
-/// The leader asks all members for their hashes, waits so long for answers, and asks again so long after that it asked before.
+/// How long the leader waits for the members' hashes, and the interval between two hash requests.
 const ANSWERS_MS: u64 = 400;
 const ROUND_MS: u64 = 1_000;
-/// In so many ticks of a member whose data are known to be wrong somebody has it rebuilt, who looks after the cluster.
+/// Probability per tick that an administrator requests the rebuild of a member that is known to be corrupt.
 const REBUILD_PERCENT: u64 = 20;
-/// Of members that a client's read shows to be damaged, so many are given up instead: their process is not started again.
+/// Share of members that are abandoned instead, and not restarted, when a client's read reveals corruption.
 const GIVEN_UP_PERCENT: u64 = 20;
 
-/// See the module; of one process.
+/// The corruption handling state of one process.
 #[derive(Debug, Default)]
 pub struct Integrity {
-    /// It met damage, which is not repaired yet.
+    /// It found corruption that is not repaired yet.
     pub damaged: bool,
     pub rebuild: Rebuild,
-    /// Where the scrub goes on.
+    /// Where the scrub resumes.
     pub scrub_from: Revision,
-    /// Ticks in a row at which the scrub had not found what it can find.
+    /// Consecutive ticks in which the scrub has not found corruption that it is able to find.
     pub missed_ticks: usize,
     confession: Confession,
     round: Option<Round>,
 }
 
-/// A comparison that its leader began.
+/// A hash comparison that the leader has started.
 #[derive(Debug)]
 struct Round {
     asked_ms: u64,
-    /// Until they are compared.
+    /// The reports received so far; `None` once they are compared.
     answers: Option<BTreeMap<MemberId, Report>>,
 }
 
 impl Host {
-    /// Whether this member's data are known to be wrong.
+    /// Whether this member's data is known to be corrupt.
     pub fn is_known_wrong(&self) -> bool {
         let wrong = |process: &Process| process.integrity.damaged || process.machine.alarms().is_corrupt(self.id);
         self.process.as_deref().is_some_and(wrong)
@@ -69,12 +70,12 @@ impl Host {
 }
 
 impl Cluster {
-    /// Whether this member refuses what is made of its data.
+    /// Whether this member rejects requests that depend on its data.
     pub(crate) fn refuses(&self, host: &Host) -> bool {
         host.is_quarantined() && self.options.bug != Some(Bug::ServeWrong)
     }
 
-    /// At every tick.
+    /// Runs the integrity tasks. Called on every tick.
     pub(crate) fn look_after(&mut self, host: &mut Host) {
         self.see_truth(host);
         self.check_scrub(host);
@@ -96,7 +97,7 @@ impl Cluster {
         self.report_damage(host, why);
     }
 
-    /// What was read is not what was written: nothing of it is served any more.
+    /// Records that a read found corruption. The member stops serving its data.
     pub(crate) fn report_damage(&mut self, host: &mut Host, why: &str) {
         let id = host.id;
         let Some(process) = &mut host.process else { return };
@@ -124,7 +125,8 @@ impl Cluster {
         }
     }
 
-    /// As the server's driver; and somebody asks for the rebuild of who is known to be wrong.
+    /// Advances a rebuild like the server's driver. Also plays the administrator who requests the rebuild of a corrupt
+    /// member.
     fn rebuild_step(&mut self, host: &mut Host) {
         let (id, wrong) = (host.id, host.is_known_wrong());
         let Some(process) = &mut host.process else { return };
@@ -151,7 +153,7 @@ impl Cluster {
         }
     }
 
-    /// A leader asks all members for their hashes, and compares what came a while later.
+    /// The leader requests all members' hashes, and after a delay compares the reports that arrived.
     fn compare_members(&mut self, host: &mut Host) {
         let id = host.id;
         let Some(process) = &mut host.process else { return };
@@ -199,7 +201,7 @@ impl Cluster {
         }
     }
 
-    /// A member is asked for its hashes.
+    /// Responds to a hash request.
     pub(crate) fn tell_hashes(&mut self, host: &mut Host, to: MemberId, boot: u64, asked_ms: u64) {
         self.see_truth(host);
         let Some(process) = &host.process else { return };
@@ -207,7 +209,7 @@ impl Cluster {
         self.post(host, to, Packet::Hashes { boot, asked_ms, report });
     }
 
-    /// One of the answers.
+    /// Receives a response to a hash request.
     pub(crate) fn take_hashes(&mut self, host: &mut Host, from: MemberId, asked_ms: u64, report: Report) {
         let round = host.process.as_mut().and_then(|process| process.integrity.round.as_mut());
         let round = round.filter(|round| round.asked_ms == asked_ms);
@@ -216,7 +218,7 @@ impl Cluster {
         }
     }
 
-    /// Rereads some of the rows. In half of the clusters nobody does: there the comparison alone has to find what differs.
+    /// Scrubs some rows. Half of the clusters do not scrub, so that the hash comparison alone must find a divergence.
     fn scrub_step(&mut self, host: &mut Host) {
         let quarantined = host.is_quarantined();
         let Some(process) = &mut host.process else { return };

@@ -1,4 +1,5 @@
-//! What the history brings to the judges of leases and alarms, and what each member must answer to a command.
+//! Feeds the command history to the lease and alarm checkers, and determines each member's expected response to a
+//! command.
 
 use quorate_api::etcdserverpb::{self as pb, alarm_request::AlarmAction};
 use quorate_core::apply::Machine;
@@ -11,7 +12,7 @@ use crate::model::{Answer, grows, writes};
 use crate::world::{Executed, World, quota_cut_bytes};
 
 impl World {
-    /// What this member must answer to a command.
+    /// The response that this member must give to a command.
     pub(crate) fn expected(&mut self, member: MemberId, executed: &Executed) -> Answer {
         let Executed { answer, size, .. } = executed;
         let quota = self.quota_bytes.map(|quota| quota - quota_cut_bytes(member));
@@ -69,7 +70,7 @@ impl World {
         }
     }
 
-    /// A member applied a command and answers it so, whoever asked.
+    /// Checks a member's result for an applied command, even if the client is connected to another member.
     pub fn outcome(&mut self, member: MemberId, id: CommandId, answer: &Answer) {
         let Some(executed) = self.executed(id).cloned() else {
             return self.violate(format!("member {member} answers {id:?}, which is not in the history"));
@@ -84,26 +85,27 @@ impl World {
         }
     }
 
-    /// The leader of `term` answers a lease question that was asked at `asked`.
+    /// The leader of `term` responds to a lease request that was sent at `asked`.
     pub(crate) fn lease_answered(&mut self, asked: u64, term: u64) {
         if let Err(why) = self.leases.answered(asked, term, &mut self.counts) {
             self.violate(why);
         }
     }
 
-    /// The leader of `term` renews a lease for a client that asked at `asked`, before everything is applied that was committed then.
+    /// The leader of `term` renews a lease for a request sent at `asked`, before it has applied everything that was
+    /// committed then.
     pub(crate) fn lease_renewed_early(&mut self, (asked, term): (u64, u64), id: i64, grant_index: u64) {
         if let Err(why) = self.leases.renewed_early((asked, term), id, grant_index, &mut self.counts) {
             self.violate(why);
         }
     }
 
-    /// A client that asked at `asked` about a lease got the answer (milliseconds left or -1, TTL, index of the grant, and one more if it
-    /// was early).
+    /// Checks the response to a lease request sent at `asked`. Its numbers are the milliseconds left or -1, the TTL,
+    /// the index of the grant, and a fourth one for an early renewal.
     pub fn lease_told(&mut self, asked: u64, id: i64, answer: &Answer) {
         let [left_ms, ttl_s, granted, ref early @ ..] = answer.numbers[..] else { return };
         let lease = self.model.leases.get(&id).copied();
-        // Whether there may have been such a lease was judged when the early answer was given.
+        // For an early renewal, the lease's existence was checked when the response was sent.
         if early.is_empty()
             && let Err(why) = self.leases.existence(asked, id, lease.as_ref(), left_ms >= 0, &mut self.counts)
         {
@@ -120,14 +122,15 @@ impl World {
         self.leases.promise(asked, id, granted.cast_unsigned(), left_ms * 1_000);
     }
 
-    /// Everything works since `calm`: whatever should have expired is gone.
+    /// Checks that all overdue leases have expired. There have been no faults since `calm`.
     pub fn check_late(&mut self, calm: u64) {
         if let Err(why) = self.leases.check_late(self.now, calm, &self.model.leases, &mut self.counts) {
             self.violate(why);
         }
     }
 
-    /// Compares the leases of a member, their keys, its alarms and its size with the history, of which it has applied everything.
+    /// Compares a member's leases, their keys, its alarms and its size with the history, if the member has applied all
+    /// of it.
     pub fn compare_state(&mut self, member: MemberId, machine: &Machine, rows: &Memory) {
         if machine.applied().index != self.last() {
             return;

@@ -1,5 +1,5 @@
-//! The leases of a member: `quorate_core::lease` with confirmations of leadership, in the order in which the server's `lessor` works.
-//! Clients ask whoever believes to lead, also one that was replaced long ago.
+//! A member's lessor: drives `quorate_core::lease` with leadership confirmations, in the same order as the server's
+//! `lessor`. Clients ask any member that believes it is the leader, even one that was deposed long ago.
 
 mod early;
 
@@ -21,51 +21,52 @@ use crate::options::Bug;
 
 /// An election timeout, by which a new leader extends all leases.
 const EXTENSION_MS: u64 = 1_000;
-/// Expiries looked for at once.
+/// Maximum number of expiries collected in one pass.
 const DUE_MAX: usize = 64;
 /// An expiry whose outcome is unknown is proposed again after this long.
-const AGAIN_MICROS: u64 = 500_000;
-/// How long a member waits for the outcome of what it proposes itself: the server's usual time, as the first two.
-const OWN_PATIENCE_MS: u32 = 7_000;
-/// One whose outcome is known may come again within this time.
+const RETRY_MICROS: u64 = 500_000;
+/// Timeout of the member's own proposals. Like `EXTENSION_MS` and `DUE_MAX`, it is the server's default.
+const OWN_TIMEOUT_MS: u32 = 7_000;
+/// An expiry whose outcome is known may be proposed again within this time.
 const STRAY_MICROS_MAX: u64 = 3_000_000;
 
-/// Where a client's question stands.
+/// The state of a client's pending lease request.
 #[derive(Debug, Clone, Copy)]
 struct Waiting {
     lease: i64,
-    /// By the member's clock, and by the true one.
+    /// Arrival time on the member's clock. `asked` is the true time.
     arrived_ms: u64,
     asked: u64,
     stage: Stage,
-    /// It has waited for so long that an early answer was tried.
+    /// It has waited long enough that an early renewal was attempted.
     is_hurried: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Stage {
     Confirming,
-    /// Confirmed, in this term if this member leads it; until everything is applied here that was committed by then.
+    /// Confirmed, with the term if this member is its leader. Waiting until everything committed by then is applied
+    /// here.
     Applying(Option<u64>),
-    /// Until the proposed expiry has an outcome.
+    /// Waiting for the outcome of the proposed expiry.
     AwaitingOutcome,
 }
 
-/// See the module.
+/// The lease timers and pending lease requests of one process.
 pub struct Lessor {
     leases: Leases,
     seen: Option<Status>,
-    /// The member's clock: where it stood at its start, when that was, and how far it is off, in percent of 100.
+    /// The member's clock: its initial value, the true time of that value, and its rate in percent.
     base_ms: u64,
     started: u64,
     rate_percent: u64,
     /// By operation.
     waiting: BTreeMap<u64, Waiting>,
-    /// Confirmations that were asked for to renew leases early: token and operation.
+    /// Confirmations requested for early renewals: token and operation.
     hurried: Vec<(u64, u64)>,
-    /// A confirmation that was asked for to let these expire.
+    /// The confirmation requested for expiring these leases.
     round: Option<(u64, Vec<Due>)>,
-    /// Proposed in the term, with the time to try again.
+    /// Proposed expiries: the term, the lease, and when to retry.
     proposed: Vec<(u64, Due, u64)>,
     pub no_space: NoSpace,
     chance: Chance,
@@ -91,7 +92,7 @@ impl Lessor {
         lessor
     }
 
-    /// Takes over all leases of a state, as at a start or after a snapshot.
+    /// Loads all leases from a state, at startup or after a snapshot.
     pub fn reset(&mut self, machine: &Machine, now: u64) {
         let now_ms = self.now_ms(now);
         assert_eq!(self.leases.term(), None, "a leader installs no snapshot");
@@ -101,12 +102,12 @@ impl Lessor {
         }
     }
 
-    /// By this member's clock.
+    /// The time on this member's clock.
     pub fn now_ms(&self, now: u64) -> u64 {
         self.base_ms + (now - self.started) * self.rate_percent / 100_000
     }
 
-    /// The term in which this member keeps the times, or believes so.
+    /// The term in which this member owns the lease timers, or believes that it does.
     pub fn term(&self) -> Option<u64> {
         self.leases.term()
     }
@@ -130,7 +131,7 @@ fn lease_of(asked: &Asked) -> Option<i64> {
     }
 }
 
-/// Asks for a confirmation of leadership; its token.
+/// Requests a leadership confirmation, and returns its token.
 fn confirm(process: &mut Process) -> u64 {
     process.next_token += 1;
     process.events.push(Event::Read { token: process.next_token });
@@ -138,7 +139,7 @@ fn confirm(process: &mut Process) -> u64 {
 }
 
 impl Cluster {
-    /// After a turn of the node: this member began or ceased to lead.
+    /// Promotes or demotes the lessor if the node's last turn changed its leadership.
     pub(crate) fn tell_lessor(&mut self, host: &mut Host) {
         let Some(process) = &mut host.process else { return };
         let status = process.node.status();
@@ -165,7 +166,7 @@ impl Cluster {
         }
     }
 
-    /// Grants and revocations were applied; before whoever waits for them is answered.
+    /// Passes applied grants and revocations to the lessor. Called before the waiting clients get their responses.
     pub(crate) fn follow_leases(&mut self, host: &mut Host, changes: &[LeaseChange]) {
         let Some(process) = &mut host.process else { return };
         let now_ms = process.lessor.now_ms(self.now);
@@ -186,7 +187,7 @@ impl Cluster {
         }
     }
 
-    /// Every question that is to be confirmed gets a round that begins now.
+    /// Starts a new ReadIndex round for every lease request that needs a confirmation.
     fn confirm_questions(&mut self, host: &mut Host) {
         let Some(process) = &mut host.process else { return };
         let asked = process.lessor.waiting.iter().filter(|(_, waiting)| waiting.stage == Stage::Confirming);
@@ -199,7 +200,7 @@ impl Cluster {
         }
     }
 
-    /// A question about a lease arrives; false when this member does not believe to lead.
+    /// Accepts a lease request. Returns false if this member does not believe that it is the leader.
     pub(crate) fn ask_lessor(&mut self, host: &mut Host, operation: u64, lease: i64) -> bool {
         let bug = self.options.bug;
         let Some(process) = &mut host.process else { return false };
@@ -237,7 +238,8 @@ impl Cluster {
         true
     }
 
-    /// Everything is applied that was committed when this question was confirmed. Returns whether it is one.
+    /// Responds to a lease request once everything committed at its confirmation is applied. Returns whether the
+    /// operation is a lease request.
     pub(crate) fn applied_question(&mut self, host: &mut Host, operation: u64) -> bool {
         let Some(process) = &mut host.process else { return false };
         let Some(waiting) = process.lessor.waiting.get(&operation) else { return false };
@@ -257,7 +259,7 @@ impl Cluster {
             return self.unheard(operation);
         }
         let Some((asked, began)) = self.operations.get(&operation).map(|asked| (&asked.asked, asked.began)) else {
-            // Its client has given up.
+            // The client has timed out.
             return;
         };
         let now_ms = process.lessor.now_ms(now);
@@ -289,7 +291,7 @@ impl Cluster {
         self.reply(operation, Answer { numbers, ..Answer::default() });
     }
 
-    /// The leader looks for leases whose time is over, as the server's expiry task does.
+    /// The leader looks for expired leases, like the server's expiry task.
     pub(crate) fn look_for_expired(&mut self, host: &mut Host) {
         let now = self.now;
         let early = self.options.bug == Some(Bug::ExpireEarly);
@@ -313,7 +315,7 @@ impl Cluster {
         }
     }
 
-    /// A confirmation up to `token`: expiries that wait for it are proposed.
+    /// Proposes the expiries that were waiting for a confirmation up to `token`.
     pub(crate) fn confirmed_expiries(&mut self, host: &mut Host, token: u64, term: Option<u64>) {
         let early = self.options.bug == Some(Bug::ExpireEarly);
         let Some(process) = &mut host.process else { return };
@@ -332,16 +334,16 @@ impl Cluster {
     fn propose_expiry(&mut self, host: &mut Host, term: u64, due: Due) {
         let Some(process) = &mut host.process else { return };
         let lessor = &mut process.lessor;
-        lessor.proposed.push((term, due, self.now + AGAIN_MICROS));
+        lessor.proposed.push((term, due, self.now + RETRY_MICROS));
         if lessor.chance.percent(30) {
-            // The answer was lost, and the proposal comes again when the id may belong to another grant.
+            // Simulates a lost response: the proposal is repeated when the id may already belong to another grant.
             lessor.proposed.push((term, due, self.now + lessor.chance.between(50_000, STRAY_MICROS_MAX)));
         }
         let expiry = Some(Expiry { grant_index: due.grant_index, term });
         propose(process, host.id, Request::LeaseRevoke { id: due.id, expiry });
     }
 
-    /// A write went over this member's quota.
+    /// Proposes NOSPACE after a write exceeded this member's quota.
     pub(crate) fn propose_no_space(&mut self, host: &mut Host) {
         let Some(process) = &mut host.process else { return };
         let now_ms = process.lessor.now_ms(self.now);
@@ -353,7 +355,7 @@ impl Cluster {
 }
 
 impl Lessor {
-    /// Questions that wait for an outcome which this member will not see.
+    /// Removes and returns the requests that wait for an outcome which this member will not see.
     fn drop_awaiting(&mut self) -> Vec<u64> {
         let awaiting = self.waiting.iter().filter(|(_, waiting)| waiting.stage == Stage::AwaitingOutcome);
         let dropped: Vec<u64> = awaiting.map(|(operation, _)| *operation).collect();
@@ -370,8 +372,8 @@ impl Lessor {
         self.leases.list().into_iter().filter(over).map(due).collect()
     }
 
-    /// Expiries without an outcome whose time to be proposed again has come; and now and then one that had its outcome, because
-    /// the answer to a proposal may be lost.
+    /// The expiries that are due for a retry: those without an outcome, and occasionally one with an outcome, because
+    /// the response to a proposal may be lost.
     fn take_again(&mut self, now: u64) -> Vec<(u64, Due)> {
         let (ready, waiting): (Vec<_>, Vec<_>) = self.proposed.drain(..).partition(|(_, _, at)| *at <= now);
         self.proposed = waiting;
@@ -381,7 +383,7 @@ impl Lessor {
     }
 }
 
-/// Proposes a command of the member itself; nobody waits for its outcome.
+/// Proposes one of the member's own commands. No client waits for its outcome.
 pub(crate) fn propose(process: &mut Process, member: u64, request: Request) {
     process.next_counter += 1;
     let id = CommandId { member, boot: process.boot, counter: process.next_counter };
@@ -389,7 +391,7 @@ pub(crate) fn propose(process: &mut Process, member: u64, request: Request) {
     process.events.push(Event::Propose(Proposal {
         id,
         payload: Payload::Command(encode(&command)),
-        patience_ms: Some(OWN_PATIENCE_MS),
+        patience_ms: Some(OWN_TIMEOUT_MS),
     }));
 }
 
@@ -401,7 +403,7 @@ fn map<T, U>(found: Found<T>, change: impl FnOnce(T) -> U) -> Found<U> {
     }
 }
 
-/// Whether a client asks this of a leader's memory.
+/// Whether this request is served from the leader's memory.
 pub(crate) fn is_question(asked: &Asked) -> bool {
     lease_of(asked).is_some()
 }

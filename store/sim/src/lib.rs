@@ -1,10 +1,11 @@
-//! A whole cluster as a function of a seed: the production core (`node`, `replica`, `apply`, `mvcc`, `membership`, the bytes of the
-//! log) on a simulated network, clock and disk, under faults, against checkers that know the contract.
+//! Deterministic simulation of a whole cluster from a seed. The production core (`node`, `replica`, `apply`, `mvcc`,
+//! `membership`, the log format) runs on a simulated network, clock and disk with injected faults, and checkers verify
+//! the API contract.
 //!
-//! Reading order: `world` and `model` (what must hold), `cluster` (the event loop), `host` and `effects` (a member, performed as the
-//! server's driver does it; each other module about members is one of these effects or one kind of fault), `log` and `disk` (the write-ahead log
-//! and what a crash leaves of it), `network` and `lines`, `clients`, `faults`.
-//! What is covered and what is not: `docs/correctness.md`.
+//! Reading order: `world` and `model` (what must hold), `cluster` (the event loop), `host` and `effects` (a member,
+//! driven like the server's driver does; every other module about members is one effect or one kind of fault), `log`
+//! and `disk` (the write-ahead log and what survives a crash), `network` and `lines`, `clients`, `faults`.
+//! `docs/correctness.md` says what is covered and what is not.
 
 mod aftermath;
 mod alone;
@@ -70,16 +71,16 @@ pub use shrink::Shrunk;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Report {
     pub seed: u64,
-    /// What was violated; `None` is what everybody wants.
+    /// The violation, or `None` if the run passed.
     pub violation: Option<String>,
     pub counts: Counts,
     pub simulated_micros: u64,
-    /// Over everything that happened; equal for equal seed and options.
+    /// Hash of all events. Equal for equal seed and options.
     pub trace_hash: u64,
 }
 
-/// Runs one seed to its end, or to the first violation; what a person wants to see of it is then `trace::text()` on this thread.
-/// A failed assertion of the core is a violation too.
+/// Runs one seed to its end or to the first violation. Afterwards `trace::text()` on this thread returns the readable
+/// trace. A failed assertion in the core also counts as a violation.
 pub fn run(seed: u64, options: &Options) -> Report {
     trace::begin(options.keep);
     let mut cluster = cluster::Cluster::new(seed, options.clone());

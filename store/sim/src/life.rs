@@ -1,4 +1,4 @@
-//! A member's life: it starts on what its disk holds, and dies.
+//! A member's lifecycle: starting from its disk, halting on corruption, and crashing.
 
 use quorate_core::command::next_boot;
 use quorate_core::log::Entry;
@@ -11,7 +11,7 @@ use crate::host::{Host, open_machine};
 use crate::loss::LastGroupDamage;
 use crate::options::Bug;
 
-/// Between two tries to start with an empty directory.
+/// Interval between two attempts to start with an empty data directory.
 const ASK_AGAIN_MICROS: u64 = 500_000;
 
 impl Cluster {
@@ -25,7 +25,7 @@ impl Cluster {
         if host.log.lock().is_new() {
             match self.has_run_before(host) {
                 Some(true) => return self.other_disk(host, None),
-                // Whoever founds does so without an answer; who joins by flags tries again.
+                // A bootstrapping member proceeds without a response. A member that joins by flags retries.
                 None if host.lost && !host.founds => {
                     return self.at(self.now + ASK_AGAIN_MICROS, What::Start { id: host.id });
                 }
@@ -69,7 +69,8 @@ impl Cluster {
         self.at(at, What::Tick { id: host.id, boot: host.boot });
     }
 
-    /// The process cannot go on, which only a damaged row may cause; it stays down until it is replaced or repaired.
+    /// Stops the process on a fatal error, which only a corrupt row may cause. It stays down until it is replaced or
+    /// repaired.
     pub(crate) fn fail(&mut self, host: &mut Host, why: &str) {
         let damaged = host.database.is_damaged() || host.process.as_ref().is_some_and(|p| p.live.is_damaged());
         if !damaged || !why.contains(DAMAGE) {
@@ -81,8 +82,8 @@ impl Cluster {
         host.broken = Some(why.to_owned());
     }
 
-    /// Committed entries meet a damaged row. The member goes on without applying until it is rebuilt; or it is given up, as it is when
-    /// there is nobody to rebuild it from.
+    /// Handles a corrupt row found while applying committed entries. The member either keeps running without applying
+    /// until it is rebuilt, or is abandoned, as it always is when there is no peer to rebuild it from.
     pub(crate) fn halt(&mut self, host: &mut Host, why: &str, entries: Vec<Entry>) {
         let Some(process) = host.process.as_mut() else { return };
         let alone = process.machine.membership().voters() < 2;
@@ -100,7 +101,7 @@ impl Cluster {
         self.report_damage(host, why);
     }
 
-    /// A damaged disk was found out: the member stays down until it is replaced or repaired.
+    /// Handles a corrupt log found at startup: the member stays down until it is replaced or repaired.
     fn refuse(&mut self, host: &mut Host, error: String) {
         if !error.contains("rebuild this member") {
             self.world
@@ -111,7 +112,7 @@ impl Cluster {
         host.broken = Some(error);
     }
 
-    /// The process dies; with `power` unsynced writes are lost, torn or kept in any order.
+    /// Crashes the process. With `power`, unsynced writes are lost, torn or kept in any order.
     pub(crate) fn crash(&mut self, host: &mut Host, power: bool) {
         let Some(process) = host.process.take() else { return };
         host.crash_in = None;
@@ -135,7 +136,8 @@ impl Cluster {
         self.damage_last_group(host);
         self.drop_lines((host.id, process.boot), process.lines, power);
         self.mark(host.id, "dies (power {})", [u64::from(power), 0, 0]);
-        // Who dropped a group is found out by the leader that heard of it: it starts while that one may still lead.
+        // Only the leader that received the acknowledgement can detect a dropped group, so restart while it may still
+        // lead.
         let longest = if matches!(host.last_group, LastGroupDamage::Unproven(_)) { 300_000 } else { 3_000_000 };
         let pause = if self.faults { host.chance.between(20_000, longest) } else { 100_000 };
         self.at(self.now + pause, What::Start { id: host.id });

@@ -1,6 +1,7 @@
-//! Connections between members. To whom a member sends, and on which of the two that there may be, `membership::{Reach, Lines}` say, which the
-//! server's peers ask as well. It calls everybody whom it reaches, where the configuration or the other's word has them, and says there where
-//! it is reached itself. The call is answered only if that very member listens there, and both find the disk that they know of the other.
+//! Connections between members ("lines"). `membership::{Reach, Lines}`, which the server's peers also use, decide to
+//! whom a member sends and on which of the two possible connections. A member dials every peer that it can reach, at
+//! the address from the configuration or from that peer's announcement, and announces its own address. A connection is
+//! accepted only if that very member listens there and each side recognizes the other's disk.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,29 +14,29 @@ use crate::host::Host;
 use crate::network::Packet;
 use crate::options::Bug;
 
-/// How often a line says what is new, as the server's `peer/line.rs`.
-const SPEAK_MICROS: u64 = 1_000_000;
-/// So long a line outlives the configuration that it was made for, as there.
+/// How often a connection announces changes, as in the server's `peer/line.rs`.
+const ANNOUNCE_MICROS: u64 = 1_000_000;
+/// How long a connection outlives the configuration that it was made for, as in the server.
 const LINGER_MICROS: u64 = 1_000_000;
-/// A killed process's connections end at once; of one whose power failed, when nothing was acknowledged for so long.
+/// A killed process's connections close immediately. After a power cut they close when the keepalive times out.
 const KILLED_MICROS: u64 = 500;
-const LIFELINE_MICROS: u64 = 5_000_000;
-/// A line that is cut ends at a tick with this chance.
+const KEEPALIVE_MICROS: u64 = 5_000_000;
+/// Probability per tick that a partitioned connection closes.
 const CUT_ENDS_PERCENT: u64 = 3;
 
 /// A connection to another member.
 #[derive(Debug, Clone, Copy)]
 struct Line {
-    /// Rises over all lines of a run.
+    /// Increases over all connections of a run.
     number: u64,
-    /// The process that answered it.
+    /// The boot of the process that accepted it.
     boot: u64,
-    /// By the configuration of which index it was said where this member is reached.
+    /// Index of the configuration from which this member's address was last announced.
     told: Option<Index>,
-    speaks_at: u64,
+    announces_at: u64,
 }
 
-/// Of one process; nothing of it outlives that.
+/// The connections of one process. None of this state survives a restart.
 #[derive(Debug)]
 pub struct Lines {
     /// The configuration by which others are found and recognized.
@@ -43,20 +44,20 @@ pub struct Lines {
     reach: Reach,
     to: BTreeMap<MemberId, Line>,
     from: BTreeMap<Caller, Call>,
-    /// Members that know this one with another disk, as the server's `Local::disk_refusals`.
+    /// Members that know this one by a different disk id, like the server's `Local::disk_refusals`.
     refusers: BTreeSet<MemberId>,
-    /// Members that have taken a call of this process.
+    /// Members that have accepted a connection from this process.
     takers: BTreeSet<MemberId>,
 }
 
-/// A process that calls: a member, and its boot.
+/// A dialling process: its member and its boot.
 pub type Caller = (MemberId, u64);
 
 #[derive(Debug, Default)]
 struct Call {
-    /// Number of the process's newest line.
+    /// Number of the process's newest connection.
     line: u64,
-    /// `None` when it said nothing, or has hung up.
+    /// `None` if it announced nothing, or has disconnected.
     visit: Option<u64>,
 }
 
@@ -80,13 +81,13 @@ impl Lines {
         }
     }
 
-    /// Whether the member goes on although another one alone says that it was removed, as by the server's `Local::removal`: a majority is left, and
-    /// has run with that one.
+    /// Whether the member keeps running when a single peer claims that it was removed, like the server's
+    /// `Local::removal`: a majority remains without that peer, and the peer has accepted this member before.
     pub fn doubts(&self, by: MemberId) -> bool {
         self.takers.contains(&by) && self.known.can_do_without(&BTreeSet::from([by]))
     }
 
-    /// Notes who does not take the member's disk; returns whether the member goes on without it.
+    /// Records a peer that rejects the member's disk. Returns whether the member keeps running without it.
     pub fn goes_on_without(&mut self, by: MemberId) -> bool {
         self.refusers.insert(by);
         self.known.can_do_without(&self.refusers)
@@ -115,12 +116,13 @@ impl Host {
         self.process.as_ref()?.lines.to.get(&to)
     }
 
-    /// Whether it takes and sends frames also on connections that others opened.
+    /// Whether it also sends and receives frames on connections that peers opened.
     pub fn speaks_both_ways(&self) -> bool {
         self.knows >= feature::MEMBER_DISKS
     }
 
-    /// Whether another member comes with the disk that it has had, as far as this one knows: the server's `handshake::check_disk`.
+    /// Whether the other member still has the disk that this one knows it by, like the server's
+    /// `handshake::check_disk`.
     fn recognizes(&self, other: &Host) -> bool {
         let known = self.process.as_ref().and_then(|process| process.lines.known.get(other.id));
         known.is_none_or(|known| known.disk_id.is_empty() || known.disk_id == other.disk_id())
@@ -128,14 +130,15 @@ impl Host {
 }
 
 impl Cluster {
-    /// Sends to whom the member reaches; what goes to others comes back as the server's `Peers` gives it back.
+    /// Sends a packet if the member can reach the receiver. Otherwise the packet is returned, as by the server's
+    /// `Peers`.
     pub(crate) fn post(&mut self, host: &mut Host, to: MemberId, packet: Packet) {
         if host.addressee(to) == Addressee::Stranger {
             self.world.counts.add("messages to strangers kept back");
             return self.keep_back(host, to, packet);
         }
         let boot = self.hosts.get(&to).and_then(|peer| peer.process.as_ref()).map(|process| process.boot);
-        // A connection ends with the process that answered it: the next one is called anew.
+        // A connection ends with the process that accepted it, so a restarted peer is dialled again.
         let stands = host.line(to).is_some_and(|line| boot.is_none_or(|boot| line.boot == boot));
         let dialled = stands || self.call(host, to);
         match (membership::Lines { dialled, accepted: self.is_called_by(host, to) }).path() {
@@ -155,7 +158,7 @@ impl Cluster {
         }
     }
 
-    /// Whether there is a line from the other one that takes frames.
+    /// Whether the other member has a connection to this one that carries frames both ways.
     fn is_called_by(&self, host: &Host, other: MemberId) -> bool {
         let Some(other) = self.hosts.get(&other).filter(|_| self.options.bug != Some(Bug::OneWayLines)) else {
             return false;
@@ -176,8 +179,8 @@ impl Cluster {
         }
     }
 
-    /// At every tick: leaves whom the member reaches no more, calls the others, and says what is new. Where somebody is called changes nothing
-    /// about a line that stands.
+    /// On every tick: disconnects from peers that are no longer to be reached, dials the others, and announces changes.
+    /// A new address does not affect an established connection.
     pub(crate) fn keep_lines(&mut self, host: &mut Host) {
         let Some(Lines { known, reach, to: lines, .. }) = host.process.as_ref().map(|process| &process.lines) else {
             return;
@@ -189,12 +192,12 @@ impl Cluster {
         }
         for to in reached {
             if self.call(host, to) {
-                self.speak(host, to);
+                self.announce(host, to);
             }
         }
     }
 
-    /// Whether there is a line, also one that is made now.
+    /// Dials the peer if necessary. Returns whether there is a connection.
     fn call(&mut self, host: &mut Host, to: MemberId) -> bool {
         let is_cut = self.blocked.contains(&(host.id, to)) || self.blocked.contains(&(to, host.id));
         let boot = self.hosts.get(&to).and_then(|peer| peer.process.as_ref()).map(|process| process.boot);
@@ -215,11 +218,11 @@ impl Cluster {
         self.lines += 1;
         process.lines.refusers.remove(&to);
         process.lines.takers.insert(to);
-        process.lines.to.insert(to, Line { number: self.lines, boot, told: None, speaks_at: self.now });
+        process.lines.to.insert(to, Line { number: self.lines, boot, told: None, announces_at: self.now });
         true
     }
 
-    /// Whether a call finds the member that it looks for, and both take each other.
+    /// Whether dialling reaches the intended member, and both sides accept the handshake.
     fn is_answered(&mut self, host: &Host, to: MemberId) -> bool {
         let Some(Lines { known, reach, .. }) = host.process.as_ref().map(|process| &process.lines) else {
             return false;
@@ -227,7 +230,7 @@ impl Cluster {
         let listens = |peer: &&Host| reach.urls(host.id, known, to).contains(&peer.url);
         let Some(peer) = self.hosts.get(&to).filter(listens) else { return false };
         if self.alone == Some(to) {
-            // Its configuration has nobody else.
+            // The split-off member's configuration contains only itself.
             self.at(self.now + 1_000, What::SaidRemoved { id: host.id, boot: host.boot, by: to });
             return false;
         }
@@ -241,14 +244,14 @@ impl Cluster {
         host.recognizes(peer)
     }
 
-    /// Says where the member is reached, if that is new. A line on which that is lost has ended.
-    fn speak(&mut self, host: &mut Host, to: MemberId) {
+    /// Announces the member's address if it has changed. If the announcement is lost, the connection closes.
+    fn announce(&mut self, host: &mut Host, to: MemberId) {
         let Some(Lines { known, to: lines, .. }) = host.process.as_mut().map(|process| &mut process.lines) else {
             return;
         };
-        let Some(line) = lines.get_mut(&to).filter(|line| line.speaks_at <= self.now) else { return };
+        let Some(line) = lines.get_mut(&to).filter(|line| line.announces_at <= self.now) else { return };
         let (number, word) = (line.number, Word::new(host.id, known, line.told));
-        line.speaks_at = self.now + SPEAK_MICROS;
+        line.announces_at = self.now + ANNOUNCE_MICROS;
         line.told = word.as_ref().map_or(line.told, |word| Some(word.index));
         if let Some(word) = word
             && !self.send(host.id, to, Packet::Reachable { boot: host.boot, line: number, word })
@@ -264,15 +267,15 @@ impl Cluster {
         }
     }
 
-    /// The process died, and with it its connections.
+    /// Closes the connections of a crashed process.
     pub(crate) fn drop_lines(&mut self, from: Caller, lines: Lines, power: bool) {
-        let after = if power { LIFELINE_MICROS } else { KILLED_MICROS };
+        let after = if power { KEEPALIVE_MICROS } else { KILLED_MICROS };
         for (to, Line { number, .. }) in lines.to {
             self.at(self.now + after, What::HungUp { from, to, line: number });
         }
     }
 
-    /// A caller said where it is reached.
+    /// Handles a peer's announcement of its address.
     pub(crate) fn heard(&mut self, host: &mut Host, from: Caller, line: u64, word: Word) {
         let Some(process) = &mut host.process else { return };
         let Lines { reach, from: callers, .. } = &mut process.lines;
@@ -285,7 +288,7 @@ impl Cluster {
         *caller = Call { line, visit };
     }
 
-    /// The end of a line reaches whom it led to.
+    /// Handles the close of a connection on the accepting side.
     pub(crate) fn hung_up(&mut self, host: &mut Host, from: Caller, line: u64) {
         let Some(process) = &mut host.process else { return };
         let Lines { reach, from: callers, .. } = &mut process.lines;
@@ -309,7 +312,7 @@ mod tests {
         Word { index, urls: vec!["http://peer-9:2380".into()] }
     }
 
-    /// A cluster in which member 1 runs, founded with 2 and 3.
+    /// A cluster bootstrapped with members 1, 2 and 3, in which member 1 is running.
     fn running() -> (Cluster, Host) {
         let mut cluster = Cluster::new(3, Options::default());
         let mut host = Host::new(1, Host::founders(&[1, 2, 3]), true, 3, 100_000);
@@ -319,7 +322,7 @@ mod tests {
     }
 
     #[test]
-    fn a_word_that_comes_after_the_end_of_its_line_is_not_believed() {
+    fn an_announcement_that_arrives_after_its_connection_closed_is_ignored() {
         let (mut cluster, mut host) = running();
         assert_eq!((host.addressee(2), host.addressee(9)), (Addressee::Member, Addressee::Stranger));
         cluster.heard(&mut host, (9, 1), 5, word(50));

@@ -1,6 +1,8 @@
-//! The write-ahead log on a simulated disk: the server's `wal` over `disk::File`, with the bytes of `core::wal_format`.
+//! The write-ahead log on a simulated disk: the server's `wal` reimplemented over `disk::File`, with the format of
+//! `core::wal_format`.
 //!
-//! A segment's creation can be torn: between its start, the sync of it, its name, and the sync of the directory.
+//! A crash can interrupt the creation of a segment between any two steps: writing its start, syncing it, naming it, and
+//! syncing the directory.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -68,23 +70,24 @@ pub struct Log {
     index: LogIndex,
     discarded_below: u64,
     written: Option<Written>,
-    /// Segment and offset at which the last durable group begins: what lies before it has proof of a later group.
+    /// Segment and offset of the last durable group. A later group proves that everything before it was synced.
     last_group: (u64, u64),
     tear: Option<Tear>,
-    /// The disk is full, and so many segments may still begin.
+    /// Set while the disk is full: the number of segments that can still be started.
     segments_left: Option<u8>,
     flips: Vec<faults::Flip>,
-    /// The hints that were written at one end of the log, in the same place: segment, offset, bytes of each. A power cut leaves any.
+    /// The hints written at the same tail position: segment, offset, and the bytes of each. Any of them may survive a
+    /// power cut.
     hinted: (u64, u64, Vec<Vec<u8>>),
-    /// The planted bug: a damaged last group is dropped although a hint shows that it was synced.
+    /// The planted bug: a corrupt last group is dropped although a hint shows that it was synced.
     pub drop_synced: bool,
-    /// The planted bug: what a killed process left in the page cache is taken for durable.
+    /// The planted bug: data that a killed process left in the page cache is assumed to be durable.
     pub trust_cache: bool,
 }
 
-/// What recovery says beside what the log itself answers.
+/// Results of recovery that the log itself does not keep.
 pub struct Opened {
-    /// What this member may have answered before.
+    /// The highest index that this member may have responded to before the restart.
     pub hinted_commit: Index,
     pub marker: Option<SnapshotMarker>,
     pub torn: bool,
@@ -124,7 +127,7 @@ impl Log {
     /// Reads the log as the server's `wal::open` does.
     ///
     /// # Errors
-    /// The recovery scan refuses it.
+    /// The recovery scan rejects the log.
     pub fn open(&mut self, durable_applied: Index) -> Result<Opened, format::Error> {
         let mut scanned = self.scan(None, durable_applied);
         if let (true, Err(format::Error::Synced { offset, .. })) = (self.drop_synced, &scanned) {
@@ -144,7 +147,7 @@ impl Log {
         if let Some(torn) = &torn {
             self.erase(torn.offset);
         }
-        // What stands behind the tail is of no account, damaged or not.
+        // Anything after the tail is irrelevant, corrupt or not.
         self.flips.retain(|flip| flip.is_before(&tail));
         (self.hard_state, self.commit, self.hint) = (hard_state, commit, commit);
         (self.index, self.tail, self.last_group) = (index, tail, (tail.seq, last_group));
@@ -152,7 +155,7 @@ impl Log {
         Ok(Opened { hinted_commit: hint, marker, torn: torn.is_some() })
     }
 
-    /// Reads all segments; `newest` stands in for the content of the last one.
+    /// Reads all segments. `newest` replaces the content of the last one.
     fn scan(&self, newest: Option<&[u8]>, durable_applied: Index) -> Result<Option<Scanned>, format::Error> {
         let mut scan = Scan::new(self.identity);
         for (position, segment) in self.segments.iter().enumerate() {
@@ -172,7 +175,8 @@ impl Log {
         file.sync();
     }
 
-    /// Makes what was found durable: a process that was killed, or whose sync failed, may have left it in the page cache alone.
+    /// Makes the recovered data durable. A process that was killed, or whose sync failed, may have left it only in the
+    /// page cache.
     fn settle(&mut self, last_group: u64) {
         let end = self.tail.offset as usize;
         let newest = self.segments.back_mut().expect("an open log has a segment");
@@ -185,7 +189,7 @@ impl Log {
         newest.named = true;
     }
 
-    /// False when the process died on the way.
+    /// Starts a new segment. Returns false if the process crashed while doing so.
     fn begin_segment(&mut self, bytes: usize, previous: Option<&Tail>, base: Index, previous_term: Term) -> bool {
         let seq = previous.map_or(0, |tail| tail.seq) + 1;
         let start = SegmentStart {
@@ -227,12 +231,12 @@ impl Log {
         let group = Group { number: self.tail.group + 1, commit, hard_state, entries, marker };
         let bytes = format::group_bytes(&group);
         self.check(&group);
-        let room = self.segments.back().map_or(0, |segment| segment.file.len());
-        if self.tail.offset as usize + bytes + HINT_BYTES > room {
+        let capacity = self.segments.back().map_or(0, |segment| segment.file.len());
+        if self.tail.offset as usize + bytes + HINT_BYTES > capacity {
             let needed = SEGMENT_START_BYTES + bytes + HINT_BYTES;
             let (tail, last) = (self.tail, self.index.last());
             let term = self.index.term(last).unwrap_or(0);
-            // A marker waits for room as well, but nobody but its own process waits for it.
+            // A marker also waits for free space, but that blocks only its own process.
             if marker.is_none() {
                 match &mut self.segments_left {
                     Some(0) => return Wrote::Nothing,
@@ -275,7 +279,7 @@ impl Log {
         file.write(start, buffer);
     }
 
-    /// Syncs, unless told to pretend, and lets the group that was written count.
+    /// Syncs the written group, unless `sync` is false, and makes it part of the log.
     pub fn adopt(&mut self, sync: bool) {
         let Some(Written { tail, commit, hard_state, marker, entries }) = self.written.take() else { return };
         self.last_group = (tail.seq, self.tail.offset);
@@ -295,7 +299,7 @@ impl Log {
         }
     }
 
-    /// Notes the commit index behind the log, unsynced.
+    /// Writes the commit index after the end of the log, unsynced.
     pub fn hint(&mut self, commit: Index) {
         if commit <= self.hint || self.written.is_some() {
             return;
@@ -358,7 +362,7 @@ impl Log {
     }
 }
 
-/// The log as raft and the host share it.
+/// The log, shared between Raft and the host.
 #[derive(Clone)]
 pub struct SharedLog(Arc<Mutex<Log>>);
 

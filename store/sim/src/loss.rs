@@ -1,9 +1,11 @@
-//! Members whose last group is damaged while they are down: the one part of a log in which damage may look like a torn write.
+//! Corruption of a member's last log group while it is down. This is the only part of a log where corruption can look
+//! like a torn write.
 //!
-//! What is proven to have been synced must be refused. Of what is not, no member can tell whether it had acknowledged it, and it drops
-//! the group: raft's promise is broken, and another fault could lose what was committed. So that is injected only where the disks of
-//! all others hold the group's entries, the group holds nothing else, and this member is not the only voter: then nobody without them can
-//! be elected, whatever this member says. Its leader tells it (`core/replica/loss.rs`), or the next one gives it what it lacks.
+//! If the group is proven to have been synced, the member must refuse to start. Otherwise it cannot know whether it
+//! acknowledged the group, and drops it. That breaks Raft's durability assumption, and a second fault could lose
+//! committed entries. So this case is injected only if all other disks hold the group's entries, the group holds
+//! nothing else, and this member is not the only voter. Then no member without the entries can be elected, however this
+//! member votes. Its leader notifies it (`core/replica/loss.rs`), or the next leader sends it the missing entries.
 
 use quorate_core::log::{Index, MemberId, Term};
 use quorate_core::replica::Loss;
@@ -13,7 +15,7 @@ use crate::cluster::Cluster;
 use crate::host::{Host, open_machine};
 use crate::log::LastGroup;
 
-/// What has to come of the damage when the member starts.
+/// The expected effect of the corruption when the member starts.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum LastGroupDamage {
     #[default]
@@ -25,7 +27,7 @@ pub enum LastGroupDamage {
 }
 
 impl Cluster {
-    /// The member died, and its last group may be damaged from now on.
+    /// Corrupts the last group of a member that has just crashed, if that fault is pending.
     pub(crate) fn damage_last_group(&mut self, host: &mut Host) {
         let Some(seed) = host.last_group_fails.take() else { return };
         let Some((group, damage)) = self.last_group_of(host) else { return };
@@ -36,7 +38,7 @@ impl Cluster {
         self.mark(host.id, "has a damaged last group up to {} (proven {})", [reaches, proven, 0]);
     }
 
-    /// The last group that a member has synced, and what has to come of damage to it; `None` when it must not be damaged.
+    /// A member's last synced group, and the expected effect of corrupting it. `None` if it must not be corrupted.
     fn last_group_of(&self, host: &Host) -> Option<(LastGroup, LastGroupDamage)> {
         let durable = open_machine(&host.database).ok()?;
         let group = host.log.lock().last_group_on_disk(durable.applied().index)?;
@@ -51,8 +53,8 @@ impl Cluster {
         Some((group, damage))
     }
 
-    /// A member that synced a group a moment ago dies, if nothing shows that it did and the others hold what is in it; else it does so
-    /// after another sync.
+    /// Crashes a member that has just synced a group, if there is no proof of the sync and the other members hold its
+    /// entries. Otherwise tries again after the next sync.
     pub(crate) fn die_after_sync(&mut self, host: &mut Host, seed: u64) {
         if !self.faults {
             return;
@@ -79,7 +81,7 @@ impl Cluster {
         others.all(holds)
     }
 
-    /// The member started on a log with such damage.
+    /// Checks that the member was allowed to start on a log with this corruption.
     pub(crate) fn started_on(&mut self, host: &mut Host, damage: LastGroupDamage) {
         match damage {
             LastGroupDamage::None => {}
@@ -94,7 +96,7 @@ impl Cluster {
         }
     }
 
-    /// The member does not start on a log with such damage.
+    /// Checks that the member was right to reject a log with this corruption.
     pub(crate) fn refused_on(&mut self, host: &Host, damage: LastGroupDamage, error: &str) {
         match damage {
             LastGroupDamage::None => {}
@@ -105,14 +107,15 @@ impl Cluster {
         }
     }
 
-    /// The leader has the member's word for what is not in its log. It is replaced as one with a damaged disk; when nobody does that
-    /// any more, another leadership gives it what it lacks.
+    /// Stops a member that acknowledged entries which are missing from its log. It is replaced like a member with a
+    /// corrupt disk. After the faults, when members are no longer replaced, a new leader sends it the missing entries.
     pub(crate) fn end_on_loss(&mut self, host: &mut Host, loss: &Loss) {
         let (leader, acknowledged) = match *loss {
             Loss::Own { leader, acknowledged, last } if last < host.dropped => (leader, acknowledged),
             Loss::Own { .. } => return self.world.violate(format!("member {} ends: {loss}", host.id)),
             Loss::Others { .. } if self.world.is_forgotten => return self.end_with_the_rest(host, loss),
-            // No majority ever forgets anything here, so the leader would have applied another entry there.
+            // A majority never loses entries in this phase, so the leader must have applied a different entry at that
+            // index.
             Loss::Others { index, term, .. } => {
                 let found = format!("member {} applies an entry of term {term} at {index}", host.id);
                 return self.world.violate(format!("{found}, and its leader has another one: {loss}"));

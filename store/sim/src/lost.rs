@@ -1,9 +1,10 @@
-//! Disks that are lost: the member is started again with its old flags and an empty directory, while others are away or behind. It must not
-//! take the place that it had, because the cluster counts on what it acknowledged; the operator gives it a new one.
+//! Disk loss: a member is restarted with its old flags and an empty data directory, while others are down or lagging.
+//! It must not rejoin under its old identity, because the cluster relies on what it acknowledged. The operator replaces
+//! it.
 //!
-//! Two kinds of disks are never lost here, because the start that follows looks like a first one: a disk that some other voter has not heard
-//! of, be it one that was removed and does not know it, and that of a member that founded the cluster alone, whose flags name no other member
-//! to ask.
+//! Two kinds of disks are never lost here, because the next start would look like a first start: a disk that some other
+//! voter does not know of (even a voter that was removed and has not learned that), and the disk of a member that
+//! bootstrapped the cluster alone, whose flags name no peer to ask.
 
 use quorate_core::command;
 use quorate_core::log::{EntryKind, MemberId};
@@ -18,23 +19,23 @@ use crate::log::{Log, SharedLog};
 use crate::loss::LastGroupDamage;
 use crate::options::Bug;
 
-/// Of losses, how many strike while another member is away as well.
+/// Share of disk losses during which another member is also down.
 const OTHER_AWAY_PERCENT: u64 = 60;
-/// Between two tries to remove who lost its disk, once the faults have ended.
+/// Interval between attempts to remove a member that lost its disk, once the faults have ended.
 const REMOVE_MICROS: u64 = 500_000;
 
-/// Whether a member has run, and not on this disk.
+/// Whether a member has run before, on a different disk.
 fn has_run(known: &Member, disk_id: &str) -> bool {
     !known.client_urls.is_empty() || !(known.disk_id.is_empty() || known.disk_id == disk_id)
 }
 
 impl Host {
-    /// Names the disk that the machine has now.
+    /// The id of the machine's current disk.
     pub fn disk_id(&self) -> String {
         format!("disk-{}-{}", self.id, self.disks)
     }
 
-    /// Another, empty disk; the machine is started as it was the first time.
+    /// Replaces the disk with an empty one. The machine restarts with its original flags.
     fn lose_disk(&mut self, seed: u64) {
         self.disks += 1;
         self.lost = true;
@@ -44,7 +45,7 @@ impl Host {
         (self.last_group_fails, self.last_group, self.dropped) = (None, LastGroupDamage::None, 0);
     }
 
-    /// Whether it knows the disk of another member, also when it is started again.
+    /// Whether it knows another member's disk id, and would still know it after a restart.
     fn has_heard_of_disk(&self, id: MemberId) -> bool {
         let is_known = |known: &Membership| known.get(id).is_some_and(|known| !known.disk_id.is_empty());
         match &self.process {
@@ -53,7 +54,7 @@ impl Host {
         }
     }
 
-    /// Notes the disks that stand in the log and are not applied, as the server's `member/open.rs`.
+    /// Registers the disk ids that are in the log but not applied, like the server's `member/open.rs`.
     pub fn note_disks(&self, applied: u64, known: &mut Membership) {
         let last = self.log.lock().index().last();
         for entry in self.log.entries(applied + 1, last + 1, u64::MAX).unwrap_or_default() {
@@ -65,7 +66,7 @@ impl Host {
         }
     }
 
-    /// Whether a change of members stands in its log that this point does not cover.
+    /// Whether its log has a membership change after this index.
     pub fn holds_change_after(&self, applied: u64) -> bool {
         let last = self.log.lock().index().last();
         let entries = self.log.entries((applied + 1).min(last + 1), last + 1, u64::MAX);
@@ -92,7 +93,8 @@ impl Cluster {
         });
     }
 
-    /// One disk at a time, of a cluster that can do without: all others are right, know the disk, and no change of members is under way.
+    /// Only one disk is lost at a time, and only if the cluster tolerates it: all others are sound and know the disk,
+    /// and no membership change is in progress.
     fn may_lose_disk(&self, id: MemberId) -> bool {
         let Some(leader) = self.leader().and_then(|host| host.process.as_ref()) else { return false };
         let (applied, membership) = (leader.machine.applied().index, leader.machine.membership());
@@ -106,8 +108,8 @@ impl Cluster {
             && strays.all(|host| host.has_heard_of_disk(id))
     }
 
-    /// What the others say of a member whose directory is empty, as the server's `member/ask.rs` asks: whether it has been there before;
-    /// `None` when nobody answers.
+    /// Asks the peers whether a member with an empty data directory has run before, like the server's `member/ask.rs`.
+    /// `None` if no peer responds.
     pub(crate) fn has_run_before(&self, host: &Host) -> Option<bool> {
         if matches!(self.options.bug, Some(Bug::AcceptOtherDisk | Bug::EmptyDisk)) {
             return Some(false);
@@ -123,8 +125,8 @@ impl Cluster {
         known.map(has_been_there).reduce(|one, other| one || other)
     }
 
-    /// The member is told that it had another disk: by those whom it asks when it starts, and ends; or by one that it calls, and ends unless a
-    /// majority is left without those that say so.
+    /// Handles a report that the member had a different disk. If the peers that it asks at startup report this, it
+    /// exits. If a peer that it dials does, it exits unless a majority remains without the rejecting peers.
     pub(crate) fn other_disk(&mut self, host: &mut Host, by: Option<MemberId>) {
         if !host.lost {
             return self
@@ -142,7 +144,7 @@ impl Cluster {
         host.broken = Some("its disk was lost".to_owned());
     }
 
-    /// After the faults the operator still removes who lost its disk.
+    /// The operator removes members that lost their disk, even after the faults have ended.
     pub(crate) fn remove_lost(&mut self) {
         let Some(id) = self.hosts.values().find(|host| host.lost && !host.removed).map(|host| host.id) else { return };
         if let Some(seen) = self.see() {
@@ -151,7 +153,7 @@ impl Cluster {
         self.at(self.now + REMOVE_MICROS, What::RemoveLost);
     }
 
-    /// A change that was decided before a disk was lost may have left too few of the others.
+    /// Abandons the run if a change that was decided before a disk loss leaves no quorum of intact disks.
     pub(crate) fn check_disks_left(&mut self, membership: &Membership) {
         let is_left = |id: &&MemberId| self.hosts.get(id).is_none_or(|host| !host.lost);
         let has_quorum =

@@ -1,4 +1,4 @@
-//! `quorate-sim`: runs seeds and says what they showed.
+//! `quorate-sim`: runs simulation seeds and reports the results.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -9,7 +9,8 @@ use quorate_sim::suite::{Failure, Suite, Summary};
 use quorate_sim::trace::{self, Keep};
 use quorate_sim::{Bug, CHECKS, FAULTS, Options, RARE, run};
 
-/// Runs whole clusters, each as a function of its seed, under faults, and checks that nothing acknowledged is lost.
+/// Simulates whole clusters deterministically from seeds, injects faults, and checks that no acknowledged write is
+/// lost.
 #[derive(Parser)]
 #[command(name = "quorate-sim", version, args_conflicts_with_subcommands = true)]
 struct Arguments {
@@ -18,53 +19,53 @@ struct Arguments {
     /// Run this one seed and print its trace's hash
     #[arg(long, conflicts_with_all = ["seeds", "first_seed", "log", "jobs"])]
     seed: Option<u64>,
-    /// How many seeds to run
+    /// Number of seeds to run
     #[arg(long, default_value_t = 100)]
     seeds: u64,
-    /// The first of them
+    /// First seed to run
     #[arg(long, default_value_t = 1)]
     first_seed: u64,
-    /// Most voters of a cluster
+    /// Maximum number of voters in a cluster
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..=7))]
     members: u64,
-    /// Simulated seconds under faults; a calm of 19 seconds follows
+    /// Simulated seconds with faults; 19 seconds without faults follow
     #[arg(long, default_value_t = 30, value_parser = clap::value_parser!(u64).range(1..=3600))]
     seconds: u64,
-    /// Clients, each with one operation at a time
+    /// Number of clients, each with one operation in flight
     #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u64).range(1..=64))]
     clients: u64,
     /// Only these faults of the seed's plan, by number; empty for none (default: all)
     #[arg(long, value_delimiter = ',', num_args = 0..)]
     faults: Option<Vec<u32>>,
-    /// Draws other delays for the same plan of faults
+    /// Vary the delays while keeping the same fault plan
     #[arg(long, default_value_t = 0)]
     salt: u64,
-    /// Plant this bug, to see what the checkers say of it
+    /// Plant this bug, to see how the checkers report it
     #[arg(long, value_enum, hide_possible_values = true)]
     bug: Option<Bug>,
-    /// Print everything that happens, not only landmarks and the end of a failing run
+    /// Print every event, not only the landmarks and the end of a failing run
     #[arg(long, requires = "seed")]
     trace: bool,
-    /// Seeds that run at the same time (0 = one for each core)
+    /// Number of seeds to run concurrently (0 = one per core)
     #[arg(long, default_value_t = 0)]
     jobs: usize,
-    /// Failing seeds after which no new one begins
+    /// Start no new seed after this many have failed
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..))]
     failures_max: u64,
-    /// Runs that may be spent on making one failure smaller (0 = none)
+    /// Maximum number of runs for shrinking one failure (0 = none)
     #[arg(long, default_value_t = 200)]
     shrink: u32,
-    /// Add a line about this run to this log of hours
+    /// Append a record of this run to this log of simulated hours
     #[arg(long, value_name = "FILE")]
     log: Option<PathBuf>,
-    /// The commit that the log of hours names
+    /// Commit to record in the log of simulated hours
     #[arg(long, default_value = "unknown")]
     commit: String,
 }
 
 #[derive(Subcommand)]
 enum Command {
-    /// Sum up a log of hours
+    /// Print the totals of a log of simulated hours
     Hours {
         /// The log, as --log writes it
         #[arg(long, value_name = "FILE")]
@@ -138,7 +139,7 @@ fn run_suite(arguments: &Arguments) -> Result<bool, hours::Error> {
         failures_max: usize::try_from(arguments.failures_max).unwrap_or(usize::MAX),
         shrink_runs: arguments.shrink,
     };
-    let summary = suite.run(tell);
+    let summary = suite.run(print_failure);
     if let Some(log) = &arguments.log {
         hours::append(log, &Line::of(&suite, &summary, &arguments.commit))?;
     }
@@ -150,8 +151,8 @@ fn run_suite(arguments: &Arguments) -> Result<bool, hours::Error> {
     Ok(summary.failures.is_empty() && missing.is_empty())
 }
 
-/// Shows a failure when it was found.
-fn tell(failure: &Failure) {
+/// Prints a failure as soon as it is found.
+fn print_failure(failure: &Failure) {
     let Failure { seed, violation, shrunk, trace } = failure;
     let seconds = shrunk.report.simulated_micros as f64 / 1e6;
     let smaller = shrunk.report.violation.as_deref().unwrap_or_default();

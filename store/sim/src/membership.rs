@@ -1,5 +1,6 @@
-//! The operator, who grows and shrinks the cluster, replaces members (also those whose disk is refused), upgrades the older of two
-//! versions and raises the feature level when every member knows it; and what becomes of a change once it is applied.
+//! The simulated operator: it scales the cluster, replaces members (including those whose disk is rejected), upgrades
+//! members from the older of two versions, and raises the feature level once every member supports it. Also handles
+//! applied membership changes.
 
 use quorate_core::command::{self, Command, CommandId, Request};
 use quorate_core::feature;
@@ -12,19 +13,19 @@ use crate::cluster::{Cluster, What};
 use crate::host::{Host, member};
 use crate::options::Bug;
 
-/// Entries that a learner may lack when it is promoted.
+/// Maximum lag of a learner at its promotion, in entries.
 const PROMOTE_LAG_MAX: u64 = 30;
-/// As the server lets joint changes have.
+/// The server's limit on learners in joint changes.
 const LEARNERS_MAX: u32 = 2;
 
-/// The cluster as its leader has it applied.
+/// The cluster according to the leader's applied state.
 pub(crate) struct Seen {
     leader: MemberId,
     membership: Membership,
     level: u32,
     voters: Vec<MemberId>,
     learners: Vec<MemberId>,
-    /// The learners that are heard of and have caught up.
+    /// The learners that are active and have caught up.
     ready: Vec<MemberId>,
 }
 
@@ -53,7 +54,7 @@ impl Cluster {
         }
         let Some(change) = self.next_change(&seen) else { return };
         match seen.voters.last() {
-            // Now and then those that join find a leader that is younger than most of the log.
+            // Sometimes a new member should find a leader that joined after most of the log was written.
             Some(youngest) if adds(&change) && *youngest != seen.leader && self.chance.percent(40) => {
                 self.hand_over(*youngest);
             }
@@ -61,14 +62,14 @@ impl Cluster {
         }
     }
 
-    /// So that who joins meets a leader that is younger than what it replays.
+    /// Transfers leadership to the newest voter, so that a new member replays entries from before its leader joined.
     pub(crate) fn youngest_leads(&mut self) {
         if let Some(youngest) = self.see().and_then(|seen| seen.voters.last().copied()) {
             self.hand_over(youngest);
         }
     }
 
-    /// One more member, when nothing strikes any more.
+    /// Adds one more member after the faults have ended.
     pub(crate) fn join(&mut self) {
         let Some(seen) = self.see().filter(|seen| !seen.membership.is_joint()) else { return };
         self.world.counts.add("members added after the faults");
@@ -91,7 +92,7 @@ impl Cluster {
         Some(Seen { leader: host.id, level: process.machine.feature_level(), membership, voters, learners, ready })
     }
 
-    /// Raises the feature level by one when every member knows the next; else the next older member is upgraded.
+    /// Raises the feature level by one if every member supports the next level. Otherwise upgrades an older member.
     fn raise_level(&mut self, seen: &Seen) {
         let next = seen.level + 1;
         let knows = |id: MemberId| self.hosts.get(&id).is_some_and(|host| host.knows >= next);
@@ -116,7 +117,7 @@ impl Cluster {
         self.hosts.insert(id, host);
     }
 
-    /// The server's check before proposing, and the proposal.
+    /// Validates a change like the server does, and proposes it.
     pub(crate) fn propose_change(&mut self, seen: &Seen, change: Change) {
         let proposed = |id| Proposed { id, change: change.clone(), expected_index: None, learners_max: LEARNERS_MAX };
         match seen.membership.check(&proposed(CommandId::default()), seen.level) {
@@ -142,10 +143,10 @@ impl Cluster {
     fn next_change(&mut self, seen: &Seen) -> Option<Change> {
         let Seen { membership, voters, learners, ready, .. } = seen;
         if membership.is_joint() {
-            // Whoever leads ends it.
+            // The leader leaves the joint configuration automatically.
             return None;
         }
-        // First of all a member that cannot start goes; the next step adds a fresh one.
+        // First remove a member that cannot start. The next step adds a new one.
         let is_lost = |id: &MemberId| self.hosts.get(id).is_some_and(|host| host.lost);
         if let Some(lost) = membership.members().map(|m| m.id).find(is_lost) {
             return Some(Change::Remove(lost));
@@ -156,9 +157,9 @@ impl Cluster {
         }
         let (count, wanted) = (voters.len() as u64, self.wanted);
         if !learners.is_empty() {
-            return self.place_learners(voters, learners, ready);
+            return self.promote_learners(voters, learners, ready);
         }
-        // The operator adds a member with the disk that it has; who uses etcd's call does not know it.
+        // The operator adds a member together with its disk id. A client of etcd's API does not know the id.
         let disk_id = |id: MemberId| if id.is_multiple_of(2) { format!("disk-{id}-0") } else { String::new() };
         let add = |id| Change::AddLearner(Member { learner: true, disk_id: disk_id(id), ..member(id) });
         let fresh = self.next_id;
@@ -171,13 +172,14 @@ impl Cluster {
                 Some(Change::Joint(self.pick_two(voters).into_iter().map(Change::Remove).collect()))
             }
             count if count > wanted => Some(Change::Remove(self.chance.pick(voters))),
-            // A replacement begins.
+            // Start a replacement.
             _ => self.chance.percent(30).then(|| add(fresh)),
         }
     }
 
-    /// Learners that have caught up get votes, together, and in the place of voters when there are enough; others may be given up.
-    fn place_learners(&mut self, voters: &[MemberId], learners: &[MemberId], ready: &[MemberId]) -> Option<Change> {
+    /// Promotes the learners together once all have caught up, and removes surplus voters. Lagging learners may be
+    /// removed instead.
+    fn promote_learners(&mut self, voters: &[MemberId], learners: &[MemberId], ready: &[MemberId]) -> Option<Change> {
         if ready.len() < learners.len() {
             let remove = || learners.iter().copied().map(Change::Remove);
             let all = if learners.len() > 1 { Change::Joint(remove().collect()) } else { remove().next()? };
@@ -195,7 +197,7 @@ impl Cluster {
         Some(Change::Joint(changes))
     }
 
-    /// Two of them, or all when there are fewer.
+    /// Two random members, or all if there are fewer.
     fn pick_two(&mut self, from: &[MemberId]) -> Vec<MemberId> {
         let first = self.chance.pick(from);
         let others: Vec<MemberId> = from.iter().copied().filter(|id| *id != first).collect();
@@ -206,8 +208,8 @@ impl Cluster {
         two
     }
 
-    /// What a host applied at `index`: the operator starts machines for added members, and removed ones go, after they told others
-    /// what they know.
+    /// Reacts to a change that a host applied at `index`: the operator starts machines for added members, and removed
+    /// members stop after a delay in which they can pass on what they know.
     pub(crate) fn changed(&mut self, host: &Host, index: Index, before: &Membership, change: &Change) {
         let Some(process) = &host.process else { return };
         let after = process.machine.membership().clone();
@@ -257,7 +259,7 @@ impl Cluster {
         }
     }
 
-    /// A member of the older version stops at what it cannot read: it must never be asked to.
+    /// Checks that a member never has to apply a feature level that its version does not support, which would stop it.
     pub(crate) fn check_known(&mut self, host: &Host, level: u32) {
         if level > feature::FOUNDING {
             self.world.counts.add("entries of a higher level applied");

@@ -1,6 +1,7 @@
-//! Members that change their address. In order `member update` comes first, and the member is started again where it says. People also
-//! start the member elsewhere first, and update late or never; or they mistype the address of one that has not moved, and correct it later.
-//! None of it may cost the quorum: a member with a wrong address in the configuration still calls the others.
+//! Members that change their peer address. The correct order is `member update` first, then a restart at the new
+//! address. Administrators also move the member first and update late or never, or mistype the address of a member that
+//! has not moved and correct it later. None of this may cause quorum loss, because a member with a wrong address in the
+//! configuration still dials its peers.
 
 use quorate_core::log::MemberId;
 use quorate_core::membership::{Change, Member};
@@ -9,21 +10,21 @@ use crate::chance::Chance;
 use crate::cluster::{Cluster, What};
 use crate::host::{Host, peer_url};
 
-/// Between an update and the member's start at its new address, at most.
+/// Maximum delay between an update and the member's restart at its new address.
 const FOLLOWS_MICROS_MAX: u64 = 1_500_000;
-/// How long a member may stand elsewhere than the configuration has it.
+/// How long a member's address may differ from the configuration.
 const NOTICED_MICROS: std::ops::Range<u64> = 1_000_000..8_000_000;
-/// Between two looks at where it is.
+/// Interval between two checks of its address.
 const LOOK_MICROS: u64 = 700_000;
-/// Of members that moved without an update, so many never get one while the others find everybody.
+/// Share of members that move without an update and never get one, as long as they can reach all their peers.
 const FORGOTTEN_PERCENT: u64 = 30;
 
-/// The member that is, or will soon be, elsewhere than the configuration has it; one at a time.
+/// The member whose address differs from the configuration, or soon will. There is at most one at a time.
 pub struct Displaced {
     id: MemberId,
-    /// Where it is started when the configuration has that.
+    /// The address at which it restarts once the configuration has that address.
     goes_to: Option<String>,
-    /// Nobody updates it unless it has to be.
+    /// Its address is not updated unless that becomes necessary.
     is_forgotten: bool,
 }
 
@@ -36,7 +37,7 @@ impl Cluster {
         let (url, way) = (peer_url(id, self.moves), chance.between(0, 3));
         let mut displaced = Displaced { id, goes_to: Some(url.clone()), is_forgotten: false };
         match way {
-            // Only members that answer on whatever connection there is can do without the order.
+            // Deviating from the correct order is only safe if all members respond on any connection.
             1 | 2 if !self.all_find_each_other() => return,
             1 => {
                 displaced.is_forgotten = chance.percent(FORGOTTEN_PERCENT);
@@ -64,7 +65,7 @@ impl Cluster {
         }
     }
 
-    /// Whether this member, which runs, has all others where they are.
+    /// Whether this member is running and has the correct addresses of all members.
     fn finds_all(&self, host: &Host) -> bool {
         let Some(known) = host.process.as_ref().map(|process| &process.lines.known) else { return false };
         let is_there = |host: &Host| known.get(host.id).is_some_and(|known| known.peer_urls.contains(&host.url));
@@ -95,12 +96,12 @@ impl Cluster {
         self.crash(host, false);
     }
 
-    /// Somebody looks whether the configuration has the member where it is, and puts that right.
+    /// Checks whether the configuration has the member's actual address, and corrects it.
     pub(crate) fn look_for_moved(&mut self) {
         if !self.faults
             && let Some(displaced) = &mut self.displaced
         {
-            // Moves end with the faults: one that has not begun is called off.
+            // Moves end with the faults: cancel one that has not started.
             displaced.goes_to = None;
         }
         let Some(Displaced { id, is_forgotten, ref goes_to }) = self.displaced else { return };
@@ -115,7 +116,7 @@ impl Cluster {
         };
         let known = known.and_then(|known| known.get(id));
         if let Some(url) = goes_to {
-            // Its start there follows the update, which may have been lost.
+            // The restart waits for the update, which may have been lost.
             if known.is_some_and(|known| !known.peer_urls.contains(&url)) {
                 self.update_urls(id, url);
             }

@@ -1,7 +1,9 @@
-//! The network: loses, delays, duplicates and reorders packets, and is cut in both or in one direction.
+//! The simulated network: it drops, delays, duplicates and reorders packets, and can be partitioned in one or both
+//! directions.
 //!
-//! Raft messages may come in any order and twice. Forwarded proposals and their refusals come in order and at most once, because the peers'
-//! connections promise that and the node relies on it. Nothing reaches a later process than the one that it was sent to.
+//! Raft messages may be reordered and duplicated. Forwarded proposals and their rejections arrive in order and at most
+//! once, because peer connections guarantee that and the node relies on it. A packet never reaches a later process than
+//! the one that it was sent to.
 
 use bytes::Bytes;
 use quorate_core::integrity::Report;
@@ -19,7 +21,7 @@ use crate::options::Bug;
 pub enum Packet {
     Raft(Bytes),
     Snapshot {
-        /// The sender's, which hears how it went.
+        /// The boot of the sender, which is notified of the result.
         boot: u64,
         message: Bytes,
         meta: SnapshotMeta,
@@ -39,34 +41,34 @@ pub enum Packet {
         boot: u64,
         asked_ms: u64,
     },
-    /// They are, as asked for at this time of the asker.
+    /// The response to `AskHashes`, with the requester's boot and request time.
     Hashes {
         boot: u64,
         asked_ms: u64,
         report: Report,
     },
-    /// The sender's disk is full: has this member room?
+    /// The sender's disk is full, and it asks whether this member has free space.
     AskRoom {
         boot: u64,
     },
-    /// What a process with this boot asked.
+    /// The response to `AskRoom` from the process with this boot.
     Room {
         boot: u64,
         room: DiskRoom,
     },
-    /// Where the sender is reached, said on this line.
+    /// Announces the sender's address on this connection.
     Reachable {
-        /// The sender's.
+        /// The sender's boot.
         boot: u64,
         line: u64,
         word: Word,
     },
 }
 
-/// Of the transfers of snapshots, which are long, so many break while there are faults.
+/// Share of snapshot transfers that break during the fault phase. They take long.
 const SNAPSHOT_BREAKS_PERCENT: u64 = 15;
 
-/// How bad the network is just now; all zero is good.
+/// The current degradation of the network. All zero means healthy.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Weather {
     pub loss_percent: u64,
@@ -75,7 +77,7 @@ pub struct Weather {
 }
 
 impl Cluster {
-    /// False when it is lost at once.
+    /// Sends a packet. Returns false if it is dropped immediately.
     pub(crate) fn send(&mut self, from: MemberId, to: MemberId, packet: Packet) -> bool {
         let size = if let Packet::Raft(bytes) = &packet { bytes.len() as u64 } else { 0 };
         self.note(from, "sends {} bytes to {}", [size, to, 0]);
@@ -154,7 +156,7 @@ impl Cluster {
             return;
         }
         if process.machine.membership().is_removed(from) {
-            // The handshake tells a removed member so; a learner's word does not count.
+            // The handshake notifies a removed member. A learner's claim does not count.
             if process.machine.membership().get(host.id).is_none_or(|member| !member.learner) {
                 self.at(self.now + 1_000, What::Gone { id: from });
             }
@@ -191,7 +193,7 @@ impl Cluster {
             }
             Packet::Reachable { boot: sender, line, word } => self.heard(host, (from, sender), line, word),
             Packet::AskHashes { boot: sender, asked_ms } => self.tell_hashes(host, from, sender, asked_ms),
-            // The answer to an earlier process's question says nothing to this one.
+            // Responses to an earlier process's requests are ignored.
             Packet::Hashes { boot, asked_ms, report } if boot == host.boot => {
                 self.take_hashes(host, from, asked_ms, report);
             }

@@ -1,6 +1,7 @@
-//! Clients that watch: each has one stream to some member, with several watchers that come and go. When the stream breaks it asks
-//! another member for what follows the last revision that it has whole, as etcd's client does, or for what follows the last header, as others do.
-//! One client watches keys that nobody changes, and seldom says anything: its stream sleeps while the member forgets what others wrote.
+//! Watching clients. Each has one stream to some member, on which it creates and cancels watchers. When the stream
+//! breaks, the client resumes on another member after the last complete revision, like etcd's client, or after the last
+//! header, like some others. One client watches keys that never change and rarely sends a request, so its stream sleeps
+//! while the member compacts other writes.
 
 use std::collections::BTreeMap;
 use std::collections::VecDeque;
@@ -18,53 +19,55 @@ use crate::taint;
 /// Clients that watch, each with at most `WATCHERS_MAX` watchers.
 const OBSERVERS: u64 = 4;
 const WATCHERS_MAX: usize = 5;
-/// The one whose keys nobody changes, and how much longer than the others it is silent.
+/// The client whose keys never change, and how many times longer than the others it stays silent.
 const QUIET: u64 = 3;
 const QUIET_TIMES: u64 = 8;
-/// So long a client waits for its member to come back before it goes on elsewhere.
+/// How long a client waits for its member to return before it switches to another.
 const RETURN_MICROS_MAX: u64 = 4_000_000;
-/// A stream that stands this long at the end must have brought everything.
+/// A stream that has been open this long at the end must have delivered everything.
 const DELIVERY_MICROS_MAX: u64 = 3_000_000;
 
-/// Where a stream goes: a member in one of its boots, and the stream's place there.
-type Place = (MemberId, u64, usize);
+/// The server side of a stream: member, boot, and the stream's id there.
+type StreamAddress = (MemberId, u64, usize);
 
-/// See the module.
+/// A watching client.
 pub(crate) struct Observer {
     is_quiet: bool,
-    /// Its watchers go on behind headers.
+    /// Its watchers resume after the last header.
     by_header: bool,
-    place: Option<Place>,
-    /// It waits for this member, until then.
+    place: Option<StreamAddress>,
+    /// The member that it waits for, and until when.
     returns: Option<(MemberId, u64)>,
     opened: u64,
     /// The newest revision that a header of this stream showed.
     header: i64,
-    /// The watcher whose message has come only in part.
+    /// The watcher whose fragmented message is incomplete.
     joining: Option<i64>,
     /// Requests whose created response has not come, in order.
     asked: VecDeque<Asked>,
     /// Creations and cancellations asked for on this stream.
     sent: u64,
-    /// Cancellations that the member may still answer, by watch id, with their place among all that was asked for: at the latest when
-    /// a later creation is answered, because a member takes requests in order. It says nothing to one whose watcher had ended.
+    /// Cancellations that the member may still respond to: watch id and request sequence number. A member handles
+    /// requests in order, so the response arrives before that of any later creation. There is no response if the
+    /// watcher had already ended.
     canceled: Vec<(i64, u64)>,
     /// By the member's watch id.
     watchers: BTreeMap<i64, Judge>,
-    /// Canceled by the client, until the member says so.
+    /// Canceled by the client, and not yet confirmed by the member.
     canceling: BTreeMap<i64, Judge>,
-    /// To be asked for on the next stream.
+    /// Watchers to recreate on the next stream.
     resting: Vec<Judge>,
     chance: Chance,
 }
 
 struct Asked {
     request: pb::WatchCreateRequest,
-    /// Of a watcher that goes on.
+    /// Set for a watcher that resumes.
     judge: Option<Judge>,
-    /// Answered by this member before it was asked: a watcher from now on starts above it.
+    /// The newest revision in this member's responses before the request. A watcher without a start revision starts
+    /// above it.
     floor: i64,
-    /// Its place among all that was asked for.
+    /// Its sequence number among the stream's requests.
     place: u64,
 }
 
@@ -120,7 +123,7 @@ impl Observer {
 }
 
 impl Cluster {
-    fn observer_at(&self, place: Place) -> Option<usize> {
+    fn observer_at(&self, place: StreamAddress) -> Option<usize> {
         self.observers.iter().position(|observer| observer.place == Some(place))
     }
 
@@ -158,7 +161,7 @@ impl Cluster {
     }
 
     fn connect(&mut self, observer: &mut Observer) {
-        // Who is wrong and not known to be is asked by nobody whose answers are judged.
+        // Clients whose responses are checked avoid members with undetected corruption.
         let right = |host: &Host| host.process.as_ref().is_some_and(|process| !taint::is_wrong(&process.live));
         let serve_wrong = self.options.bug == Some(Bug::ServeWrong);
         let open = |host: &Host| if host.is_quarantined() { serve_wrong } else { right(host) };
@@ -178,7 +181,7 @@ impl Cluster {
             return;
         }
         if process.node.status().leader == 0 && observer.chance.percent(50) {
-            // Its stream ends at once, and etcd's client may end the watch with it.
+            // The stream ends immediately, and etcd's client may end the watch with it.
             if let Err(why) = process.doors.judge_leaderless() {
                 self.world.violate(format!("member {id} {why}"));
             }
@@ -237,7 +240,7 @@ impl Cluster {
             }
             10..14 => self.send_request(observer, RequestUnion::ProgressRequest(pb::WatchProgressRequest {})),
             14 => {
-                // An id that is taken: rejected, and the stream lives on.
+                // A duplicate id is rejected, and the stream stays open.
                 if let Some(watch_id) = known.into_iter().find(|id| *id != 0) {
                     let request = pb::WatchCreateRequest { watch_id, key: "k1".into(), ..Default::default() };
                     self.ask_watch(observer, request, None);
@@ -254,10 +257,10 @@ impl Cluster {
         }
     }
 
-    /// A response reaches whoever has the stream.
+    /// Delivers a response to the client that owns the stream.
     pub(crate) fn observe_response(
         &mut self,
-        place: Place,
+        place: StreamAddress,
         response: &pb::WatchResponse,
         (outlived_install, lacked): (bool, i64),
     ) {
@@ -276,7 +279,7 @@ impl Cluster {
     fn judge(&mut self, observer: &mut Observer, response: &pb::WatchResponse, lacked: i64) -> Result<(), String> {
         let header = response.header.as_ref().map_or(0, |header| header.revision);
         let (model, counts) = (&self.world.model, &mut self.world.counts);
-        // etcd's client in Go joins the parts of a message, and drops what comes between them.
+        // etcd's Go client joins the fragments of a message, and drops anything that arrives between them.
         if let Some(joining) = observer.joining.filter(|joining| *joining != response.watch_id) {
             return Err(format!("a message for {} comes between the parts of one for {joining}", response.watch_id));
         }
@@ -292,7 +295,8 @@ impl Cluster {
             return Ok(());
         }
         counts.add("watch: headers compared");
-        // Events come under the revision up to which their watcher has everything, which others may have passed.
+        // The header of an event message is the revision up to which its watcher is complete. Other watchers may be
+        // further.
         let before = if response.events.is_empty() { observer.header } else { 0 };
         if header < before || header > model.revision {
             return Err(format!("a header shows revision {header} after {before}, {} is the newest", model.revision));
@@ -342,7 +346,8 @@ impl Cluster {
         let Asked { request, judge, floor, place } = asked;
         observer.canceled.retain(|(_, canceled)| *canceled > place);
         let id = response.watch_id;
-        // Everything that came before on this stream is known by now, also a watcher that got this very id from the member.
+        // All earlier responses on this stream are known by now, including one in which the member assigned this very
+        // id.
         let named = &request.watch_id;
         if *named != 0 && (observer.watchers.contains_key(named) || observer.canceling.contains_key(named)) {
             self.world.counts.add("watch: rejections checked");
@@ -365,8 +370,9 @@ impl Cluster {
         Ok(())
     }
 
-    /// At the end: what was committed well before was delivered to all that still listen to one of these, the members by then. One that
-    /// was removed while it could not hear, and then all those that it knew of, learns of nothing any more.
+    /// Final check: everything committed well before the end was delivered to all clients that are connected to one of
+    /// the current `members`. Other members are skipped, because one that was removed while partitioned, and whose
+    /// known peers were then removed too, never learns anything again.
     pub(crate) fn check_observers(&mut self, members: &[MemberId]) {
         let settled = self.settled_revision;
         for observer in &self.observers {

@@ -1,4 +1,4 @@
-//! What a run is made of beside its seed.
+//! The options of a run, and the bugs that can be planted in it.
 
 use std::collections::BTreeSet;
 
@@ -10,16 +10,16 @@ use crate::trace::Keep;
 /// The server's default; a member's own clock may run faster or slower.
 const TICK_MS: u64 = 100;
 
-/// A bug that the simulated shell has on purpose, to prove that the checkers see it.
+/// A deliberate bug in the simulated shell, which proves that the checkers detect it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum Bug {
     /// Reports entries as durable before the disk synced them.
     SkipSync,
     /// Reports terms and votes as durable without writing them.
     LoseTerm,
-    /// Reports the term that a sole voter raises as durable before the disk synced it, so that appends of that term leave.
+    /// Reports a sole voter's new term as durable before the disk synced it, so that appends of that term are sent.
     EarlyTerm,
-    /// Answers a write when it is proposed.
+    /// Responds to a write when it is proposed.
     AnswerAtPropose,
     /// Applies the commands of some entries twice.
     ApplyTwice,
@@ -27,13 +27,13 @@ pub enum Bug {
     ProposeTwice,
     /// Serves a linearizable read from the local state.
     LocalRead,
-    /// Asks with one context for every round of reads.
+    /// Uses the same context for every ReadIndex round.
     ReuseContext,
     /// Starts a member on an old copy of its disk.
     StaleDisk,
-    /// Takes what a killed process wrote and did not sync for durable when it starts again.
+    /// Assumes after a restart that the unsynced writes of a killed process are durable.
     TrustCache,
-    /// Takes a damaged last group for a torn one although the hint behind it shows that it was synced.
+    /// Treats a corrupt last group as torn, although the hint after it shows that it was synced.
     DropSynced,
     /// Starts a voter on an empty disk under its old id.
     EmptyDisk,
@@ -47,93 +47,93 @@ pub enum Bug {
     DropEvent,
     /// Sends a message with events twice.
     RepeatEvent,
-    /// Sends the last event of a message in a message of its own.
+    /// Sends the last event of a message in a separate message.
     SplitRevision,
     /// Sends the events of a message backwards.
     ReorderEvents,
-    /// Sends progress before the events that it speaks of.
+    /// Sends a progress notification before the events that it covers.
     HasteProgress,
-    /// Shows the row itself as the one before it.
+    /// Returns the row itself as its previous row.
     WrongPrevious,
-    /// Shows the newest revision in the header of events, also when others have yet to come.
+    /// Puts the newest revision in the header of events, even if other events are still pending.
     HighHeader,
-    /// Looks through all that was written since a stream was woken last when its progress is due.
+    /// When a stream's progress is due, searches everything written since it was last woken.
     SearchIdle,
     /// Answers keep-alives without confirming leadership.
     StaleKeepAlive,
     /// Serves a linearizable read before everything is applied that was committed when it was confirmed.
     ReadBeforeApply,
-    /// Answers questions about leases before everything is applied that was committed when they were confirmed.
+    /// Responds to lease requests before everything is applied that was committed when they were confirmed.
     LeaseBeforeApply,
     /// Renews any lease before everything is applied that was committed, not only those that it has renewed before.
     RenewUnapplied,
     /// Lets leases expire before their time.
     ExpireEarly,
-    /// Lets an expiry end whatever lease has its id.
+    /// Lets an expiry revoke any lease with its id.
     IgnoreGrant,
-    /// Grants a lease under an id that is taken.
+    /// Grants a lease under an id that is in use.
     ReuseLease,
-    /// Raises the feature level although a member does not know it.
+    /// Raises the feature level although a member does not support it.
     RaiseEarly,
-    /// Believes no caller from a newer configuration.
+    /// Ignores the address announcements of peers from a newer configuration.
     ForgetVisitors,
-    /// Serves data that are known to be wrong.
+    /// Serves data that is known to be corrupt.
     ServeWrong,
-    /// Rereads nothing.
+    /// Never scrubs.
     SkipScrub,
-    /// Compares no hashes.
+    /// Never compares hashes.
     SkipCompare,
-    /// Keeps requests whose clients have given up.
+    /// Keeps requests whose clients have timed out.
     NeverExpire,
-    /// Starts and takes a voter on an empty disk in the place that it had with another one.
+    /// Starts and accepts a voter on an empty disk under the identity that it had with another disk.
     AcceptOtherDisk,
-    /// Answers nobody on the connection that the other one opened.
+    /// Never responds on a connection that the peer opened.
     OneWayLines,
-    /// Serves clients as soon as it has applied what it may have answered before, without having heard of the others.
+    /// Serves clients as soon as it has applied what it may have responded to before, without contacting its peers.
     ServeEarly,
-    /// Numbers processes by what their disk tells alone, which may be an old copy.
+    /// Derives boot numbers only from the disk, which may be an old copy.
     CountBoots,
-    /// Goes on when a leader has the member's word for what its log lacks.
+    /// Keeps running although its log lacks entries that it acknowledged to the leader.
     IgnoreLoss,
-    /// Goes on with a leader that has other entries where this member knows of committed ones.
+    /// Follows a leader whose entries conflict with ones that this member knows to be committed.
     IgnoreForgotten,
-    /// Ends whenever another member says that this one was removed.
+    /// Exits whenever another member claims that this one was removed.
     BelieveAnybody,
-    /// Answers whoever called last in a member's name, and not where the configuration has it.
+    /// Responds to the last process that connected under a member's identity, not to the configured address.
     AnswerCopies,
-    /// Writes what was held for a database to the one that a snapshot puts in its place.
+    /// Writes a batch that was held for a database to the snapshot that replaces it.
     KeepHeld,
-    /// Shows what a request has written before all of it is there.
+    /// Makes the parts of a request visible before all are written.
     ShowParts,
-    /// Starts on what a request had written when the process ended, as if it were whole.
+    /// Starts on the parts that a request had written before a crash, as if the request were complete.
     KeepParts,
-    /// Raises NOSPACE for its own disk without asking whether the others have room.
+    /// Raises NOSPACE for its own disk without asking whether its peers have free space.
     AlarmAlone,
-    /// Leaves out writes when the member's own database is over its quota.
+    /// Skips writes when the member's own database is over its quota.
     QuotaBySize,
 }
 
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// Most voters that the cluster has.
+    /// Maximum number of voters.
     pub members: u64,
-    /// Simulated time under faults; a calm of `CALM_MICROS` follows.
+    /// Simulated time with faults. A fault-free phase of `CALM_MICROS` follows.
     pub fault_micros: u64,
     /// When a member's node has its database flushed.
     pub flush: FlushPolicy,
     /// Applied entries that stay in the log.
     pub catch_up_entries: u64,
     pub clients: u64,
-    /// The faults of the plan that strike, by number; `None` = all.
+    /// The faults of the plan to inject, by number; `None` = all.
     pub only: Option<BTreeSet<u32>>,
-    /// Mixed into all chances but the plan of faults: other delays, the same faults.
+    /// Mixed into all randomness except the fault plan: different delays, the same faults.
     pub salt: u64,
-    /// What the plan is drawn from: fewer kinds only to meet a planted bug sooner.
+    /// The fault kinds that the plan is drawn from. Restricted only to trigger a planted bug sooner.
     pub kinds: &'static [Kind],
     pub keep: Keep,
     /// Databases fall behind: see `Cluster::falls_behind`.
     pub behind: bool,
-    /// Of the turns of such databases, how many may be written in parts.
+    /// Share of such databases' turns that may be written in parts.
     pub parts_percent: u64,
     pub bug: Option<Bug>,
 }

@@ -1,5 +1,5 @@
-//! Turns that go to the database in parts (`quorate_core::apply::Parts`), as the server's `storage/parts`: here now and then, whatever they change,
-//! because no request is large.
+//! Turns that are written to the database in parts (`quorate_core::apply::Parts`), like the server's `storage/parts`.
+//! No simulated request is large, so turns are chosen for this at random.
 
 use std::cell::OnceCell;
 
@@ -11,19 +11,19 @@ use quorate_core::mvcc;
 
 use crate::chance::Chance;
 
-/// Turns that are written in parts may hold only so many bytes of rows, and no event or any number.
+/// Memory limits for a turn that is written in parts: few bytes of rows, and either no events or any number.
 const ROWS_BYTES: [usize; 2] = [0, 1_000];
 const EVENTS_BYTES: [usize; 3] = [0, usize::MAX, usize::MAX];
-/// Changes of keys that are taken back in one batch.
+/// Number of key changes that are rolled back in one batch.
 const TAKEN_BACK_AT_ONCE: usize = 3;
 
-/// What a turn may hold; `None` = all that it writes.
+/// The memory limits of a turn; `None` = it holds everything that it writes.
 pub fn holds(chance: &mut Chance, percent: u64) -> Option<Holds> {
     let in_parts = chance.percent(percent);
     in_parts.then(|| Holds { rows_bytes: chance.pick(&ROWS_BYTES), events_bytes: chance.pick(&EVENTS_BYTES) })
 }
 
-/// The rows that a turn sees: those at its beginning, and with each part that it wrote.
+/// The rows that a turn sees: those at its start, then one version for each part that it wrote.
 struct Rows {
     rows: Memory,
     newer: OnceCell<Box<Rows>>,
@@ -74,10 +74,10 @@ impl Parts for Writer<'_> {
     }
 }
 
-/// What entries come to on these rows, and the parts that were written before that.
+/// Applies entries to these rows. Returns the result, and the parts that were written before it.
 ///
 /// # Errors
-/// The machine's, with the index of the entry.
+/// The state machine's error, with the index of the entry.
 pub fn turn(
     machine: &mut Machine,
     live: &Memory,
@@ -99,10 +99,10 @@ pub fn turn(
     Ok((applied, writer.parts))
 }
 
-/// Takes back what a turn left in these rows that did not come to its end; returns what was written for it.
+/// Rolls back what an unfinished turn left in these rows, and returns the batches that did so.
 ///
 /// # Errors
-/// Damaged rows.
+/// The rows are corrupt.
 pub fn take_back(rows: &mut Memory) -> Result<Vec<WriteBatch>, mvcc::Error> {
     let (mut written, mut unfinished) = (Vec::new(), Unfinished::default());
     while let Some(batch) = unfinished.take_back(rows, TAKEN_BACK_AT_ONCE)? {

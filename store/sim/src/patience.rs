@@ -1,4 +1,4 @@
-//! How long a request lives: as long as its client waits, as the server's `waiters.rs` says to the node.
+//! Request timeouts: a request lives as long as its client waits. The server's `waiters.rs` tells the node the same.
 
 use quorate_core::command;
 use quorate_core::log::{Entry, EntryKind};
@@ -10,7 +10,7 @@ use crate::cluster::{Cluster, What};
 use crate::host::Host;
 use crate::options::Bug;
 
-/// Of clients that give up, so many hang up in a way that their member notices; the others have only said how long they wait.
+/// Share of timed-out clients whose disconnect the member notices. For the others it only knows the deadline.
 const NOTICED_PERCENT: u64 = 50;
 /// For the planted bug.
 const FOR_EVER_MS: u32 = 1 << 30;
@@ -20,19 +20,19 @@ fn milliseconds(micros: u64) -> u32 {
 }
 
 impl Operation {
-    /// For how long its client still waits.
+    /// The time left until the client's deadline.
     fn left_ms(&self, now: u64) -> u32 {
         milliseconds((self.began + self.patience).saturating_sub(now))
     }
 }
 
 impl Cluster {
-    /// For how long the node is told that a client waits.
+    /// The timeout that is passed to the node.
     pub(crate) fn patience_ms(&self, micros: u64) -> Option<u32> {
         Some(if self.options.bug == Some(Bug::NeverExpire) { FOR_EVER_MS } else { milliseconds(micros) })
     }
 
-    /// A client gave up: its member is told, or knows by itself.
+    /// Handles a client's timeout. Its member is either notified or relies on the deadline.
     pub(crate) fn give_up(&mut self, asked: &Asked) {
         let Asked::Write { id, .. } = asked else { return };
         self.world.patience.given_up(self.now, *id);
@@ -42,7 +42,8 @@ impl Cluster {
         }
     }
 
-    /// Before proposals leave their member, and when they come back: drops what nobody waits for, and says of the others how long somebody does.
+    /// Drops the proposals that no client waits for, and updates the timeouts of the rest. Called before proposals are
+    /// forwarded and when they are returned.
     pub(crate) fn keep_wanted(&self, host: &Host, mut proposals: Vec<Proposal>) -> Vec<Proposal> {
         let Some(process) = host.process.as_ref().filter(|_| self.options.bug != Some(Bug::NeverExpire)) else {
             return proposals;
@@ -51,7 +52,7 @@ impl Cluster {
             if proposal.id.member != host.id || proposal.id.boot != host.boot {
                 return proposal.id.member != host.id;
             }
-            // What the member proposed for itself is waited for as well.
+            // The member's own proposals are kept.
             let Some(operation) = process.waiting.get(&proposal.id.counter) else { return true };
             let left_ms = self.operations.get(operation).map_or(0, |operation| operation.left_ms(self.now));
             proposal.patience_ms = Some(left_ms);
@@ -60,7 +61,7 @@ impl Cluster {
         proposals
     }
 
-    /// Before whatever comes first after a pause: says how much time passed without ticks.
+    /// Tells the node how much time passed without ticks. Called before the first event after a pause.
     pub(crate) fn note_pause(&mut self, host: &mut Host) {
         let (now, tick_micros) = (self.now, host.tick_micros);
         let Some(process) = &mut host.process else { return };
@@ -71,13 +72,13 @@ impl Cluster {
         }
     }
 
-    /// A leader takes entries of its own term into its log.
+    /// Reports to the timeout checker the entries of its own term that a leader appends.
     pub(crate) fn judge_proposed(&mut self, host: &Host, entries: &[Entry]) {
         let Some(process) = host.process.as_ref().filter(|_| !self.world.patience.is_idle()) else { return };
         let status = process.node.status();
         let is_new = |entry: &&Entry| entry.term == status.term && entry.kind == EntryKind::Normal;
         for entry in entries.iter().filter(|_| status.role == Role::Leader).filter(is_new) {
-            // What does not decode is found when it is applied.
+            // A decoding error is reported when the entry is applied.
             let commands = command::decode(entry.data.clone()).unwrap_or_default();
             for command in commands.iter().filter(|command| !command.is_stamp()) {
                 self.world.patience.proposed(self.now, command.id);

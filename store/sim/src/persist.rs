@@ -1,4 +1,5 @@
-//! Makes durable what the node hands out: groups of the log as the server's `driver/log_thread.rs`, snapshots as `driver/install.rs`.
+//! Persists the node's output: log groups like the server's `driver/log_thread.rs`, and snapshots like
+//! `driver/install.rs`.
 
 use quorate_core::log::{Entry, HardState, SnapshotMeta};
 use quorate_core::mvcc::Revision;
@@ -13,7 +14,7 @@ use crate::options::Bug;
 use crate::storage::Work;
 use crate::taint;
 
-/// After a sync: the acknowledgement has arrived, and the hint of the next tick is not written.
+/// The window after a sync in which the acknowledgement has arrived, but the next tick's hint is not written yet.
 const DIES_WITHIN_MICROS: u64 = 40_000;
 
 impl Cluster {
@@ -44,7 +45,7 @@ impl Cluster {
         }
     }
 
-    /// Writes what waits as one group, whose sync takes its time.
+    /// Writes the pending jobs as one group, and schedules the completion of its sync.
     pub(crate) fn begin_sync(&mut self, host: &mut Host) {
         let Some(process) = &mut host.process else { return };
         if process.syncing.is_some() {
@@ -78,7 +79,7 @@ impl Cluster {
         self.at(at, What::Synced { id: host.id, boot: host.boot });
     }
 
-    /// The sync under way has returned.
+    /// Completes the sync in progress.
     pub(crate) fn synced(&mut self, host: &mut Host) {
         let Some(process) = &mut host.process else { return };
         let Some(number) = process.syncing.take() else { return };
@@ -95,7 +96,8 @@ impl Cluster {
         self.begin_sync(host);
     }
 
-    /// Writes a group. False when the process died while the log began a segment, or when the disk is full: then the job waits.
+    /// Writes a group. Returns false if the process crashed while starting a segment, or if the disk is full, in which
+    /// case the job waits.
     fn write(&mut self, host: &mut Host, job: Job) -> bool {
         let wrote = host.log.lock().write(job.hard_state, &job.entries, None);
         match wrote {
@@ -117,7 +119,7 @@ impl Cluster {
         self.crash(host, power);
     }
 
-    /// Makes what was written durable; false when the disk refuses, which ends the process.
+    /// Syncs the log. Returns false if the sync fails, which crashes the process.
     fn sync(&mut self, host: &mut Host) -> bool {
         if std::mem::take(&mut host.sync_fails) {
             self.world.counts.add("failed syncs");
@@ -130,8 +132,8 @@ impl Cluster {
         true
     }
 
-    /// Makes everything durable that was handed over; false when the process died over it. On a full disk it waits for room here and does
-    /// nothing else meanwhile; it has it at once.
+    /// Makes all pending jobs durable. Returns false if the process crashed. On a full disk the member would block here
+    /// until there is free space, so the simulation frees it immediately.
     fn sync_all(&mut self, host: &mut Host) -> bool {
         loop {
             while host.process.as_ref().is_some_and(|process| process.syncing.is_some()) {
@@ -182,9 +184,9 @@ impl Cluster {
         self.hand_to_storage(host, Work::Reopen { number, meta, name });
     }
 
-    /// The marker is durable: the snapshot takes the place of the database.
+    /// Replaces the database with the snapshot, once its marker is durable.
     pub(crate) fn reopen(&mut self, host: &mut Host, number: u64, meta: &SnapshotMeta, name: &str) {
-        // Between marker and pointer, at the pointer (a power cut may find the old one), or after it.
+        // Crash between marker and pointer, at the pointer (a power cut may leave the old one), or after it.
         let strikes = self.faults && host.chance.percent(20);
         let moved = !strikes || host.chance.percent(50);
         if moved {
@@ -211,7 +213,7 @@ impl Cluster {
             self.world.applied(host.id, meta.index, machine.revision(), machine.compact_revision());
         }
         if host.process.as_ref().is_some_and(|process| machine.revision() < process.machine.revision()) {
-            // Their data were wrong, and they have told of changes that never happened.
+            // The member's data was corrupt, and its streams have reported changes that never happened.
             self.world.counts.add("snapshots that went back");
             self.end_streams(host);
         }

@@ -1,16 +1,18 @@
-//! The faults of a run, drawn from the seed before anything happens: what, when, and a seed of its own for each one's details.
+//! The fault plan of a run, drawn from the seed in advance: each fault's kind, its time, and a separate seed for its
+//! details.
 //!
-//! So one fault can be left out (`Options::only`) and the others strike as before, which is what shrinking needs.
+//! So one fault can be left out (`Options::only`) without changing the others, which shrinking requires.
 
 use crate::chance::Chance;
 
-/// What goes wrong.
+/// The kinds of faults.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     Crash,
     /// Crash between two effects that are still to come.
     CrashSoon,
-    /// Who does not lead dies right after its next sync: it has acknowledged what nothing on its disk shows yet.
+    /// A follower crashes right after its next sync, so it has acknowledged a group whose sync is not yet provable from
+    /// its disk.
     CrashAfterSync,
     Partition,
     OneWay,
@@ -20,11 +22,11 @@ pub enum Kind {
     HandOver,
     /// It moves to another address.
     Move,
-    /// Its disk is lost, and it is started as it was the first time.
+    /// Its disk is lost, and it restarts with its original flags.
     LoseDisk,
-    /// Its directory is copied, and a while later the copy is put back.
+    /// Its data directory is copied, and later rolled back to the copy.
     PutBack,
-    /// Its directory is copied, and a while later the copy is started beside it.
+    /// Its data directory is copied, and later the copy is started next to it.
     RunCopy,
     /// The power fails while the next group is synced.
     CutInSync,
@@ -36,27 +38,27 @@ pub enum Kind {
     FullDisk,
     /// A bit of the log or of the database flips.
     Damage,
-    /// A row changes so that no checksum of a block shows it.
+    /// A row changes in a way that no block checksum detects.
     Rot,
-    /// An entry is applied as something else.
+    /// One member applies an entry differently.
     Diverge,
     /// A clock runs faster or slower from now on.
     ClockRate,
     /// A clock jumps forward: several ticks at once.
     ClockJump,
-    /// The leader alone is cut off, and its clock is slow: it goes on believing for as long as it can.
+    /// The leader is isolated and its clock is slow, so it believes that it leads for as long as possible.
     StrandLeader,
     /// The leader's disk is slow: the others apply before it does.
     SlowLeader,
 }
 
 impl Kind {
-    /// Whether it strikes the leader, if there is one.
+    /// Whether it targets the leader, if there is one.
     pub fn is_for_leader(self) -> bool {
         matches!(self, Kind::StrandLeader | Kind::SlowLeader)
     }
 
-    /// Whether it strikes who does not lead, if there is such a one.
+    /// Whether it targets a follower, if there is one.
     pub fn is_for_follower(self) -> bool {
         self == Kind::CrashAfterSync
     }
@@ -92,7 +94,7 @@ impl Kind {
     }
 }
 
-/// Each as often as it stands here.
+/// The kinds to draw from, weighted by repetition.
 pub const KINDS: [Kind; 35] = [
     Kind::FullDisk,
     Kind::CutInSync,
@@ -133,11 +135,11 @@ pub const KINDS: [Kind; 35] = [
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Fault {
-    /// Its place in the plan, from 1; what `--faults` names.
+    /// Its position in the plan, from 1, as used by `--faults`.
     pub number: u32,
     pub at_micros: u64,
     pub kind: Kind,
-    /// Of its details: whom it strikes, how hard, how long.
+    /// Seeds its details: target, severity and duration.
     pub seed: u64,
 }
 

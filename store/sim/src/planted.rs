@@ -6,7 +6,7 @@ use crate::plan::{KINDS, Kind};
 
 /// Seeds within which each must be found.
 const SEEDS_MAX: u64 = 40;
-/// What shakes the leader, for bugs that only it can have.
+/// Faults that disturb the leader, for bugs that only a leader can have.
 const LEADERS: [Kind; 4] = [Kind::StrandLeader, Kind::SlowLeader, Kind::HandOver, Kind::Pause];
 
 fn found_by(bug: Bug, signs: &[&str]) {
@@ -73,12 +73,12 @@ fn a_header_above_events_that_still_wait_is_found() {
 }
 
 #[test]
-fn a_quiet_watcher_that_ends_by_a_compaction_when_its_progress_is_due_is_found() {
+fn a_quiet_watcher_canceled_by_a_compaction_when_its_progress_is_due_is_found() {
     found_by(Bug::SearchIdle, &["nothing that it wants is gone"]);
 }
 
 #[test]
-fn a_lease_that_is_renewed_after_its_end_because_that_is_not_applied_yet_is_found() {
+fn renewing_a_lease_whose_end_is_committed_but_not_applied_is_found() {
     // Only a new leader whose database is behind can be wrong about it, and many clients revoke more.
     let options = planted(&LEADERS, Bug::RenewUnapplied);
     let options = Options { fault_micros: 24_000_000, clients: 12, behind: true, ..options };
@@ -88,7 +88,8 @@ fn a_lease_that_is_renewed_after_its_end_because_that_is_not_applied_yet_is_foun
 
 #[test]
 fn a_keep_alive_answered_by_a_stale_leader_is_found() {
-    // Without a confirmation it also speaks of leases that others have granted or ended meanwhile: another checker's business.
+    // Without a confirmation it also misreports leases that newer leaders granted or revoked. Another checker covers
+    // that.
     let (seed, why) = found_unless(&planted(&LEADERS, Bug::StaleKeepAlive), &["was said to be"]);
     assert!(why.contains("answered by the stale leader"), "seed {seed}: {why}");
 }
@@ -105,7 +106,8 @@ fn a_lease_that_expires_early_is_found() {
 
 #[test]
 fn an_expiry_that_ends_another_grant_is_found() {
-    // Many clients, so that the id is granted again while the expiry is on its way. It takes the keys of that grant with it.
+    // Many clients, so that the id is granted again while the expiry is in flight. The expiry then deletes the new
+    // grant's keys.
     let options = Options { fault_micros: 24_000_000, clients: 12, ..planted(&LEADERS, Bug::IgnoreGrant) };
     found_with(&options, &["answers CommandId", "has leases", "stands at revision"]);
 }
@@ -120,34 +122,34 @@ fn a_write_left_out_by_the_size_of_one_member_is_found() {
     found_by(Bug::QuotaBySize, &["stands at revision"]);
 }
 
-/// A late answer about reads is of use only to who has not applied what was committed meanwhile, and that happens to few.
+/// A late ReadIndex response only matters to a member that has not applied the entries committed since, which is rare.
 const LATE: [Kind; 2] = [Kind::Storm, Kind::SlowDisk];
 
 #[test]
-fn a_context_of_reads_that_is_used_again_is_found() {
+fn a_reused_read_index_context_is_found() {
     let options = Options { fault_micros: 24_000_000, clients: 24, ..planted(&LATE, Bug::ReuseContext) };
-    // So many clients write so much that a member that was added late may still be on its way at the end.
+    // With this many writers, a member that was added late may still be catching up at the end.
     let (seed, why) = found_unless(&options, &["at the end, not at"]);
     assert!(why.contains("a linearizable read sees revision"), "at seed {seed} something else was found: {why}");
 }
 
-/// An only voter whose power fails while its term is being synced; a learner that is to replace it is often there.
+/// Faults that cut a sole voter's power while its term is being synced. Often a learner is waiting to replace it.
 const CUT_SHORT: [Kind; 3] = [Kind::SlowLeader, Kind::Crash, Kind::CrashSoon];
 
 #[test]
 fn appends_of_a_sole_voter_before_its_term_is_synced_are_found() {
     // There are many clients, so that something is written exactly at that moment.
     let options = Options { members: 1, clients: 24, fault_micros: 24_000_000, ..planted(&CUT_SHORT, Bug::EarlyTerm) };
-    // The first entry of the term counts as durable with it: raft may look for it in vain, and the database may hold it alone. Or the
-    // member leads the same term when it is started again, and has another entry where the learner has one of that term.
+    // The term's first entry is reported as durable too, so Raft may fail to find it, or only the database may have it.
+    // Or the member leads the same term again after its restart, with an entry that differs from the learner's.
     found_with(&options, &["not in the log", "does not start", "applies an entry of term"]);
 }
 
-/// Who is damaged, so that it is found out.
+/// Faults that corrupt a member and let the corruption be detected.
 const WRONG: [Kind; 4] = [Kind::Rot, Kind::Diverge, Kind::HandOver, Kind::Crash];
 
 #[test]
-fn data_served_although_they_are_known_to_be_wrong_are_found() {
+fn serving_data_that_is_known_to_be_corrupt_is_found() {
     found_under(
         &WRONG,
         Bug::ServeWrong,

@@ -1,5 +1,6 @@
-//! A member whose disk is full, as the server's `driver/full`: it asks the others whether they go on without it. Only when no majority has room does
-//! it raise NOSPACE, which it takes back when there is room. Else it is silent while it can store nothing, and they leave it behind.
+//! A member with a full disk, like the server's `driver/full`. It asks its peers whether they can continue without it.
+//! It raises NOSPACE only if no majority has free space, and disarms the alarm when there is space again. Otherwise it
+//! stays silent while it cannot store anything, and the others leave it behind.
 
 use std::collections::BTreeSet;
 
@@ -18,16 +19,16 @@ use crate::options::Bug;
 use crate::plan::Kind;
 use crate::world::quota_cut_bytes;
 
-/// Between two questions, which is as long as an answer is waited for.
+/// Interval between two queries, which is also the response timeout.
 const ASK_AGAIN_MS: u64 = 1_000;
-/// The end of the alarm is proposed again when this long nothing came of it.
+/// Interval after which disarming the alarm is proposed again.
 const ASK_BACK_AGAIN_MS: u64 = 5_000;
-/// So long after it was proposed the alarm may still come.
+/// How long after its proposal the alarm may still take effect.
 const MAY_COME_MICROS: u64 = 9_000_000;
-/// Whoever has had room for so long has said so to anybody who asked, if nothing else goes wrong.
-const TOLD_MICROS: u64 = 6_000_000;
+/// Without other faults, a member that has had free space for this long has reported it to every peer that asked.
+const REPORTED_MICROS: u64 = 6_000_000;
 
-/// Of a process; anew whenever its disk has room.
+/// The full-disk state of a process. Reset whenever its disk has free space again.
 #[derive(Debug, Default)]
 pub struct FullDisk {
     others: OthersRoom,
@@ -42,20 +43,20 @@ fn knows_alarm(process: &Process, member: MemberId) -> bool {
 }
 
 impl Host {
-    /// Whether the database takes nothing before the disk has room.
+    /// Whether the database rejects writes until the disk has free space.
     pub fn database_is_full(&self) -> bool {
         self.takes_nothing && self.log.lock().is_full()
     }
 }
 
 impl Cluster {
-    /// At every tick.
+    /// Checks for a full disk. Called on every tick.
     pub(crate) fn watch_disk(&mut self, host: &mut Host) {
         if !self.falls_behind {
             return;
         }
         if !host.log.lock().is_full() {
-            return self.take_alarm_back(host);
+            return self.disarm_alarm(host);
         }
         let database_is_full = host.database_is_full();
         let Some(process) = &mut host.process else { return };
@@ -91,7 +92,7 @@ impl Cluster {
         }
         match go_on {
             Some(false) => self.alarm_for_disk(host),
-            Some(true) => self.take_alarm_back(host),
+            Some(true) => self.disarm_alarm(host),
             None => {}
         }
     }
@@ -109,11 +110,12 @@ impl Cluster {
         self.propose_no_space(host);
     }
 
-    /// Whether a majority without this member has had room for a while, and nothing else goes wrong: not judged elsewhere.
+    /// Whether a majority without this member has had free space for a while. Always false in runs with other kinds of
+    /// faults.
     fn others_could_tell(&self, host: &Host, process: &Process) -> bool {
         let tells = |id: &MemberId| {
             let other = self.hosts.get(id).filter(|other| other.process.is_some() && !other.log.lock().is_full());
-            other.is_some_and(|other| self.now >= other.has_room_since + TOLD_MICROS)
+            other.is_some_and(|other| self.now >= other.has_room_since + REPORTED_MICROS)
         };
         let membership = &process.lines.known;
         let silent: BTreeSet<MemberId> = membership.voter_ids().filter(|id| *id == host.id || !tells(id)).collect();
@@ -121,8 +123,8 @@ impl Cluster {
         self.options.kinds.iter().all(is_harmless) && membership.can_do_without(&silent)
     }
 
-    /// One that a quota would raise at once stays.
-    fn take_alarm_back(&mut self, host: &mut Host) {
+    /// Disarms this member's alarm, unless the quota would raise it again immediately.
+    fn disarm_alarm(&mut self, host: &mut Host) {
         let Some(alarmed) = host.alarmed else { return };
         let Some(process) = &mut host.process else { return };
         if !process.doors.is_open() {
@@ -141,7 +143,7 @@ impl Cluster {
         }
     }
 
-    /// A member whose disk is full asks.
+    /// Responds to a query from a member whose disk is full.
     pub(crate) fn tell_room(&mut self, host: &mut Host, to: MemberId, boot: u64) {
         let is_full = host.log.lock().is_full();
         let Some(process) = &mut host.process else { return };
@@ -154,7 +156,7 @@ impl Cluster {
         self.post(host, to, Packet::Room { boot, room });
     }
 
-    /// One of the answers.
+    /// Receives a response to such a query.
     pub(crate) fn take_room(&mut self, host: &mut Host, from: MemberId, room: DiskRoom) {
         let Some(process) = &mut host.process else { return };
         process.disk.others.answered(from, room);

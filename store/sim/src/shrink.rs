@@ -1,7 +1,9 @@
-//! Makes a failing run smaller: fewer faults, a shorter time, fewer clients and members, as long as it fails in the same way.
+//! Shrinks a failing run to fewer faults, a shorter time, and fewer clients and members, as long as it fails in the
+//! same way.
 //!
-//! A cluster is chaotic: without one fault all that follows happens at other times. So each smaller run is tried under a few salts
-//! (other delays, the same plan of faults). Everything tried is a function of the seed, so shrinking the same failure gives the same.
+//! A cluster is chaotic: removing one fault changes the timing of everything after it. So each candidate is tried with
+//! a few salts (different delays, the same fault plan). All candidates derive from the seed, so shrinking is
+//! deterministic.
 
 use std::collections::BTreeSet;
 
@@ -18,7 +20,7 @@ const SECOND_MICROS: u64 = 1_000_000;
 pub struct Shrunk {
     pub options: Options,
     pub report: Report,
-    /// Faults that strike in it.
+    /// Number of faults injected in it.
     pub faults: usize,
     /// Runs that were tried.
     pub runs: u32,
@@ -59,12 +61,12 @@ fn kind(violation: &str) -> String {
             kind.push(letter);
         }
     }
-    // What follows the first words names states and answers, which differ from run to run.
+    // The rest of the message has states and responses, which differ from run to run.
     kind.chars().take(40).collect()
 }
 
 impl Search {
-    /// The numbers of the faults that strike in the best run so far.
+    /// The numbers of the faults in the best run so far.
     fn faults(&self) -> Vec<u32> {
         let all = plan::draw(self.seed, self.best.fault_micros, self.best.kinds).into_iter().map(|fault| fault.number);
         all.filter(|number| self.best.only.as_ref().is_none_or(|only| only.contains(number))).collect()

@@ -1,5 +1,5 @@
-//! The storage thread beside raft, as the server's `storage`: what the node hands over is done in order, and some time later. A member that votes
-//! alone does it at once. What the database does not take is `held`.
+//! The storage thread, like the server's `storage`: it runs concurrently with Raft, and does the node's work in order
+//! after a delay. A sole voter does the work inline. Batches that the database does not accept are `held`.
 
 use bytes::Bytes;
 use quorate_core::log::{Entry, SnapshotMeta};
@@ -7,14 +7,14 @@ use quorate_core::log::{Entry, SnapshotMeta};
 use crate::cluster::{Cluster, What};
 use crate::host::{Host, Process};
 
-/// What waits for the database.
+/// Work queued for the database.
 pub enum Work {
     Apply(Vec<Entry>),
     ApplyChange {
         entry: Entry,
         payload: Bytes,
     },
-    /// Put the snapshot of this name in the place of the database.
+    /// Replace the database with the snapshot of this name.
     Reopen {
         number: u64,
         meta: SnapshotMeta,
@@ -22,11 +22,11 @@ pub enum Work {
     },
 }
 
-/// How long it takes, mostly, and when the disk is slow or RocksDB takes nothing.
+/// Duration of a work item: normally, and when the disk is slow or RocksDB stalls.
 const QUICK_MICROS: (u64, u64) = (10, 1_000);
 const LATE_MICROS: (u64, u64) = (50_000, 2_500_000);
 const LATE_PERCENT: u64 = 2;
-/// Between two tries to write what is held.
+/// Interval between two attempts to write a held batch.
 const AGAIN_MICROS: (u64, u64) = (5_000, 50_000);
 
 impl Cluster {
@@ -38,7 +38,7 @@ impl Cluster {
         } else {
             process.work.push_back(work);
         }
-        // What is held is for the storage thread itself.
+        // A batch that was held during inline work is retried by the storage thread.
         if is_idle && host.process.as_ref().is_some_and(|process| process.is_storing()) {
             self.work_later(host);
         }
@@ -59,7 +59,7 @@ impl Cluster {
         self.at(at, What::Worked { id: host.id, boot: host.boot });
     }
 
-    /// The oldest of what waits is done, or tried again.
+    /// Retries the held batch, or does the oldest queued work.
     pub(crate) fn worked(&mut self, host: &mut Host) {
         let Some(process) = &mut host.process else { return };
         if let Some(held) = process.held.take() {

@@ -1,4 +1,4 @@
-//! Many seeds on all cores: each runs on one thread, from beginning to end, and stays replayable on its own.
+//! Runs many seeds on all cores. Each seed runs entirely on one thread, and can be replayed separately.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
@@ -15,21 +15,21 @@ pub struct Suite {
     pub first_seed: u64,
     pub seeds: u64,
     pub options: Options,
-    /// Threads, each with a seed of its own at a time; at least 1.
+    /// Number of threads, each running one seed at a time; at least 1.
     pub jobs: usize,
-    /// After so many failing seeds no new one begins; at least 1.
+    /// No new seed starts after this many have failed; at least 1.
     pub failures_max: usize,
     /// Runs that may be spent on shrinking one failure.
     pub shrink_runs: u32,
 }
 
-/// A seed that failed, and the smallest run that fails as it does.
+/// A seed that failed, and the smallest run that fails in the same way.
 #[derive(Debug, Clone)]
 pub struct Failure {
     pub seed: u64,
     pub violation: String,
     pub shrunk: Shrunk,
-    /// Of the smallest run.
+    /// The trace of the smallest run.
     pub trace: String,
 }
 
@@ -45,7 +45,7 @@ pub struct Summary {
 }
 
 impl Suite {
-    /// Runs the seeds; `failed` hears of each failure at once.
+    /// Runs the seeds, and calls `failed` as soon as a failure is found.
     pub fn run(&self, failed: impl Fn(&Failure) + Sync) -> Summary {
         let began = Instant::now();
         let next = AtomicU64::new(self.first_seed);
@@ -83,7 +83,7 @@ impl Suite {
 
     fn shrink(&self, report: &Report, violation: String) -> Failure {
         let shrunk = shrink(&self.options, report, self.shrink_runs);
-        // The trace on this thread is of whatever was tried last.
+        // This thread's trace belongs to the last candidate, so run the best one again.
         let again = run(report.seed, &shrunk.options);
         assert_eq!(again, shrunk.report, "a seed replays");
         Failure { seed: report.seed, violation, shrunk, trace: trace::text() }
@@ -96,7 +96,7 @@ mod tests {
     use crate::options::Bug;
 
     #[test]
-    fn a_suite_goes_on_after_a_failure_and_is_the_same_on_one_thread_and_on_two() {
+    fn a_suite_continues_after_a_failure_and_is_the_same_on_one_thread_and_on_two() {
         let options = Options { fault_micros: 4_000_000, bug: Some(Bug::ProposeTwice), ..Options::default() };
         let suite = Suite { first_seed: 1, seeds: 6, options, jobs: 1, failures_max: 100, shrink_runs: 0 };
         let (one, two) = (suite.run(|_| {}), Suite { jobs: 2, ..suite.clone() }.run(|_| {}));

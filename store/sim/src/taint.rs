@@ -1,8 +1,10 @@
-//! Damage that no checksum of a block shows: a row that changes behind its member's back, and an entry that is applied as something else.
+//! Silent corruption that no block checksum detects: a row that changes on disk, and an entry that one member applies
+//! differently.
 //!
-//! What is known of it beside the members is a row of its own: it stands wherever the wrong state goes, in what is flushed, in snapshots
-//! and in copies, and is gone when another state is installed. What such a member says is judged from the moment on that it is known
-//! to be wrong: then it must say nothing. In the end nobody's data may be wrong without being known to be.
+//! The simulator tracks it with a marker row, which travels with the corrupt state through flushes, snapshots and
+//! copies, and disappears when another state is installed. Such a member's responses are only checked once the
+//! corruption is detected: from then on it must not serve data. At the end of a run, no member may have undetected
+//! corruption.
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -19,16 +21,16 @@ use crate::cluster::Cluster;
 use crate::host::{Host, Process};
 use crate::integrity::SCRUB;
 
-/// The row that tells; nothing else uses its family yet.
+/// The marker row. Nothing else in the simulation uses its column family yet.
 const MARK: (Family, &[u8]) = (Family::Auth, b"wrong");
-/// Where rows change, each as often as it stands here.
+/// Column families in which rows are changed, weighted by repetition.
 const FAMILIES: [Family; 3] = [Family::Values, Family::Values, Family::Keys];
 /// Byte of a row of `keys` that counts the versions of its key.
 const VERSION_BYTE: usize = 28;
-/// Tries to find a row that may change.
+/// Maximum attempts to find a row that can be changed.
 const TRIES_MAX: usize = 4;
 
-/// Whether these rows are not what their log made of them.
+/// Whether these rows differ from the result of applying their log.
 pub fn is_wrong(rows: &Memory) -> bool {
     rows.rows(MARK.0).any(|(key, _)| key == MARK.1)
 }
@@ -55,7 +57,7 @@ pub fn change_put(entry: &mut Entry) -> bool {
     true
 }
 
-/// As long, and another one.
+/// A different value of the same length.
 fn changed(value: &[u8]) -> Bytes {
     let mut value = value.to_vec();
     if let Some(last) = value.last_mut() {
@@ -75,7 +77,7 @@ fn changed_row(family: Family, row: &Bytes) -> Option<Bytes> {
     Some(KeyValue { value: changed(&kv.value), ..kv }.encode_to_vec().into())
 }
 
-/// Whether a scrub of all rows meets damage.
+/// Whether a full scrub finds corruption.
 fn is_findable(rows: &Memory) -> bool {
     scrub(rows, Revision::default(), ScrubLimits { versions: usize::MAX, bytes: usize::MAX }).is_err()
 }
@@ -111,7 +113,7 @@ impl Host {
 }
 
 impl Cluster {
-    /// Whether wrong data of this member can be told from right ones: a majority has those, and will say so.
+    /// Whether corruption of this member would be identifiable, because a majority has correct data and will report it.
     pub(crate) fn may_be_wrong(&self, id: MemberId, voters_min: usize) -> bool {
         let Some(leader) = self.leader().and_then(|host| host.process.as_ref()) else { return false };
         let membership = leader.machine.membership();
@@ -121,7 +123,7 @@ impl Cluster {
         membership.voters() >= voters_min && !membership.is_joint() && membership.get(id).is_some() && all_right
     }
 
-    /// A row changes on the disk of a member whose rows are reread.
+    /// Changes a row on the disk of a member that scrubs.
     pub(crate) fn rot(&mut self, id: MemberId, chance: &mut Chance) {
         if chance.percent(50) || !self.scrubs || !self.may_be_wrong(id, 2) {
             return;
@@ -131,7 +133,7 @@ impl Cluster {
         }
     }
 
-    /// The next put that the member applies has another value for it alone.
+    /// Makes the member apply its next put with a different value.
     pub(crate) fn diverge(&mut self, id: MemberId, chance: &mut Chance) {
         if chance.percent(50)
             && self.may_be_wrong(id, 3)
@@ -141,7 +143,7 @@ impl Cluster {
         }
     }
 
-    /// Keeps who is wrong, for the judge of alarms; gives the run up when nothing is promised any more.
+    /// Records corrupt members for the alarm check, and abandons the run when no guarantee holds any more.
     pub(crate) fn see_truth(&mut self, host: &Host) {
         let Some(process) = host.process.as_deref() else { return };
         if is_wrong(&process.live) || process.live.is_damaged() || process.integrity.damaged {
@@ -153,8 +155,8 @@ impl Cluster {
         }
     }
 
-    /// More than half of the voters have wrong data, because a snapshot of a member whose damage was not known yet spread it; or the data
-    /// of all are known to be wrong, and nobody has others.
+    /// Whether more than half of the voters are corrupt, because a snapshot spread undetected corruption, or all voters
+    /// are known to be corrupt, so that there is no good copy.
     fn is_beyond_rescue(&self, host: &Host, process: &Process) -> bool {
         let membership = process.machine.membership();
         let voters: Vec<MemberId> = membership.voter_ids().collect();
@@ -166,7 +168,7 @@ impl Cluster {
         2 * wrong > voters.len() || voters.iter().all(|id| process.machine.alarms().is_corrupt(*id))
     }
 
-    /// Damage that the scrub can find is found within two passes: one may just have gone by.
+    /// Checks that the scrub finds detectable corruption within two passes. The first may have just missed it.
     pub(crate) fn check_scrub(&mut self, host: &mut Host) {
         let quarantined = host.is_quarantined();
         let Some(process) = &mut host.process else { return };
@@ -181,7 +183,7 @@ impl Cluster {
         }
     }
 
-    /// At the end of a run: the data of a member are wrong. It must be known, and healed where that can be.
+    /// Final check of a corrupt member: the corruption must have been detected, and repaired where possible.
     pub(crate) fn check_wrong(&mut self, id: MemberId) {
         let report = |process: &Process| process.machine.integrity().report();
         let Some(leader) = self.leader().and_then(|host| host.process.as_deref()).map(report) else { return };

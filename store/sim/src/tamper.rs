@@ -1,4 +1,4 @@
-//! The planted bugs of watches, leases and quota: what a broken server would send or apply, made out of what the real one does.
+//! The planted bugs of watches, leases and quota: they alter what the real code sends or applies.
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -11,7 +11,7 @@ use quorate_core::watch::Message;
 use crate::model;
 use crate::options::Bug;
 
-/// What a session made, as a server with this bug queues it; `published` is the newest revision.
+/// A session's messages as a server with this bug would queue them. `published` is the newest revision.
 pub fn messages(bug: Option<Bug>, made: Vec<Message>, published: i64) -> Vec<Message> {
     match bug {
         Some(Bug::DropEvent) => made.into_iter().map(without_last).collect(),
@@ -76,7 +76,7 @@ fn under(mut message: Message, revision: i64) -> Message {
     message
 }
 
-/// What a state machine with this bug makes of an entry. `over_quota` says whether this member's size is over its quota.
+/// The entry as a state machine with this bug would apply it. `quota_bytes` is this member's quota.
 pub fn entry(bug: Option<Bug>, mut entry: Entry, machine: &Machine, quota_bytes: Option<u64>) -> Entry {
     if !matches!(bug, Some(Bug::IgnoreGrant | Bug::ReuseLease | Bug::QuotaBySize)) {
         return entry;
@@ -98,7 +98,7 @@ pub fn entry(bug: Option<Bug>, mut entry: Entry, machine: &Machine, quota_bytes:
     entry
 }
 
-/// An expiry that ends whatever lease has its id.
+/// An expiry that revokes any lease with its id.
 fn any_grant(command: Command, machine: &Machine, term: u64) -> Command {
     match (&command.request, command.id) {
         (Request::LeaseRevoke { id, expiry: Some(_) }, _) if machine.leases().contains_key(id) => {
@@ -109,7 +109,7 @@ fn any_grant(command: Command, machine: &Machine, term: u64) -> Command {
     }
 }
 
-/// A grant that takes the id of a lease that lives.
+/// A grant that reuses the id of a live lease.
 fn regranted(command: Command, machine: &Machine) -> Vec<Command> {
     match &command.request {
         Request::LeaseGrant(grant) if machine.leases().contains_key(&grant.id) => {
@@ -120,7 +120,7 @@ fn regranted(command: Command, machine: &Machine) -> Vec<Command> {
     }
 }
 
-/// A write that this member leaves out because its own database is too large.
+/// A write that this member skips because its own database is too large.
 fn by_size(command: Command, machine: &Machine, quota_bytes: Option<u64>) -> Vec<Command> {
     let cost = model::cost_bytes(&command.request);
     let over = quota_bytes.is_some_and(|quota| machine.size_in_use_bytes() + cost >= quota);

@@ -1,4 +1,4 @@
-//! The suite: seeds that must hold, planted bugs that must be found, and replay.
+//! Tests of the simulator: seeds that must pass, planted bugs that must be found, and replay.
 
 mod aftermath;
 mod days;
@@ -16,7 +16,7 @@ fn short() -> Options {
 #[test]
 fn nothing_acknowledged_is_lost_under_any_fault() {
     let mut counts = Counts::default();
-    // Together these meet every fault, also the rare ones.
+    // Together these seeds trigger every fault, including the rare ones.
     for seed in 141..=250 {
         let report = run(seed, &short());
         assert_eq!(report.violation, None, "seed {seed}\n{}", trace::text());
@@ -35,7 +35,7 @@ fn a_seed_replays_bit_by_bit() {
 /// Seeds within which a planted bug must be found.
 const SEEDS_MAX: u64 = 40;
 
-/// Runs seeds until one fails; says which and why.
+/// Runs seeds until one fails. Returns the seed and the violation.
 fn find(bug: Bug, seeds_max: u64) -> (u64, String) {
     let options = Options { bug: Some(bug), ..short() };
     for seed in 1..=seeds_max {
@@ -50,7 +50,7 @@ fn found_as(bug: Bug, signs: &[&str]) {
     found_within(SEEDS_MAX, bug, signs);
 }
 
-/// Any one of these texts, of a checker or of an assertion of the core, names the damage.
+/// Asserts that the bug is found, with a checker message or core assertion that contains one of these texts.
 fn found_within(seeds_max: u64, bug: Bug, signs: &[&str]) {
     let (seed, why) = find(bug, seeds_max);
     println!("{bug:?}: seed {seed}: {why}");

@@ -1,4 +1,4 @@
-//! What the server's driver does at every tick beside telling the node: commit hints and the sweep.
+//! The periodic work of the server's driver, apart from ticking the node: commit hints and the sweep.
 
 use quorate_core::mvcc;
 
@@ -10,7 +10,7 @@ use crate::options::Bug;
 const SWEEP_ROWS: usize = 50;
 
 impl Cluster {
-    /// What the server's driver does at every tick beside telling the node.
+    /// Runs the driver's periodic work.
     pub(crate) fn every_tick(&mut self, host: &mut Host) {
         self.look_after(host);
         self.open_doors(host);
@@ -20,7 +20,7 @@ impl Cluster {
             return;
         }
         if process.jobs.is_empty() && process.syncing.is_none() {
-            // Asked before the lock is taken: the node may read the log for it.
+            // Get the status before taking the lock, because the node may read the log for it.
             let commit = process.node.status().commit;
             host.log.lock().hint(commit);
         }
@@ -30,7 +30,7 @@ impl Cluster {
             // Under CORRUPT no lease expires.
             self.world.check_late(self.settled_at().max(self.world.corrupt_at));
         }
-        // What is held keeps the storage thread busy.
+        // A held batch keeps the storage thread busy.
         let Some(process) = host.process.as_mut().filter(|process| process.held.is_none()) else { return };
         if let Err(error) = sweep(process, self.options.bug) {
             self.fail(host, &format!("cannot sweep: {error}"));

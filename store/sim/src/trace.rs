@@ -1,7 +1,7 @@
-//! What happened, in order: hashed whole, so that two runs can be compared bit by bit, and kept for people: the landmarks (faults,
-//! starts and deaths, leaders, membership) of the whole run, and its last lines.
+//! The event trace of a run. All events are hashed, so that two runs can be compared exactly. For reading, it keeps the
+//! landmarks (faults, starts and crashes, leaders, membership) of the whole run, and the last lines.
 //!
-//! The trace stands in the thread, so that a panic in the core can still show it.
+//! The trace is thread-local, so that it is still available after a panic in the core.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -12,7 +12,7 @@ const TAIL_LINES: usize = 120;
 /// Last landmarks that are kept.
 const LANDMARKS: usize = 300;
 
-/// What a trace keeps for people.
+/// Which lines a trace keeps for reading.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Keep {
     /// Landmarks and the last lines.
@@ -21,7 +21,7 @@ pub enum Keep {
     All,
 }
 
-/// One happening. Each `{}` in `what` stands for the next of `numbers`.
+/// One event. Each `{}` in `what` is replaced by the next of `numbers`.
 #[derive(Debug, Clone, Copy)]
 struct Line {
     at_micros: u64,
@@ -47,12 +47,12 @@ pub fn begin(keep: Keep) {
     TRACE.with_borrow_mut(|trace| *trace = Trace { keep, hash: 0xcbf2_9ce4_8422_2325, ..Trace::default() });
 }
 
-/// The member is 0 for what concerns none.
+/// Records an event. `member` is 0 for cluster-wide events.
 pub fn note(at_micros: u64, member: u64, what: &'static str, numbers: [u64; 3]) {
     TRACE.with_borrow_mut(|trace| trace.add(Line { at_micros, member, what, numbers }, TAIL_LINES));
 }
 
-/// As `note`, of something that a person looks for first.
+/// Like `note`, for the major events that a reader looks for first.
 pub fn landmark(at_micros: u64, member: u64, what: &'static str, numbers: [u64; 3]) {
     TRACE.with_borrow_mut(|trace| {
         let line = Line { at_micros, member, what, numbers };
@@ -88,7 +88,7 @@ fn push(lines: &mut VecDeque<Line>, line: Line, lines_max: usize) {
     lines.push_back(line);
 }
 
-/// Over everything noted since `begin`.
+/// The hash of all events since `begin`.
 pub fn hash() -> u64 {
     TRACE.with_borrow(|trace| trace.hash)
 }

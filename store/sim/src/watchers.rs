@@ -1,5 +1,5 @@
-//! The watches of a member: `quorate_core::watch` with streams, in the order in which the server's `watch_hub` works, but each step
-//! at a time of its own chance, so that dispatching, delivering, reading the log and reading by clients meet in every order.
+//! A member's watch streams: drives `quorate_core::watch` in the same order as the server's `watch_hub`. Each step runs
+//! at a random time, so that dispatch, delivery, log reads and client reads interleave in every order.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
@@ -26,7 +26,7 @@ use crate::tamper;
 const RING: Limits = Limits { events: 24, bytes: usize::MAX };
 /// Small, so that some previous values come from the rows.
 const RECENT_BYTES: usize = 2_000;
-/// Small, so that some stretches of the log are read again.
+/// Small, so that some cached chunks of the log are read again.
 const STRETCHES_BYTES: usize = 20_000;
 /// Small, so that fragments are made.
 const FRAGMENT_BYTES: usize = 200;
@@ -42,26 +42,26 @@ pub struct Served {
     next: Next,
     /// A snapshot was installed under it.
     pub outlived_install: bool,
-    /// The first revision that it needs and left when it last looked.
+    /// The first revision that it still needed after its last delivery.
     left: Option<i64>,
-    /// The newest revision when some that it needed stood in the log alone; 0 = never.
+    /// The newest revision at the last time that it needed events which were only in the log; 0 = never.
     lacked: i64,
-    /// Up to where streams had been woken when it last looked; for a planted bug.
+    /// The dispatched revision at its last delivery. For a planted bug.
     looked: i64,
 }
 
-/// See the module.
+/// The watch state of one process.
 pub struct Hub {
     feed: Feed,
     recent: Recent,
     stretches: RefCell<Stretches>,
     ranges: RefCell<IntervalIndex<usize>>,
     pub streams: BTreeMap<usize, Served>,
-    next_place: usize,
+    next_stream_id: usize,
     published: i64,
     compacted: i64,
     dispatched: i64,
-    /// A turn is on its way.
+    /// A turn is already scheduled.
     scheduled: bool,
     chance: Chance,
 }
@@ -135,12 +135,12 @@ impl Served {
         self.woken || self.next.more
     }
 
-    /// What the stream was woken for since it looked last. Notes if some of what it needs now is not in the ring any more: then all its watchers
-    /// have to read the log.
+    /// Takes the revisions that the stream was woken for since its last delivery. Records if the ring no longer has
+    /// everything that it needs, in which case all its watchers must read the log.
     fn take_wanted(&mut self, at: &At<'_>) -> Option<(i64, i64)> {
         let wanted = self.wanted.take();
         let needed = [self.left, wanted.map(|(first, _)| first)].into_iter().flatten();
-        // Before it tells its progress, it looks by itself at what nobody was woken for yet.
+        // Before it reports progress, the stream also checks revisions that have not been dispatched yet.
         let first = needed.fold(at.dispatched + 1, i64::min);
         if !at.feed.ring().has_all_from(first) {
             self.lacked = at.published;
@@ -158,7 +158,7 @@ impl Hub {
             stretches: RefCell::new(Stretches::new(STRETCHES_BYTES)),
             ranges: RefCell::default(),
             streams: BTreeMap::new(),
-            next_place: 0,
+            next_stream_id: 0,
             published: revision,
             compacted: machine.compact_revision(),
             dispatched: revision,
@@ -167,12 +167,12 @@ impl Hub {
         }
     }
 
-    /// Opens a stream; its place.
+    /// Opens a stream, and returns its id.
     pub fn open(&mut self) -> usize {
         if let Some(head) = self.feed.open() {
             self.dispatched = self.dispatched.max(head);
         }
-        self.next_place += 1;
+        self.next_stream_id += 1;
         let served = Served {
             session: Session::new(self.dispatched),
             wanted: Wanted::default(),
@@ -185,11 +185,11 @@ impl Hub {
             lacked: 0,
             looked: self.dispatched,
         };
-        self.streams.insert(self.next_place, served);
-        self.next_place
+        self.streams.insert(self.next_stream_id, served);
+        self.next_stream_id
     }
 
-    /// The client went away.
+    /// Closes the stream of a client that disconnected.
     pub fn close(&mut self, place: usize, rows: &Memory, state: State) {
         let Some(mut served) = self.streams.remove(&place) else { return };
         served.session.close(&self.at(place, rows, state));
@@ -225,7 +225,7 @@ impl Hub {
         self.recent = Recent::new(RECENT_BYTES);
         self.stretches = RefCell::new(Stretches::new(STRETCHES_BYTES));
         self.published = revision;
-        // Further back only when the data before were wrong.
+        // The revision only goes back if the previous data was corrupt.
         self.dispatched = self.dispatched.min(revision);
     }
 
@@ -260,7 +260,7 @@ impl Hub {
         }
     }
 
-    /// Some of the steps that a stream could make now; returns what its session made.
+    /// Runs a random subset of a stream's possible steps, and returns the messages of its session.
     fn step(
         &mut self,
         served: &mut Served,
@@ -280,7 +280,7 @@ impl Hub {
                 served.queue.purge(watch_id);
             }
             made.extend(handled.messages);
-            // As the server, which delivers after every request: a watcher from the past waits for nothing else.
+            // Like the server, deliver after every request: nothing else would wake a watcher that starts in the past.
             served.next.more = true;
         }
         if rolls[1] && served.is_awake() && served.queue.has_room() {
@@ -319,7 +319,7 @@ impl Hub {
 }
 
 impl Cluster {
-    /// Lets the member's streams work soon, unless they are about to.
+    /// Schedules a turn of the member's streams, unless one is already scheduled.
     pub(crate) fn wake_streams(&mut self, host: &mut Host) {
         let Some(process) = &mut host.process else { return };
         let hub = &mut process.hub;
@@ -342,8 +342,8 @@ impl Cluster {
         if process.hub.chance.percent(80) {
             process.hub.dispatch();
         }
-        let places: Vec<usize> = process.hub.streams.keys().copied().collect();
-        for place in places {
+        let stream_ids: Vec<usize> = process.hub.streams.keys().copied().collect();
+        for place in stream_ids {
             self.serve_stream(host, place);
             self.read_stream(host, place);
         }
@@ -380,18 +380,18 @@ impl Cluster {
     /// Ends all streams of a member.
     pub(crate) fn end_streams(&mut self, host: &mut Host) {
         let Some(process) = &mut host.process else { return };
-        let places: Vec<usize> = process.hub.streams.keys().copied().collect();
-        for place in &places {
+        let stream_ids: Vec<usize> = process.hub.streams.keys().copied().collect();
+        for place in &stream_ids {
             process.hub.close(*place, &process.live, process.machine.state());
         }
         self.send_clients_away(host.id);
     }
 
-    /// The client takes some of what waits for it.
+    /// The client reads some of its queued messages.
     fn read_stream(&mut self, host: &mut Host, place: usize) {
         let wrong = host.process.as_ref().is_some_and(|process| taint::is_wrong(&process.live));
         if wrong && !host.is_quarantined() {
-            // Nobody judges what it says before it is known to be wrong.
+            // The output of a member with undetected corruption is not checked.
             return self.end_streams(host);
         }
         let Some(process) = &mut host.process else { return };
@@ -410,7 +410,7 @@ impl Cluster {
     }
 }
 
-/// A previous row of a compacted revision is not shown, swept or not.
+/// Checks that no previous row of a compacted revision is sent, whether or not it has been swept.
 fn previous_below(message: &Message, compacted: i64) -> Option<String> {
     message.events.iter().filter(|event| event.previous.is_some()).find_map(|event| {
         let kv = quorate_api::mvccpb::Event::decode(event.body.clone()).ok()?.kv?;

@@ -1,8 +1,8 @@
-//! The checkers: what is known outside of the members, and what must hold of everything that they do and say.
+//! The global checker: the ground truth outside the members, and the invariants for everything that they do and return.
 //!
-//! Committed entries extend one history and one `Model`, in the order of the log. That order is the linearization: each answer must
-//! be what the model says at its place, and the places must agree with real time (an operation that began after another was
-//! answered comes after it). For a revisioned history this needs no search.
+//! Committed entries extend one history and one `Model`, in log order. That order is the linearization: each response
+//! must match the model at its position, and the positions must agree with real time (an operation that started after
+//! another's response comes after it). A history with revisions needs no search for this.
 
 use std::collections::BTreeMap;
 
@@ -21,10 +21,10 @@ use crate::checkers::patience::PatienceJudge;
 use crate::counts::Counts;
 use crate::model::{Answer, Model, cost_bytes};
 
-/// What members are compared by may be this old: it was on its way.
+/// Maximum age of the hash reports behind an accusation, which were in flight for a while.
 const ACCUSED_MICROS_MAX: u64 = 2_000_000;
 
-/// What was answered to anybody before an operation began.
+/// The newest state that any client had seen before an operation started.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Floor {
     pub index: Index,
@@ -39,21 +39,21 @@ pub(crate) struct Executed {
     pub size: Size,
 }
 
-/// How much smaller a member's quota is than the world's: members differ in it.
+/// How much smaller a member's quota is than the world's, so that the members' quotas differ.
 pub fn quota_cut_bytes(member: MemberId) -> u64 {
     member % 4 * 700
 }
 
-/// See the module.
+/// The ground truth of a run, and its checkers.
 #[derive(Default)]
 pub struct World {
     pub counts: Counts,
     pub violation: Option<String>,
-    /// Too many members have wrong data: nothing is promised any more.
+    /// Too many members are corrupt, so no guarantee holds any more.
     given_up: bool,
-    /// Most members forgot what was committed: what they do is not held against the history.
+    /// A majority lost committed entries, so violations are ignored.
     pub is_forgotten: bool,
-    /// When a member's data were last seen to be wrong.
+    /// When each member's data was last seen to be corrupt.
     wrong: BTreeMap<MemberId, u64>,
     /// When a CORRUPT alarm was last raised.
     pub corrupt_at: u64,
@@ -64,17 +64,17 @@ pub struct World {
     pub leases: LeaseJudge,
     pub patience: PatienceJudge,
     pub alarms: AlarmJudge,
-    /// Size from which on writes are answered with NoSpace.
+    /// The size at which writes start to fail with NoSpace.
     pub quota_bytes: Option<u64>,
     /// Term and data of every committed entry.
     entries: BTreeMap<Index, (Term, Bytes)>,
     /// Revision and compact revision after each entry.
     states: BTreeMap<Index, (i64, i64)>,
     executed: BTreeMap<CommandId, Executed>,
-    /// Answered before anybody applied them.
+    /// Commands that got a response before any member applied them.
     promised: BTreeMap<CommandId, (Answer, Floor)>,
     leaders: BTreeMap<Term, MemberId>,
-    /// By revision and watermark, and whether a compaction is what they are of.
+    /// By revision, watermark, and whether the hash is that of a compaction.
     hashes: BTreeMap<(i64, i64, bool), u32>,
 }
 
@@ -97,12 +97,12 @@ impl World {
         self.given_up || self.violation.is_some()
     }
 
-    /// A member's data are wrong now.
+    /// Records that a member's data is corrupt now.
     pub fn wrong_at(&mut self, member: MemberId) {
         self.wrong.insert(member, self.now);
     }
 
-    /// It is proposed to say of a member that its data are wrong, or of somebody (0).
+    /// Checks a proposed CORRUPT alarm for a member, or for an unidentified one (0).
     pub(crate) fn accused(&mut self, member: MemberId) {
         let lately = |at: &u64| self.now < at + ACCUSED_MICROS_MAX;
         let is_right = if member == NOBODY {
@@ -183,7 +183,7 @@ impl World {
         self.executed.get(&id)
     }
 
-    /// A client got the answer of a command; `floor` is what was answered to anybody when it was sent.
+    /// Checks a client's response to a command. `floor` is the newest state that any client had seen when it was sent.
     pub fn acknowledged(&mut self, id: CommandId, answer: Answer, floor: Floor) {
         let Some(executed) = self.executed.get(&id) else {
             self.promised.insert(id, (answer, floor));
@@ -210,7 +210,7 @@ impl World {
         self.floor.index = self.floor.index.max(index);
     }
 
-    /// A member answers a range from its state at `applied`.
+    /// Checks a range that a member serves from its state at `applied`.
     pub fn served(&mut self, member: MemberId, applied: Index, request: &pb::RangeRequest, answer: &Answer) {
         let (revision, compacted) = self.states.get(&applied).copied().unwrap_or((1, -1));
         let wanted = if request.revision <= 0 { revision } else { request.revision };
@@ -235,7 +235,7 @@ impl World {
         }
     }
 
-    /// A client got the answer of a linearizable read.
+    /// Checks a client's response to a linearizable read.
     pub fn read(&mut self, answer: &Answer, floor: Floor) {
         self.counts.add("linearizable reads checked");
         if answer.revision < floor.revision {
@@ -296,7 +296,7 @@ impl World {
         }
     }
 
-    /// At the end of a run: all that was answered is in the history.
+    /// Final check: every acknowledged command is in the history.
     pub fn finish(&mut self) {
         if self.patience.without_effect() > 0 {
             self.counts.add("clusters with requests that were given up in time");

@@ -1,23 +1,24 @@
-//! NOSPACE: a member raises it once when a write exceeds its quota, and no client gets that error without a reason.
+//! Checks NOSPACE: a member raises the alarm once when a write exceeds its quota, and no client gets that error without
+//! cause.
 
 use std::collections::BTreeMap;
 
 use crate::counts::Counts;
 use crate::model::Answer;
 
-/// An alarm is proposed again at the earliest after this long, by clocks that may be wrong.
+/// Minimum interval between two proposals of an alarm, allowing for clock skew.
 const AGAIN_MICROS_MIN: u64 = 4_500_000;
 
-/// See the module.
+/// Checker for the NOSPACE alarm.
 #[derive(Default)]
 pub struct AlarmJudge {
     /// By (member, boot): when it last proposed the alarm.
     proposed: BTreeMap<(u64, u64), u64>,
-    /// One that came too soon.
+    /// The violation, if an alarm was proposed again too soon.
     repeated: Option<String>,
 }
 
-/// What is known of a command beside its answer: how large the database was before it, and what it was estimated to cost.
+/// The database size before a command, and the command's estimated cost.
 #[derive(Debug, Clone, Copy)]
 pub struct Size {
     pub before_bytes: u64,
@@ -43,8 +44,8 @@ impl AlarmJudge {
         self.repeated.take().map_or(Ok(()), Err)
     }
 
-    /// What a member with this quota must answer: what the history says, or NoSpace when its own database is too large for a
-    /// write that was applied all the same.
+    /// The response that a member with this quota must give: the one in the history, or NoSpace if the write exceeds
+    /// this member's quota. The write is applied in both cases.
     pub fn expected(expected: &Answer, size: Size, quota_bytes: Option<u64>, counts: &mut Counts) -> Answer {
         let Some(quota) = quota_bytes else { return expected.clone() };
         let over = size.cost_bytes > 0 && size.before_bytes + size.cost_bytes >= quota;

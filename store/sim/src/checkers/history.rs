@@ -1,8 +1,9 @@
-//! Whether the answers that clients got can be explained by some order of their requests, each taking effect at one moment between
-//! its call and its answer. It looks at nothing else: not at the log, not at members.
+//! Linearizability checker: searches for an order of the clients' requests that explains their responses, with each
+//! request taking effect at one instant between its call and its response. It sees only the clients' history, not the
+//! log or the members.
 //!
-//! A search over all orders would not end, but answers show revisions: who wrote revision r is mostly known, and only requests
-//! without an answer, and leases that ended, are tried out where a revision has no known writer.
+//! A search over all orders is infeasible, but responses carry revisions, so the writer of most revisions is known.
+//! Only requests without a response and lease expiries are tried, and only for revisions with no known writer.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +15,7 @@ use quorate_core::command::Request;
 
 use crate::model::{Answer, Model};
 
-/// Requests tried out before a history is left alone as too ambiguous: a hundred times what a plain one takes.
+/// Trials after which a history is abandoned as too ambiguous: a hundred times what a simple history needs.
 const TRIALS_MAX: usize = 20_000;
 
 /// What a client asked for.
@@ -25,7 +26,7 @@ pub enum Asked {
     Read(pb::RangeRequest),
 }
 
-/// A request and, unless the client gave up, its answer.
+/// A request and its response, unless the client timed out.
 #[derive(Debug, Clone)]
 pub struct Call {
     pub asked: Asked,
@@ -33,13 +34,13 @@ pub struct Call {
     pub answered: Option<(u64, Answer)>,
 }
 
-/// What the search came to.
+/// The result of the search.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Verdict {
     Explained,
     /// The bound on trials was reached first.
     TooAmbiguous,
-    /// Nothing explains how this revision came about, or what was read at it.
+    /// No order explains this revision, or what was read at it.
     Unexplained {
         revision: i64,
     },
@@ -50,28 +51,28 @@ pub enum Verdict {
 struct State {
     revision: i64,
     live: Vec<KeyValue>,
-    /// Requests without answer that have taken effect.
+    /// Requests without a response that have taken effect.
     used: BTreeSet<usize>,
 }
 
-/// What tells states apart: revision, everything that lives (two writes in another order leave the same revisions behind, and other
-/// values), and the requests without answer that were used.
+/// The identity of a state: its revision, all live keys (two writes in a different order leave the same revisions but
+/// different values), and the unanswered requests that were used.
 type Tried = (i64, Vec<u8>, BTreeSet<usize>);
 
 struct Search<'a> {
-    /// Answered without error, by the revision of the answer.
+    /// Successful calls, by the revision of the response.
     known: BTreeMap<i64, Vec<&'a Call>>,
-    /// Writes that may have taken effect, once, or not.
+    /// Writes that took effect at most once.
     unknown: Vec<&'a Call>,
-    /// When an answer first showed each revision, or one above it.
+    /// When a response first showed each revision, or a higher one.
     first_seen: BTreeMap<i64, u64>,
-    /// States that were gone into and explain nothing: other orders of the same writes end in them too.
+    /// States that were explored without success. Other orders of the same writes reach them too.
     tried: BTreeSet<Tried>,
     trials: usize,
     furthest: i64,
 }
 
-/// Judges a history.
+/// Checks whether a history is linearizable.
 pub fn judge(calls: &[Call]) -> Verdict {
     let mut search = Search {
         known: BTreeMap::new(),
@@ -88,7 +89,7 @@ pub fn judge(calls: &[Call]) -> Verdict {
                 search.known.entry(answer.revision).or_default().push(call);
                 ends.push((*at, answer.revision));
             }
-            // Over the quota a write is applied and answered with NoSpace.
+            // A write over the quota is applied, but its response is NoSpace.
             Some((_, answer)) if answer.error != Some(ApiError::NoSpace) => {}
             _ if matches!(call.asked, Asked::Write(_)) => search.unknown.push(call),
             _ => {}
@@ -115,7 +116,7 @@ pub fn judge(calls: &[Call]) -> Verdict {
     }
 }
 
-/// An answer with a revision below one that somebody had been shown before it was asked for.
+/// Finds a response whose revision is lower than one that some client had seen before the request was sent.
 fn out_of_time(calls: &[Call], ends: &mut [(u64, i64)]) -> Option<i64> {
     ends.sort_unstable();
     let mut newest = 0;
@@ -135,7 +136,7 @@ fn out_of_time(calls: &[Call], ends: &mut [(u64, i64)]) -> Option<i64> {
 }
 
 impl Search<'_> {
-    /// Goes on from `state` until `last` is explained.
+    /// Searches from `state` until revision `last` is explained.
     fn explain(&mut self, mut state: State, last: i64) -> bool {
         while state.revision < last {
             self.furthest = self.furthest.max(state.revision);
@@ -166,7 +167,7 @@ impl Search<'_> {
         let mut next = Vec::new();
         for writer in writers {
             if let Some(after) = self.after(state, writer).filter(|after| self.agrees(after, Some(writer))) {
-                if tells_of_its_changes(writer) {
+                if reports_its_changes(writer) {
                     return vec![after];
                 }
                 next.push(after);
@@ -194,30 +195,31 @@ impl Search<'_> {
         next
     }
 
-    /// The state after a write took effect as the next revision, with the answer that was given, if one was.
+    /// The state after this write takes effect as the next revision, if that matches the response that the client got.
     fn after(&mut self, state: &State, call: &Call) -> Option<State> {
         let Asked::Write(request) = &call.asked else { return None };
         let (answer, revision, live) = self.carry_out(state, request);
-        let told = call.answered.as_ref().map(|(_, answer)| answer).filter(|answer| answer.error.is_none());
-        let fits = told.is_none_or(|told| *told == answer || reads_the_past(request));
+        let observed = call.answered.as_ref().map(|(_, answer)| answer).filter(|answer| answer.error.is_none());
+        let fits = observed.is_none_or(|observed| *observed == answer || reads_the_past(request));
         (fits && revision == state.revision + 1).then(|| State { revision, live, used: state.used.clone() })
     }
 
-    /// Whether everything that was answered at the state's revision could be answered in this state. `writer` made it.
+    /// Whether this state is consistent with every response at its revision. `writer` is the call that produced the
+    /// state.
     fn agrees(&mut self, state: &State, writer: Option<&Call>) -> bool {
         let known = self.known.get(&state.revision).cloned().unwrap_or_default();
         known.into_iter().filter(|call| writer.is_none_or(|writer| !std::ptr::eq(*call, writer))).all(|call| {
-            let Some((_, told)) = &call.answered else { return true };
+            let Some((_, observed)) = &call.answered else { return true };
             match &call.asked {
                 Asked::Read(range) => {
                     self.trials += 1;
                     let model = Model::of(state.revision, &state.live);
                     let found = model.range(range, state.revision, -1);
-                    found.is_ok_and(|found| Answer { revision: state.revision, ..found } == *told)
+                    found.is_ok_and(|found| Answer { revision: state.revision, ..found } == *observed)
                 }
                 Asked::Write(request) => {
                     let (answer, revision, _) = self.carry_out(state, request);
-                    revision == state.revision && (answer == *told || reads_the_past(request))
+                    revision == state.revision && (answer == *observed || reads_the_past(request))
                 }
             }
         })
@@ -240,16 +242,16 @@ impl Search<'_> {
     }
 }
 
-/// Whether the answer of this write says that it changed something, if it did: then nothing else made its revision. The revocation of a
-/// lease says nothing, and where a transaction's answer is not compared, it may have changed nothing.
-fn tells_of_its_changes(call: &Call) -> bool {
+/// Whether the write's response shows that it changed something, in which case no other write produced its revision. A
+/// lease revocation does not show this, and neither does a transaction whose response is not compared.
+fn reports_its_changes(call: &Call) -> bool {
     match &call.asked {
         Asked::Write(Request::LeaseRevoke { .. }) | Asked::Read(_) => false,
         Asked::Write(request) => !reads_the_past(request),
     }
 }
 
-/// Whether an answer holds what this check does not keep: rows of old revisions, or alarms.
+/// Whether the response contains data that this checker does not keep: rows of old revisions, or alarms.
 fn reads_the_past(request: &Request) -> bool {
     fn txn(request: &pb::TxnRequest) -> bool {
         request.success.iter().chain(&request.failure).any(|op| match &op.request {
@@ -274,10 +276,10 @@ mod tests {
         Asked::Write(Request::Put(pb::PutRequest { key, value, ..Default::default() }))
     }
 
-    /// When, at which revision, and the value with its version that was read.
-    type Told<'a> = (u64, i64, Option<(&'a str, i64)>);
+    /// The response time, its revision, and the value and version that were read.
+    type Observed<'a> = (u64, i64, Option<(&'a str, i64)>);
 
-    fn call(asked: Asked, began: u64, answered: Option<Told<'_>>) -> Call {
+    fn call(asked: Asked, began: u64, answered: Option<Observed<'_>>) -> Call {
         let answered = answered.map(|(at, revision, read)| {
             let kv = read.map(|(value, version)| KeyValue {
                 key: "k".into(),
@@ -309,16 +311,16 @@ mod tests {
     }
 
     #[test]
-    fn what_happened_in_some_order_is_explained() {
+    fn a_linearizable_history_is_explained() {
         let plain = [read(0, 1, 1, None), wrote("a", 0, 5, 2), read(3, 6, 1, None), read(4, 7, 2, Some(("a", 1)))];
         assert_eq!(judge(&plain), Verdict::Explained);
         let without_answer = [call(put("a"), 0, None), call(put("b"), 0, None), read(5, 6, 2, Some(("b", 1)))];
         assert_eq!(judge(&without_answer), Verdict::Explained);
     }
 
-    /// A lease that somebody else's write has taken the key from ends nothing, and its answer would be the same.
+    /// Revoking a lease deletes nothing if another write has detached its key, and the response would be the same.
     #[test]
-    fn a_revocation_is_not_taken_for_the_write_that_took_its_key() {
+    fn a_revocation_is_not_mistaken_for_the_write_that_detached_its_key() {
         let attached =
             Request::Put(pb::PutRequest { key: "k".into(), value: "a".into(), lease: 7, ..Default::default() });
         let attached = Call {
@@ -335,7 +337,7 @@ mod tests {
         assert_eq!(judge(&history), Verdict::Explained);
     }
 
-    /// Both orders of the puts leave a key of revision 3 and the same requests used up.
+    /// Both orders of the puts leave a key at revision 3 and use the same requests.
     #[test]
     fn two_writes_without_answer_are_tried_in_both_orders() {
         for value in ["a", "b"] {
@@ -346,11 +348,11 @@ mod tests {
                 prev_kv: true,
                 ..Default::default()
             }));
-            let mut told = call(prev, 8, Some((9, 4, Some((value, 2)))));
-            if let Some((_, answer)) = &mut told.answered {
+            let mut observed = call(prev, 8, Some((9, 4, Some((value, 2)))));
+            if let Some((_, answer)) = &mut observed.answered {
                 answer.numbers = vec![1];
             }
-            let history = [&writes[..], &[told, read(10, 11, 4, Some(("c", 3)))]].concat();
+            let history = [&writes[..], &[observed, read(10, 11, 4, Some(("c", 3)))]].concat();
             assert_eq!(judge(&history), Verdict::Explained, "{value} was there before");
         }
     }

@@ -1,18 +1,18 @@
-//! What clients were promised about leases, and when leases ended: never before the time that was promised, not much later, and
-//! nothing promised by a leader that had been replaced before it was asked, or of a lease that had ended.
+//! Checks lease guarantees: a lease never expires before the time promised to a client, and not much later. No promise
+//! may come from a leader that was replaced before the request, or concern a lease that had already ended.
 //!
-//! Times here are true ones. The clocks of members run up to `DRIFT_PERCENT` faster or slower.
+//! Times here are true simulated times. Member clocks run up to `DRIFT_PERCENT` faster or slower.
 
 use std::collections::BTreeMap;
 
 use crate::counts::Counts;
 use crate::model::Lease;
 
-/// How much a member's clock of leases may be wrong.
+/// Maximum drift of a member's lease clock.
 pub const DRIFT_PERCENT: u64 = 2;
-/// What a new leader adds to the time of each lease: an election timeout of its own clock.
+/// The time that a new leader adds to each lease: one election timeout on its own clock.
 const EXTENSION_MICROS: u64 = 1_000_000;
-/// An expiry comes at most this late, and takes a commit.
+/// Maximum delay of an expiry, plus the time to commit it.
 const LATE_MICROS_MAX: u64 = 1_000_000 + 500_000;
 
 /// How a lease ended.
@@ -23,22 +23,22 @@ enum End {
     Revoked,
 }
 
-/// See the module.
+/// Checker for lease guarantees.
 #[derive(Default)]
 pub struct LeaseJudge {
-    /// By (lease, index of its grant): it must not expire before.
+    /// By (lease, index of its grant): the earliest time at which it may expire.
     promised: BTreeMap<(i64, u64), u64>,
-    /// By (lease, index of its grant): when a leader last gave it its whole time.
+    /// By (lease, index of its grant): when a leader last reset it to its full TTL.
     renewed: BTreeMap<(i64, u64), u64>,
     /// By (lease, index of its grant): the term in which that was last done for a client.
     renewed_in: BTreeMap<(i64, u64), u64>,
     /// By (lease, index of its grant): how it ended, and when.
     ended: BTreeMap<(i64, u64), (End, u64)>,
-    /// When somebody first led each term.
+    /// When each term first had a leader.
     elected: BTreeMap<u64, u64>,
-    /// When the leader of the highest term gave all leases their whole time.
+    /// When the leader of the highest term reset all leases to their full TTL.
     promoted: Option<(u64, u64)>,
-    /// When each lease id last came or went.
+    /// When each lease id was last granted, revoked or expired.
     changed: BTreeMap<i64, u64>,
 }
 
@@ -81,17 +81,17 @@ impl LeaseJudge {
         Ok(())
     }
 
-    /// A client learned that the lease, for which it asked at `asked`, has at least this much time left.
+    /// Records that a client, whose request was sent at `asked`, was promised at least this much remaining time.
     pub fn promise(&mut self, asked: u64, id: i64, grant_index: u64, left_micros: u64) {
         let until = asked + left_micros * (100 - DRIFT_PERCENT) / 100;
         let promised = self.promised.entry((id, grant_index)).or_default();
         *promised = until.max(*promised);
     }
 
-    /// The leader of `term` answers a question that was asked at `asked` from its memory.
+    /// The leader of `term` responds from memory to a lease request that was sent at `asked`.
     ///
     /// # Errors
-    /// Another one had been elected before.
+    /// A newer leader had been elected before the request.
     pub fn answered(&mut self, asked: u64, term: u64, counts: &mut Counts) -> Result<(), String> {
         counts.add("leases: answers of leaders checked");
         let newer = self.elected.range(term + 1..).find(|(_, at)| **at < asked);
@@ -107,11 +107,12 @@ impl LeaseJudge {
         self.renewed_in.insert((id, grant_index), term);
     }
 
-    /// The same, before everything is applied that was committed when a client asked at `asked`. Of a lease that this leader has renewed before
-    /// it may not know yet that a client revoked it: its owner learns of that by a later renewal.
+    /// Checks a renewal that the leader answers before it has applied everything that was committed at `asked`. If this
+    /// leader has renewed the lease before, it may miss a client's revocation: the owner learns of it from a later
+    /// renewal.
     ///
     /// # Errors
-    /// The lease had ended otherwise.
+    /// The lease had ended in any other way.
     pub fn renewed_early(
         &self,
         (asked, term): (u64, u64),
@@ -133,28 +134,28 @@ impl LeaseJudge {
         Ok(())
     }
 
-    /// A client that asked at `asked` was told that there is no such lease, or that there is. `lease` is what there is now.
+    /// Checks a response that says whether a lease exists, to a request sent at `asked`. `lease` is the current state.
     ///
     /// # Errors
-    /// That was never so meanwhile.
+    /// The response was not true at any time since the request.
     pub fn existence(
         &mut self,
         asked: u64,
         id: i64,
         lease: Option<&Lease>,
-        told: bool,
+        reported: bool,
         counts: &mut Counts,
     ) -> Result<(), String> {
         counts.add("leases: existence checked");
         let unchanged = self.changed.get(&id).is_none_or(|changed| *changed < asked);
-        if unchanged && lease.is_some() != told {
-            let what = if told { "known, but it does not exist" } else { "gone, but it lives" };
+        if unchanged && lease.is_some() != reported {
+            let what = if reported { "known, but it does not exist" } else { "gone, but it lives" };
             return Err(format!("lease {id} was said to be {what}"));
         }
         Ok(())
     }
 
-    /// Looks for leases that should be gone. Everything works since `calm`.
+    /// Looks for leases that should have expired. There have been no faults since `calm`.
     ///
     /// # Errors
     /// Names the first one.

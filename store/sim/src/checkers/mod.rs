@@ -1,5 +1,5 @@
-//! Judges beside the history of commands (`world`): what was promised to whom, and whether it was kept. They know the contract and
-//! the model, nothing of the core.
+//! Checkers that complement the command history (`world`): each records what clients were promised and verifies it.
+//! They depend on the API contract and the model, not on the core.
 
 pub mod alarms;
 pub mod history;

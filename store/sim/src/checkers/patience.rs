@@ -1,20 +1,20 @@
-//! Requests whose client has given up, and may have done something else since: none may be taken into the log long after that, and then
-//! take effect. What was on its way to a log when the client gave up may.
+//! Checks timed-out requests. Their client may have moved on, so none may be appended to the log long after the timeout
+//! and then take effect. A request that was already in flight at the timeout may.
 
 use std::collections::BTreeMap;
 
 use quorate_core::command::CommandId;
 
-/// So late a request may still be taken into a log: a frame under way, the clocks of two members, and a short pause of the leader, during
-/// which nobody else was elected.
+/// How long after its timeout a request may still be appended. Covers a frame in flight, the clock skew of two members,
+/// and a leader pause too short to cause an election.
 const LATE_MICROS_MAX: u64 = 2_000_000;
 
-/// See the module.
+/// Checker for requests that timed out.
 #[derive(Default)]
 pub struct PatienceJudge {
-    /// When its client gave up, of requests that have had no effect.
+    /// When the client timed out, for requests that have not taken effect.
     given_up: BTreeMap<CommandId, u64>,
-    /// How late a leader took them into its log.
+    /// How long after the timeout a leader appended them.
     late: BTreeMap<CommandId, u64>,
 }
 
@@ -23,12 +23,12 @@ impl PatienceJudge {
         self.given_up.insert(id, now);
     }
 
-    /// Whether any request is of interest.
+    /// Whether no timed-out request is being tracked.
     pub fn is_idle(&self) -> bool {
         self.given_up.is_empty()
     }
 
-    /// A leader takes a request into its log.
+    /// A leader appends a request to its log.
     pub fn proposed(&mut self, now: u64, id: CommandId) {
         if let Some(late) = self.given_up.get(&id).map(|at| now - at).filter(|late| *late > LATE_MICROS_MAX) {
             self.late.insert(id, late);

@@ -1,6 +1,6 @@
-//! What one watcher asked for and what it was sent, against the changes of the model: nothing skipped, repeated or reordered, no
-//! revision in two messages, previous rows right, progress never ahead, and no end by a compaction that took nothing from it. A judge lives on over
-//! reconnections.
+//! Checks the responses of one watcher against the model: no event is skipped, repeated or reordered, no revision is
+//! split over two messages, previous rows are correct, progress is never ahead, and a compaction cancels only a watcher
+//! that lost events to it. A checker persists across reconnections.
 
 use quorate_api::etcdserverpb::{self as pb, watch_create_request::FilterType};
 use quorate_api::mvccpb::{self, KeyValue};
@@ -8,42 +8,42 @@ use quorate_api::mvccpb::{self, KeyValue};
 use crate::counts::Counts;
 use crate::model::{Change, Model, within};
 
-/// See the module.
+/// Checker for one watcher.
 #[derive(Debug, Clone)]
 pub struct Judge {
-    /// As it was first asked for; the start is in `next`.
+    /// The original request. The current start revision is `next`.
     pub request: pb::WatchCreateRequest,
-    /// The first revision that was not received whole.
+    /// The first revision that was not received completely.
     pub next: i64,
-    /// Wanted changes of `next` and above that came in fragments.
+    /// Number of matching changes at or above `next` that arrived in fragments.
     consumed: usize,
     /// It started in the future, and has received nothing yet.
     future: bool,
-    /// Its client goes on behind the last header instead of the last event, as some libraries do.
+    /// The client resumes after the last header instead of the last event, as some libraries do.
     pub by_header: bool,
-    /// It was told that it has everything up to here.
+    /// The revision up to which the member has reported that everything was delivered.
     through: i64,
-    /// Where its present stream was asked to start; 0 = from then on.
+    /// The start revision of the current stream; 0 = the current revision.
     start: i64,
-    /// If that was in the past, the newest revision then: up to there the member has to read its log.
+    /// If the start was in the past, the newest revision at that time. The member must read its log up to there.
     lags_to: i64,
 }
 
 impl Judge {
-    /// A watcher whose first revision is `first`, made when the member stood at `published`.
+    /// A watcher whose first revision is `first`, created when the member had published `published`.
     pub fn new(request: pb::WatchCreateRequest, first: i64, published: i64, by_header: bool) -> Judge {
         let future = first > published + 1;
         Judge { request, next: first, consumed: 0, future, by_header, through: first - 1, start: 0, lags_to: 0 }
     }
 
-    /// A stream has it from this revision on, made when its member stood at `published`.
+    /// The watcher is registered on a stream from revision `start`, when the member had published `published`.
     pub fn begin(&mut self, start: i64, published: i64) {
         let is_past = start > 0 && start <= published;
         (self.through, self.start) = (self.next - 1, start);
         self.lags_to = if is_past { published } else { 0 };
     }
 
-    /// The stream broke: fragments of a message that never ended come again.
+    /// The stream broke: the fragments of an incomplete message will be sent again.
     pub fn interrupt(&mut self) {
         self.consumed = 0;
     }
@@ -58,17 +58,17 @@ impl Judge {
         model.changes(self.next).filter(|(_, change)| self.wants(change))
     }
 
-    /// The first revision up to `to` of which something was not received.
+    /// The first revision up to `to` with an event that was not received.
     pub fn missing(&self, model: &Model, to: i64) -> Option<i64> {
         let due = |(revision, change): &(i64, &Change)| !may_be_gone(model, *revision, change);
         let mut wanted = self.wanted(model).skip(self.consumed).take_while(|(revision, _)| *revision <= to);
         wanted.find(due).map(|(revision, _)| revision)
     }
 
-    /// A message with events.
+    /// Checks a message with events.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// Describes the violation.
     pub fn events(&mut self, model: &Model, response: &pb::WatchResponse, counts: &mut Counts) -> Result<(), String> {
         let (mut taken, mut last) = (self.consumed, self.next);
         let mut expected = self.wanted(model).skip(self.consumed).peekable();
@@ -111,7 +111,7 @@ impl Judge {
             self.consumed = taken;
         } else {
             (self.next, self.consumed) = (last + 1, 0);
-            // Some clients watch again behind it.
+            // Some clients resume after the header's revision.
             if let Some(missing) = self.missing(model, header) {
                 return Err(format!("the header {header} is ahead, revision {missing} was not received"));
             }
@@ -123,10 +123,10 @@ impl Judge {
         Ok(())
     }
 
-    /// Everything up to `revision` was received, the member says.
+    /// Checks a progress notification: the member claims that everything up to `revision` was delivered.
     ///
     /// # Errors
-    /// Something below it was not.
+    /// An earlier event was not delivered.
     pub fn progress(&mut self, model: &Model, revision: i64, counts: &mut Counts) -> Result<(), String> {
         counts.add("watch: progress compared");
         if revision < self.start {
@@ -143,10 +143,11 @@ impl Judge {
         Ok(())
     }
 
-    /// The watcher ended because revisions up to `compacted` are gone. `lacked` was the newest one when its stream last had to read the log.
+    /// Checks a cancellation at compact revision `compacted`. `lacked` was the newest revision when the watcher's
+    /// stream last had to read the log.
     ///
     /// # Errors
-    /// It needed none of them, or they are not gone.
+    /// The watcher needed none of the compacted revisions, or they were not compacted.
     pub fn compacted(
         &mut self,
         model: &Model,
@@ -160,10 +161,10 @@ impl Judge {
         if compacted > model.compacted {
             return Err(format!("canceled at compact revision {compacted}, compacted is {}", model.compacted));
         }
-        // Who has to read the log cannot know whether something was there.
+        // A watcher that has to read the log cannot know whether the compacted range had events for it.
         let reads_log = self.through < self.lags_to.max(lacked);
-        let is_robbed = self.wanted(model).nth(self.consumed).is_some_and(|(revision, _)| revision < compacted);
-        if !reads_log && !is_robbed {
+        let lost_events = self.wanted(model).nth(self.consumed).is_some_and(|(revision, _)| revision < compacted);
+        if !reads_log && !lost_events {
             let through = self.through;
             return Err(format!(
                 "canceled at compact revision {compacted}, but nothing that it wants is gone: it has everything up to {through}"
@@ -174,7 +175,7 @@ impl Judge {
     }
 }
 
-/// A compaction at or above its revision takes a change that the same transaction made again.
+/// A compaction at or above a change's revision removes it if the same transaction changed the key again.
 fn may_be_gone(model: &Model, revision: i64, change: &Change) -> bool {
     change.changed_again && revision <= model.compacted
 }
@@ -196,7 +197,7 @@ fn check_previous(
 ) -> Result<(), String> {
     let creates = change.after.as_ref().is_some_and(|after| after.create_revision == after.mod_revision);
     let expected = change.before.as_ref().filter(|_| request.prev_kv && !creates);
-    // When the message was made the revision before may have been compacted, but then it is by now.
+    // The previous revision may have been compacted when the message was built. If so, it is compacted now.
     let unknown = found.is_none() && revision - 1 < model.compacted;
     if found == expected || unknown {
         return Ok(());
@@ -230,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn a_compaction_ends_only_who_lost_something_by_it_or_has_to_read_the_log() {
+    fn a_compaction_cancels_only_watchers_that_lost_events_or_have_to_read_the_log() {
         let may_end = |mut judge: Judge, lacked| judge.compacted(&model(), (6, lacked), &mut Counts::default()).is_ok();
         assert!(may_end(watcher("k", 0, 3), 0), "revision 4 is gone");
         assert!(!may_end(watcher("k", 0, 7), 0), "it needs what is left");
@@ -243,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn a_watcher_of_the_future_is_told_no_progress_before_its_start() {
+    fn a_watcher_of_a_future_revision_gets_no_progress_before_its_start() {
         let mut judge = watcher("quiet", 12, 9);
         let told = [9, 11, 12].map(|revision| judge.progress(&model(), revision, &mut Counts::default()).is_ok());
         assert_eq!(told, [false, false, true]);

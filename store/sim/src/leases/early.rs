@@ -1,5 +1,6 @@
-//! Renewals that have waited for long until everything is applied that was committed: the leader renews what it can without that, as the server's
-//! `lessor/renewal.rs`. It does so only where databases fall behind; elsewhere renewals wait to the end.
+//! Early lease renewals, like the server's `lessor/renewal.rs`: when a renewal has waited too long for committed
+//! entries to be applied, the leader renews what it can without them. Only enabled in clusters whose databases fall
+//! behind; elsewhere renewals wait for the apply.
 
 use quorate_core::lease::Found;
 
@@ -10,11 +11,11 @@ use crate::host::Host;
 use crate::model::Answer;
 use crate::options::Bug;
 
-/// How long a renewal waits before that, as in the server.
+/// How long a renewal waits for the apply, as in the server.
 const APPLIED_WITHIN_MICROS: u64 = 500_000;
 
 impl Cluster {
-    /// At every tick: for renewals that have waited for so long, leadership is confirmed once more.
+    /// Confirms leadership again for renewals that have waited too long. Called on every tick.
     pub(crate) fn hurry_renewals(&mut self, host: &mut Host) {
         let Some(process) = host.process.as_mut().filter(|_| self.falls_behind) else { return };
         let mut late = Vec::new();
@@ -44,7 +45,7 @@ impl Cluster {
         }
     }
 
-    /// Answers a renewal, unless only what is not applied yet can tell.
+    /// Responds to a renewal, unless the result depends on entries that are not applied yet.
     fn answer_early(&mut self, host: &mut Host, operation: u64, term: u64) {
         let refuses = self.refuses(host);
         let Some(process) = host.process.as_mut().filter(|_| !refuses) else { return };

@@ -1,4 +1,4 @@
-//! What a crash, a failing disk and a stale backup make of the log.
+//! Faults of the simulated log: crashes, a failing disk, and a stale backup.
 
 use quorate_core::wal_format::{Location, LogIndex, SegmentName, Tail};
 
@@ -15,7 +15,7 @@ pub enum Tear {
     BeforeDirectorySync,
 }
 
-/// Bits that were turned over, so that they can be turned back.
+/// Flipped bits, recorded so that they can be restored.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Flip {
     pub seq: u64,
@@ -38,7 +38,7 @@ impl Log {
 
     pub fn restore(&mut self, backup: Vec<(SegmentName, u64, File)>) {
         self.segments = backup.into_iter().map(|(name, id, file)| Segment { name, id, file, named: true }).collect();
-        // What was known of the log before; opening reads it anew.
+        // Forget the state of the previous log. Opening reads it again.
         (self.index, self.hinted) = (LogIndex::new(1, 0), (0, 0, Vec::new()));
         self.flips.clear();
     }
@@ -74,7 +74,7 @@ impl Log {
         }
     }
 
-    /// The disk is full: so many segments may still begin.
+    /// Fills the disk: only this many more segments can be started.
     pub fn fill(&mut self, segments_left: u8) {
         self.segments_left = Some(segments_left);
     }
@@ -83,12 +83,12 @@ impl Log {
         self.segments_left.is_some()
     }
 
-    /// Whether it was full.
+    /// Frees disk space. Returns whether the disk was full.
     pub fn make_room(&mut self) -> bool {
         self.segments_left.take().is_some()
     }
 
-    /// Entries before the last durable group, which is damaged apart (`last_group`).
+    /// Locations of the entries before the last durable group, which is corrupted separately (`last_group`).
     fn places(&self) -> Vec<Location> {
         let (seq, end) = self.last_group;
         let before = |location: &Location| location.seq < seq || (location.seq == seq && location.offset < end);
@@ -96,7 +96,7 @@ impl Log {
         entries.filter(before).collect()
     }
 
-    /// Turns over a bit of an entry.
+    /// Flips a bit of an entry.
     pub fn flip(&mut self, chance: &mut Chance) -> bool {
         let places = self.places();
         if places.is_empty() {
@@ -108,7 +108,7 @@ impl Log {
         true
     }
 
-    /// From now on reads of one entry's place give what stands at another's.
+    /// Simulates a misdirected read: from now on, one entry's location returns the bytes of another.
     pub fn misdirect(&mut self, chance: &mut Chance) -> bool {
         let places = self.places();
         let (wanted, given) = match places[..] {
@@ -118,19 +118,19 @@ impl Log {
         self.overlay(&wanted, &given)
     }
 
-    /// Puts what stands at one place at another; false when that changes nothing.
+    /// Overwrites one location with the bytes of another. Returns false if that changes nothing.
     pub(super) fn overlay(&mut self, wanted: &Location, given: &Location) -> bool {
         let bytes = wanted.bytes.min(given.bytes) as usize;
         let (at, from) = (wanted.offset as usize, given.offset as usize);
-        let read = |place: &Location, from: usize| {
-            let segment = self.segments.iter().find(|segment| segment.name.seq == place.seq)?;
+        let read = |location: &Location, from: usize| {
+            let segment = self.segments.iter().find(|segment| segment.name.seq == location.seq)?;
             Some(segment.file.bytes().get(from..from + bytes)?.to_vec())
         };
         let (Some(right), Some(wrong)) = (read(wanted, at), read(given, from)) else { return false };
         let masks = right.iter().zip(&wrong).map(|(right, wrong)| right ^ wrong).enumerate();
         let flips: Vec<Flip> = masks
             .filter(|(_, mask)| *mask != 0)
-            .map(|(place, mask)| Flip { seq: wanted.seq, offset: at + place, mask })
+            .map(|(byte, mask)| Flip { seq: wanted.seq, offset: at + byte, mask })
             .collect();
         let differ = !flips.is_empty();
         flips.into_iter().for_each(|flip| self.damage(flip));
@@ -147,12 +147,12 @@ impl Log {
         segment.map(|segment| segment.file.flip(flip.offset, flip.mask)).is_some()
     }
 
-    /// Whether bits are turned over in a segment that is still there.
+    /// Whether an existing segment has flipped bits.
     pub fn is_damaged(&self) -> bool {
         self.flips.iter().any(|flip| self.segments.iter().any(|segment| segment.name.seq == flip.seq))
     }
 
-    /// Turns all bits back; nothing is torn any more.
+    /// Restores all flipped bits, and cancels a pending torn segment creation.
     pub fn repair(&mut self) {
         self.tear = None;
         for flip in std::mem::take(&mut self.flips) {

@@ -1,4 +1,4 @@
-//! The last group that a log has synced: what shows that it was synced, what it holds, and its damage.
+//! The last synced group of a log: the evidence that it was synced, its contents, and how to corrupt it.
 
 use quorate_core::log::{EntryKind, Index, Term};
 use quorate_core::wal_format::{self as format, Location, RECORD_HEAD_BYTES, Scanned, Tail};
@@ -7,24 +7,24 @@ use super::faults::Flip;
 use super::{Log, Segment};
 use crate::chance::Chance;
 
-/// Of a group record, what its checksum covers at least.
+/// Minimum number of bytes of a group record that its checksum covers.
 const GROUP_BYTES: u32 = RECORD_HEAD_BYTES as u32 + 32;
-/// Of an entry's record on disk, what may be padding that no checksum covers.
+/// Maximum padding in an entry's record, which no checksum covers.
 const PADDING_BYTES_MAX: u32 = 7;
 
-/// See the module.
+/// Describes the last synced group.
 pub struct LastGroup {
     pub entries: Vec<(Index, Term)>,
-    /// Something shows that its sync had returned: the hint behind it, or a database that holds more than the log does without it.
+    /// There is proof that its sync completed: the hint after it, or a database that is ahead of the log without it.
     pub is_proven: bool,
-    /// It adds entries to the end of the log, and nothing else: no other term, vote or snapshot, and no entry in another's place. And
-    /// the database has applied every membership change of the log, so that none is lost, nor the knowledge that one is committed.
+    /// It only appends entries: it changes no term, vote or snapshot, and overwrites no entry. Also, the database has
+    /// applied every membership change in the log, so neither a change nor the knowledge of its commit can be lost.
     pub only_appends: bool,
     records: Vec<Location>,
 }
 
 impl Log {
-    /// `None` when there is none that was synced, or when the end of the log is damaged or torn already.
+    /// `None` if no group was synced, or if the end of the log is already corrupt or torn.
     pub fn last_group_on_disk(&self, durable_applied: Index) -> Option<LastGroup> {
         let whole = self.scan(None, durable_applied).ok()??;
         let (tail, start) = (whole.tail, whole.last_group);
@@ -47,29 +47,29 @@ impl Log {
         let only_appends = before.as_ref().is_some_and(|before| {
             follows(before, &whole, entries.len() as u64) && self.are_normal(durable_applied + 1, whole.index.last())
         });
-        let is_proven = before.is_none() || self.hint_stands(newest, &tail);
+        let is_proven = before.is_none() || self.has_hint(newest, &tail);
         Some(LastGroup { entries, is_proven, only_appends, records })
     }
 
-    /// Whether no membership change stands between these, both included.
+    /// Whether this inclusive range has no membership change.
     fn are_normal(&self, first: Index, last: Index) -> bool {
         (first..=last).all(|index| self.entry(index).is_some_and(|entry| entry.kind == EntryKind::Normal))
     }
 
     /// Whether a hint that was written at the end of the log is still there.
-    fn hint_stands(&self, newest: &Segment, tail: &Tail) -> bool {
+    fn has_hint(&self, newest: &Segment, tail: &Tail) -> bool {
         let (seq, offset, hints) = &self.hinted;
         let stands = |hint: &Vec<u8>| newest.file.bytes()[*offset as usize..].starts_with(hint);
         (*seq, *offset) == (tail.seq, tail.offset) && hints.iter().any(stands)
     }
 
-    /// Turns over a bit of the group, or has one of its records read from elsewhere.
+    /// Flips a bit of the group, or misdirects the read of one of its records.
     pub fn damage_last_group(&mut self, group: &LastGroup, chance: &mut Chance) {
         let record = chance.pick(&group.records);
         if chance.percent(40) {
             let all = self.index.first()..=self.index.last();
-            let places: Vec<Location> = all.filter_map(|index| self.index.location(index)).collect();
-            if !places.is_empty() && self.overlay(&record, &chance.pick(&places)) {
+            let locations: Vec<Location> = all.filter_map(|index| self.index.location(index)).collect();
+            if !locations.is_empty() && self.overlay(&record, &chance.pick(&locations)) {
                 return;
             }
         }
@@ -79,7 +79,7 @@ impl Log {
     }
 }
 
-/// Whether `whole` is `before` and so many entries more.
+/// Whether `whole` is `before` plus this many entries.
 fn follows(before: &Scanned, whole: &Scanned, entries: u64) -> bool {
     let (old, new) = (before.hard_state, whole.hard_state);
     (old.term, old.vote) == (new.term, new.vote)

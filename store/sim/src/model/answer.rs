@@ -1,17 +1,18 @@
-//! What a client is told, flat, so that the model and the core can be compared field by field.
+//! A flattened response, so that the model and the core can be compared field by field.
 
 use quorate_api::Error as ApiError;
 use quorate_api::etcdserverpb::{self as pb, response_op::Response as OpResponse};
 use quorate_api::mvccpb::KeyValue;
 use quorate_core::apply::Response;
 
-/// See the module.
+/// A response in flattened form.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Answer {
     pub revision: i64,
-    /// Everything that is a number, in the order of the operations: found a row before (put), deleted, succeeded, count and more.
+    /// All numeric results, in the order of the operations: whether a put had a previous row, deleted, succeeded, count
+    /// and more.
     pub numbers: Vec<i64>,
-    /// Of all ranges, and previous rows where they were asked for.
+    /// The rows of all ranges, and the previous rows where they were requested.
     pub kvs: Vec<KeyValue>,
     pub error: Option<ApiError>,
 }
@@ -27,9 +28,9 @@ impl Answer {
         answer
     }
 
-    pub(super) fn of_delete(gone: Vec<KeyValue>, told: bool) -> Answer {
+    pub(super) fn of_delete(gone: Vec<KeyValue>, prev_kv_wanted: bool) -> Answer {
         let deleted = gone.len() as i64;
-        Answer { numbers: vec![deleted], kvs: if told { gone } else { Vec::new() }, ..Answer::default() }
+        Answer { numbers: vec![deleted], kvs: if prev_kv_wanted { gone } else { Vec::new() }, ..Answer::default() }
     }
 
     pub fn of(result: &Result<Response, ApiError>) -> Answer {
@@ -102,7 +103,7 @@ impl Answer {
         }
     }
 
-    /// Takes over what a later operation of the same transaction answered.
+    /// Appends the response of a later operation of the same transaction.
     pub(super) fn join(&mut self, other: Answer) {
         self.numbers.extend(other.numbers);
         self.kvs.extend(other.kvs);

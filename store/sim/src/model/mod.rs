@@ -1,5 +1,6 @@
-//! What the committed commands mean, written down as plainly as possible and without the core's code: the judge of every answer,
-//! event and size. Nothing is ever forgotten here, so that old revisions and late watchers can be judged too.
+//! The reference model: the semantics of committed commands, written as simply as possible and without the core's code.
+//! Every response, event and size is checked against it. It never discards history, so old revisions and lagging
+//! watchers can be checked too.
 
 mod answer;
 mod range;
@@ -17,7 +18,7 @@ use quorate_core::command::{Expiry, Request};
 pub use answer::Answer;
 pub use range::within;
 
-/// Bytes of an empty database, and those of a row beside its KeyValue; a tombstone has one more.
+/// Size of an empty database, and a row's size in addition to its KeyValue. A tombstone has one more byte.
 const EMPTY_BYTES: u64 = 20_480;
 const ROW_KEY_BYTES: u64 = 17;
 
@@ -39,7 +40,7 @@ pub struct Change {
     pub after: Option<KeyValue>,
     /// The row at the revision before.
     pub before: Option<KeyValue>,
-    /// The same transaction changed the key again: a compaction at or above the revision takes this change with it.
+    /// The same transaction changed the key again, so a compaction at or above the revision removes this change.
     pub changed_again: bool,
 }
 
@@ -49,7 +50,7 @@ pub struct Lease {
     pub grant_index: u64,
 }
 
-/// See the module.
+/// The state of the reference model.
 #[derive(Debug, Clone)]
 pub struct Model {
     pub revision: i64,
@@ -60,7 +61,7 @@ pub struct Model {
     keys: BTreeMap<Bytes, Vec<Version>>,
     changes: BTreeMap<i64, Vec<Change>>,
     bytes: u64,
-    /// Leases are not known here: each one that is named exists.
+    /// Leases are not tracked: every lease is assumed to exist.
     trusts_leases: bool,
 }
 
@@ -78,7 +79,7 @@ impl Model {
         }
     }
 
-    /// A model that knows only what lives at `revision`, and takes every lease for one that exists.
+    /// A model that knows only the live keys at `revision`, and assumes that every lease exists.
     pub fn of(revision: i64, live: &[KeyValue]) -> Model {
         let mut model = Model { revision, ..Model::new() };
         for kv in live {
@@ -99,7 +100,7 @@ impl Model {
         EMPTY_BYTES + self.bytes
     }
 
-    /// The keys that live and hang on a lease.
+    /// The live keys that are attached to a lease.
     pub fn attached(&self, lease: i64) -> Vec<Bytes> {
         let live = self.keys.keys().filter_map(|key| self.get(key));
         live.filter(|kv| kv.lease == lease).map(|kv| kv.key.clone()).collect()
@@ -168,7 +169,7 @@ impl Model {
         Ok(())
     }
 
-    /// Carries out the command of the entry at `index` and says what it answers.
+    /// Applies the command of the entry at `index`, and returns its response.
     pub fn apply(&mut self, index: u64, term: u64, request: &Request) -> Answer {
         let answered = self.execute(index, term, request);
         self.finish();
@@ -179,7 +180,7 @@ impl Model {
         }
     }
 
-    /// `None` is an answer that says nothing.
+    /// `None` is an empty response.
     fn execute(&mut self, index: u64, term: u64, request: &Request) -> Result<Option<Answer>, ApiError> {
         if self.is_corrupt() && writes(request) {
             return Err(ApiError::Corrupt);
@@ -221,7 +222,7 @@ impl Model {
                 Answer::default()
             }
             Request::Alarm(alarm) => self.alarm(alarm),
-            // The simulated clients make no users.
+            // The simulated clients create no users.
             Request::Auth(_)
             | Request::MemberAttributes { .. }
             | Request::MemberDisk { .. }
@@ -231,14 +232,14 @@ impl Model {
         }))
     }
 
-    /// Whether an expiry means a lease that there is, and comes in the term in which it was seen.
+    /// Whether an expiry refers to an existing grant, and is committed in the term in which it was detected.
     pub fn expires(&self, id: i64, expiry: Expiry, term: u64) -> bool {
         term == expiry.term && self.leases.get(&id).is_some_and(|lease| lease.grant_index == expiry.grant_index)
     }
 
     fn alarm(&mut self, request: &pb::AlarmRequest) -> Answer {
         let named = (request.alarm, request.member_id);
-        let told: Vec<(i32, u64)> = match request.action() {
+        let listed: Vec<(i32, u64)> = match request.action() {
             AlarmAction::Get => {
                 self.alarms.iter().copied().filter(|(alarm, _)| request.alarm == 0 || request.alarm == *alarm).collect()
             }
@@ -248,7 +249,7 @@ impl Model {
             }
             AlarmAction::Deactivate => self.alarms.remove(&named).then_some(named).into_iter().collect(),
         };
-        let numbers = told.into_iter().flat_map(|(alarm, member)| [i64::from(alarm), member.cast_signed()]).collect();
+        let numbers = listed.into_iter().flat_map(|(alarm, member)| [i64::from(alarm), member.cast_signed()]).collect();
         Answer { numbers, ..Answer::default() }
     }
 
@@ -276,13 +277,13 @@ impl Model {
     }
 }
 
-/// etcd's bytes of a row.
+/// The size of a row as etcd counts it.
 fn row_bytes(key: &Bytes, kv: Option<&KeyValue>) -> u64 {
     let tombstone = || KeyValue { key: key.clone(), ..Default::default() }.encoded_len() as u64 + 1;
     ROW_KEY_BYTES + kv.map_or_else(tombstone, |kv| kv.encoded_len() as u64)
 }
 
-/// What a write is estimated to cost when the quota is looked at; 0 = it is always admitted.
+/// A write's estimated cost for the quota check; 0 = it is always admitted.
 pub fn cost_bytes(request: &Request) -> u64 {
     match request {
         Request::Put(put) => put_cost(put),
@@ -296,7 +297,7 @@ fn put_cost(put: &pb::PutRequest) -> u64 {
     256 + (put.key.len() + put.value.len()) as u64
 }
 
-/// Whether CORRUPT refuses it.
+/// Whether the request is rejected under CORRUPT.
 pub fn writes(request: &Request) -> bool {
     !matches!(
         request,
@@ -310,7 +311,7 @@ pub fn writes(request: &Request) -> bool {
     )
 }
 
-/// Whether NOSPACE refuses it.
+/// Whether the request is rejected under NOSPACE.
 pub fn grows(request: &Request) -> bool {
     cost_bytes(request) > 0
 }

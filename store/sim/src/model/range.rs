@@ -1,4 +1,4 @@
-//! What a range request finds: every option of it, over what lives at its revision.
+//! The model's range requests, with all their options.
 
 use quorate_api::Error as ApiError;
 use quorate_api::etcdserverpb::{self as pb, range_request::SortOrder, range_request::SortTarget};
@@ -6,7 +6,7 @@ use quorate_api::mvccpb::KeyValue;
 
 use super::{Answer, Model};
 
-/// An empty end means the key alone, one zero byte every key from it on.
+/// Whether a key is in a range. An empty end selects only the start key, and a single zero byte every key from it on.
 pub fn within(key: &[u8], start: &[u8], end: &[u8]) -> bool {
     match end {
         [] => key == start,
@@ -16,14 +16,15 @@ pub fn within(key: &[u8], start: &[u8], end: &[u8]) -> bool {
 }
 
 impl Model {
-    /// What lives in an interval at a revision, whatever was compacted, by key.
+    /// The live keys in an interval at a revision, in key order, ignoring compactions.
     pub fn live(&self, start: &[u8], end: &[u8], revision: i64) -> Vec<KeyValue> {
         let inside = self.keys.iter().filter(|(key, _)| within(key, start, end));
         let at = inside.filter_map(|(_, versions)| versions.iter().rev().find(|version| version.revision <= revision));
         at.filter_map(|version| version.kv.clone()).collect()
     }
 
-    /// Answers a range from the state at `current`, with `compacted` as its watermark. The header's revision is the caller's.
+    /// Serves a range from the state at `current`, with `compacted` as its watermark. The caller sets the header's
+    /// revision.
     pub fn range(&self, request: &pb::RangeRequest, current: i64, compacted: i64) -> Result<Answer, ApiError> {
         let revision = if request.revision <= 0 { current } else { request.revision };
         if revision > current {
@@ -38,14 +39,14 @@ impl Model {
             return Ok(Answer { numbers: vec![count, 0], ..Answer::default() });
         }
         if request.keys_only && request.sort_target() != SortTarget::Value {
-            // Such an answer comes out of etcd's index, which knows no leases.
+            // etcd serves such a request from its index, which has no leases.
             kvs.iter_mut().for_each(|kv| kv.lease = 0);
         }
         let limit = usize::try_from(request.limit).unwrap_or(0);
         let ascending_keys = request.sort_order() == SortOrder::None
             || request.sort_target() == SortTarget::Key && request.sort_order() == SortOrder::Ascend;
         if ascending_keys && limit > 0 {
-            // What is sorted without an order is sorted among what was read: one more than the limit.
+            // Without a sort order, etcd sorts only the rows that it read: one more than the limit.
             kvs.truncate(limit + 1);
         }
         sort(&mut kvs, request);

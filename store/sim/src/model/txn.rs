@@ -1,5 +1,6 @@
-//! Transactions: every compare, also of nested ones, is decided on the state before; so is whether the operations may run. Then
-//! they run in order under one revision, each seeing those before it.
+//! The model's transactions. All compares, including nested ones, and the validity of the operations are evaluated on
+//! the state before the transaction. The operations then run in order under one revision, and each sees the earlier
+//! ones.
 
 use bytes::Bytes;
 use quorate_api::Error as ApiError;
@@ -9,7 +10,7 @@ use quorate_api::mvccpb::KeyValue;
 
 use super::{Answer, Model, put_cost, within};
 
-/// That of the dearer branch.
+/// The quota cost of the more expensive branch.
 pub fn cost(txn: &TxnRequest) -> u64 {
     let branch = |ops: &[pb::RequestOp]| {
         let one = |op: &pb::RequestOp| match &op.request {
@@ -102,7 +103,7 @@ impl Model {
         if !found.is_empty() {
             return found.iter().all(|kv| compare_one(compare, kv));
         }
-        // What is missing counts as zero; a value that is missing is never as asked.
+        // A missing key compares as zero, but a comparison with its value always fails.
         compare.target() != CompareTarget::Value && compare_one(compare, &KeyValue::default())
     }
 }

@@ -1,9 +1,10 @@
-//! Planted bugs that show after a run: members that believe or follow others who are wrong.
+//! Planted bugs that show in the aftermath phase: members that trust or follow a peer that is wrong.
 
 use super::*;
 use crate::plan::Kind;
 
-/// Runs seeds until the bug is found as this. Little happens before that, so that most clusters still have three voters.
+/// Runs seeds until the bug is found with this message. There are few faults, so that most clusters still have three
+/// voters.
 fn found_after(bug: Bug, sign: &str) {
     const KINDS: [Kind; 1] = [Kind::HandOver];
     let options = Options { fault_micros: 3_000_000, kinds: &KINDS, ..Options::default() };
@@ -16,11 +17,11 @@ fn found_after(bug: Bug, sign: &str) {
 }
 
 #[test]
-fn a_quorum_that_ends_because_one_says_that_the_others_were_removed_is_found() {
+fn a_quorum_that_exits_on_one_members_removal_claim_is_found() {
     found_after(Bug::BelieveAnybody, "says that they were removed");
 }
 
 #[test]
-fn a_member_that_follows_a_leader_without_what_was_committed_is_found() {
+fn a_member_that_follows_a_leader_lacking_committed_entries_is_found() {
     found_after(Bug::IgnoreForgotten, "has committed entries that its leader lacks");
 }

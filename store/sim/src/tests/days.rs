@@ -1,10 +1,10 @@
-//! Planted bugs of what happens to members on ordinary days: lost disks, other addresses, restarts under clients, clients that give up.
+//! Planted bugs in everyday operations: lost disks, address changes, restarts under load, and client timeouts.
 
 use super::disk::BROKEN_PROMISE;
 use super::*;
 use crate::plan::Kind;
 
-/// Runs seeds under these faults until the bug is found as one of these.
+/// Runs seeds with these faults until the bug is found with one of these messages.
 fn found_under(kinds: &'static [Kind], bug: Bug, signs: &[&str]) {
     let options = Options { kinds, bug: Some(bug), ..short() };
     let found = (1..=SEEDS_MAX).find_map(|seed| Some((seed, run(seed, &options).violation?)));
@@ -18,16 +18,16 @@ fn found_under(kinds: &'static [Kind], bug: Bug, signs: &[&str]) {
 const LOSSES: [Kind; 5] = [Kind::LoseDisk, Kind::LoseDisk, Kind::Pause, Kind::Partition, Kind::HandOver];
 
 #[test]
-fn an_empty_disk_in_the_place_of_a_voter_is_found() {
+fn a_voter_accepted_with_an_empty_disk_is_found() {
     found_under(&LOSSES, Bug::AcceptOtherDisk, &BROKEN_PROMISE);
 }
 
-/// Old copies come back while leaders stay, and while they change.
+/// Rollbacks to old copies, with and without leader changes.
 const COPIES: [Kind; 4] = [Kind::PutBack, Kind::PutBack, Kind::RunCopy, Kind::HandOver];
 
 #[test]
-fn a_process_that_takes_the_number_of_an_earlier_one_is_found() {
-    // What is meant for the original reaches a copy with its number.
+fn a_process_that_reuses_an_earlier_boot_number_is_found() {
+    // Packets for the original reach a copy with the same boot number.
     let signs = [
         "and again at",
         "was answered",
@@ -39,21 +39,21 @@ fn a_process_that_takes_the_number_of_an_earlier_one_is_found() {
 }
 
 #[test]
-fn a_member_that_goes_on_without_what_its_leader_has_its_word_for_is_found() {
+fn a_member_that_keeps_running_without_entries_it_acknowledged_is_found() {
     let signs = ["at the end, not at", "nobody leads", "was not answered", "was led long after", "has not ended"];
     found_under(&COPIES, Bug::IgnoreLoss, &signs);
 }
 
 #[test]
-fn a_copy_that_is_answered_beside_its_original_is_found() {
+fn responding_to_a_copy_that_runs_next_to_its_original_is_found() {
     found_under(&COPIES, Bug::AnswerCopies, &BROKEN_PROMISE);
 }
 
 const MOVES: [Kind; 3] = [Kind::Move, Kind::Move, Kind::Crash];
 
 #[test]
-fn members_that_answer_only_where_the_configuration_has_the_other_are_found() {
-    // A leader that hears no answer commits nothing, no end of a lease either.
+fn members_that_respond_only_to_the_configured_address_are_found() {
+    // A leader that gets no responses commits nothing, not even a lease expiry.
     let signs = [
         "at the end, not at",
         "nobody leads",
@@ -68,7 +68,7 @@ fn members_that_answer_only_where_the_configuration_has_the_other_are_found() {
 const RESTARTS: [Kind; 3] = [Kind::Crash, Kind::Crash, Kind::Partition];
 
 #[test]
-fn a_member_that_serves_before_it_has_heard_of_the_others_is_found() {
+fn a_member_that_serves_before_contacting_its_peers_is_found() {
     let signs = ["had been answered when it was started", "ends the watch of a client that wants a leader"];
     found_under(&RESTARTS, Bug::ServeEarly, &signs);
 }

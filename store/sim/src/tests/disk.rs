@@ -1,9 +1,9 @@
-//! Planted bugs of disk, boot and forwarding: each is found within so many seeds, by a checker that names it.
+//! Planted bugs of disk, startup and forwarding: the right checker must find each within a given number of seeds.
 
 use super::found_within;
 use crate::Bug;
 
-/// Signs that a member lost or changed what it had promised to others.
+/// Messages that show that a member lost or changed something it had acknowledged.
 pub const BROKEN_PROMISE: [&str; 7] = [
     "does not start",
     "applies an entry of term",

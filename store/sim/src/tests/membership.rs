@@ -1,4 +1,4 @@
-//! Members that come, go and are upgraded: in clusters of every size, and planted bugs of it.
+//! Membership changes and upgrades in clusters of every size, and their planted bugs.
 
 use super::*;
 
@@ -25,7 +25,8 @@ fn clusters_of_one_five_and_seven_lose_nothing_under_any_fault() {
     }
 }
 
-/// A member that does not answer a leader whom its old configuration lacks is left behind, or holds up whoever needs its vote.
+/// A member that does not respond to a leader missing from its old configuration falls behind, or blocks a candidate
+/// that needs its vote.
 #[test]
 fn a_member_that_forgets_its_visitors_is_found() {
     let signs = ["at the end, not at", "nobody leads", "was not answered", "was led long after", "has not ended"];

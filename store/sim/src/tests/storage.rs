@@ -1,5 +1,6 @@
-//! A storage thread that lags behind raft, holds what its database does not take, and writes requests in parts; and members whose disk is full.
-//! All of it happens, nothing is lost by it, and what would show it to clients is found.
+//! Tests of a storage thread that lags behind Raft, holds batches that its database does not accept, and writes
+//! requests in parts, and of members with a full disk. Each case must occur, must lose nothing, and bugs that expose it
+//! to clients must be found.
 
 use super::*;
 use crate::plan::{KINDS, Kind};
@@ -12,7 +13,7 @@ fn behind(kinds: &'static [Kind]) -> Options {
     Options { kinds, behind: true, ..short() }
 }
 
-/// Runs seeds that must hold, and in which all of this must happen.
+/// Runs seeds that must pass, and asserts that each named counter was hit.
 fn hold(options: &Options, seeds: u64, names: &[&str]) {
     let mut counts = Counts::default();
     for seed in 1..=seeds {
@@ -23,7 +24,7 @@ fn hold(options: &Options, seeds: u64, names: &[&str]) {
     names.iter().for_each(|name| assert!(counts.get(name) > 0, "never happened: {name}; {counts:?}"));
 }
 
-/// The bug is found as one of these, and without it the same seed holds.
+/// Asserts that the bug is found with one of these messages, and that the same seed passes without it.
 fn find_planted(bug: Bug, options: &Options, signs: &[&str]) {
     let planted = Options { bug: Some(bug), ..options.clone() };
     let found = (1..=PLANTED_SEEDS).find_map(|seed| Some((seed, run(seed, &planted).violation?)));
@@ -49,26 +50,26 @@ fn a_read_that_is_served_before_what_was_committed_is_applied_is_found() {
     found_as(Bug::ReadBeforeApply, &["a linearizable read sees revision"]);
 }
 
-/// Members are sent a snapshot while they apply, because their data are wrong.
+/// Members receive a snapshot while they apply, because their data is corrupt.
 const REBUILT: [Kind; 4] = [Kind::FullDisk, Kind::Rot, Kind::Diverge, Kind::Diverge];
 
 #[test]
-fn what_a_database_does_not_take_is_given_back_when_a_snapshot_replaces_it() {
+fn a_held_batch_is_returned_when_a_snapshot_replaces_the_database() {
     hold(&behind(&REBUILT), 30, &["batches held", "held batches given back", "snapshots installed"]);
 }
 
 #[test]
-fn what_was_held_for_a_database_and_reaches_the_one_that_replaces_it_is_found() {
+fn a_held_batch_written_to_the_replacement_database_is_found() {
     let signs = ["stands at the snapshot's point", "cannot open an installed snapshot", "log starts at"];
     find_planted(Bug::KeepHeld, &behind(&REBUILT), &signs);
 }
 
-/// Processes end while requests are written in parts.
+/// Processes crash while requests are written in parts.
 fn broken_off() -> Options {
     Options { parts_percent: 100, ..behind(&[Kind::Crash, Kind::Crash, Kind::CrashSoon]) }
 }
 
-/// What a member says that has rows of a request which is not carried out.
+/// Violations caused by a member that has rows of an unfinished request.
 const TOO_MUCH: [&str; 11] = [
     "the history says",
     "HashKV",
@@ -84,13 +85,13 @@ const TOO_MUCH: [&str; 11] = [
 ];
 
 #[test]
-fn a_request_that_was_written_in_part_when_its_member_ended_is_carried_out_anew() {
+fn a_request_partly_written_at_a_crash_is_applied_again() {
     let names = ["members that ended in the middle of a request", "unfinished requests taken back"];
     hold(&broken_off(), 20, &names);
 }
 
 #[test]
-fn a_request_that_is_carried_out_on_its_own_remains_is_found() {
+fn a_request_applied_on_top_of_its_own_leftover_parts_is_found() {
     find_planted(Bug::KeepParts, &broken_off(), &TOO_MUCH);
 }
 
@@ -110,11 +111,11 @@ fn full_disks() -> Options {
 }
 
 #[test]
-fn members_go_on_without_one_whose_disk_is_full_and_it_catches_up_when_it_has_room() {
+fn the_cluster_continues_without_a_member_whose_disk_is_full_and_it_catches_up_later() {
     hold(&full_disks(), 5, &["members left behind by a full disk"]);
 }
 
 #[test]
-fn an_alarm_that_stops_all_for_the_full_disk_of_one_is_found() {
+fn a_cluster_wide_alarm_for_one_full_disk_is_found() {
     find_planted(Bug::AlarmAlone, &full_disks(), &["raises NOSPACE for its disk, and the others go on"]);
 }
