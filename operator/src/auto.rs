@@ -1,6 +1,5 @@
-//! Profile `Auto`: timers that fit the round trips between the members. They change only when the round trips of ten minutes
-//! ask for it, with a factor of two between the way up and the way down, and at most once an hour, so that no wave of the network
-//! makes timers swing.
+//! The Raft profile `Auto`: chooses timers that fit the round-trip times between the members. To prevent flapping, the
+//! choice is based on ten minutes of samples, has a hysteresis of a factor of two, and changes at most once an hour.
 
 use std::collections::VecDeque;
 
@@ -10,32 +9,33 @@ use crate::crd::RaftProfile;
 use crate::desired::{Desired, Timers};
 use crate::record::Tuning;
 
-/// Round trips of so long are judged.
+/// Length of the sampling window.
 const WINDOW: SignedDuration = SignedDuration::from_mins(10);
-/// Between two samples.
+/// Minimum interval between two samples.
 const SAMPLE_EVERY: SignedDuration = SignedDuration::from_secs(5);
-/// Without a sample for so long, what was seen before counts for nothing.
+/// A longer gap between samples discards the earlier samples.
 const GAP_MAX: SignedDuration = SignedDuration::from_secs(60);
-/// Between two changes.
+/// Minimum interval between two profile changes.
 const CHANGE_EVERY: SignedDuration = SignedDuration::from_hours(1);
-/// Samples in a window.
+/// Maximum number of samples in a window.
 const SAMPLES_MAX: usize = 128;
 
-/// Profiles by rising round trip, each with the longest that it is meant for, in microseconds: its heartbeat interval is at least five
-/// times that.
+/// Profiles in ascending order, each with its maximum round-trip time in microseconds. A profile's heartbeat interval
+/// is at least five times that.
 const PROFILES: [(RaftProfile, u64); 3] =
     [(RaftProfile::LowLatency, 10_000), (RaftProfile::CrossZone, 50_000), (RaftProfile::Wan, u64::MAX)];
 
-/// The longest round trip from a leader, over time. It is kept in memory alone: an operator that starts looks for ten minutes first.
+/// Samples of the leader's longest round-trip time. They are kept only in memory, so a restarted operator first samples
+/// for ten minutes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RoundTrips {
-    /// When, and how many microseconds; by time.
+    /// Time and round-trip microseconds, oldest first.
     samples: VecDeque<(Timestamp, u64)>,
     since: Option<Timestamp>,
 }
 
 impl RoundTrips {
-    /// Takes a sample, unless the last one is fresh.
+    /// Records a sample, unless the previous one is too recent.
     pub fn note(&mut self, now: Timestamp, microseconds: u64) {
         if let Some((last, _)) = self.samples.back() {
             let age = now.duration_since(*last);
@@ -54,7 +54,7 @@ impl RoundTrips {
         }
     }
 
-    /// What 95 of a hundred samples did not exceed, in microseconds; `None` before a whole window was seen.
+    /// The 95th percentile in microseconds; `None` until a full window has been sampled.
     pub fn p95(&self, now: Timestamp) -> Option<u64> {
         self.percentile(95, now)
     }
@@ -75,7 +75,8 @@ impl RoundTrips {
     }
 }
 
-/// What is wanted now of a cluster with profile `Auto`; others stay as they are. `tuning`: what its members have, once it is founded.
+/// Resolves the profile `Auto` to a concrete profile; other profiles are unchanged. `tuning` holds the members' current
+/// settings after bootstrap.
 pub fn settle(desired: Desired, tuning: Option<&Tuning>, baseline: Option<u64>, now: Timestamp) -> Desired {
     if desired.profile != RaftProfile::Auto {
         return desired;
@@ -88,7 +89,7 @@ pub fn settle(desired: Desired, tuning: Option<&Tuning>, baseline: Option<u64>, 
 fn profile(tuning: Option<&Tuning>, baseline: Option<u64>, now: Timestamp) -> RaftProfile {
     let fits = |microseconds: u64| PROFILES.iter().position(|(_, longest)| microseconds <= *longest).unwrap_or(0);
     let has = tuning.and_then(|tuning| named(tuning.timers));
-    // Timers of no profile were asked for before: the first choice waits for nothing.
+    // The current timers match no profile, so the first choice applies immediately.
     let Some(has) = has else { return PROFILES[baseline.map_or(0, fits)].0 };
     let changed_at = tuning.and_then(|tuning| tuning.timers_changed_at);
     let may_change = changed_at.is_none_or(|at| now.duration_since(at) >= CHANGE_EVERY);
@@ -100,7 +101,7 @@ fn profile(tuning: Option<&Tuning>, baseline: Option<u64>, now: Timestamp) -> Ra
     PROFILES[at].0
 }
 
-/// The profile that members with these timers run with. It differs from the wanted one while a change is pending.
+/// The profile that members with these timers run with. It differs from the desired one while a change is pending.
 pub(crate) fn in_effect(desired: &Desired, timers: Timers) -> RaftProfile {
     if timers == desired.timers {
         desired.profile
@@ -109,7 +110,7 @@ pub(crate) fn in_effect(desired: &Desired, timers: Timers) -> RaftProfile {
     }
 }
 
-/// Which of the profiles has these timers.
+/// Index of the profile that has these timers.
 fn named(timers: Timers) -> Option<usize> {
     PROFILES.iter().position(|(profile, _)| profile.timers() == Some(timers))
 }
@@ -136,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn a_profile_is_left_upwards_at_its_longest_round_trip_and_downwards_at_half_of_it() {
+    fn a_profile_steps_up_above_its_maximum_round_trip_and_down_at_half_of_it() {
         use RaftProfile::{CrossZone, LowLatency, Wan};
         for (has, milliseconds, expected) in [
             (LowLatency, 2, LowLatency),
@@ -165,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn timers_of_no_profile_go_at_once() {
+    fn custom_timers_are_replaced_immediately() {
         let desired = Desired { profile: RaftProfile::Auto, ..fixture::desired(3) };
         let custom = Timers { heartbeat_milliseconds: 70, election_milliseconds: 700 };
         let tuning = Tuning { timers: custom, ..tuning(RaftProfile::Wan, Some(9_999)) };
@@ -177,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn other_profiles_are_what_they_say() {
+    fn other_profiles_are_unchanged() {
         let desired = Desired { profile: RaftProfile::CrossZone, ..fixture::desired(3) };
         assert_eq!(settle(desired.clone(), None, Some(90_000), at(0)), desired);
     }

@@ -1,6 +1,6 @@
-//! The volume claims that a member has: one for its data and, with `spec.storage.walStorage`, one for its write-ahead log.
+//! The PVCs of a member: one for its data and, with `spec.storage.walStorage`, one for its write-ahead log.
 
-/// Which of a member's volume claims.
+/// Identifies one of a member's PVCs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Claim {
     Data,
@@ -8,10 +8,10 @@ pub enum Claim {
 }
 
 impl Claim {
-    /// All that a member may have; the data first.
+    /// All PVCs that a member can have, the data PVC first.
     pub const ALL: [Self; 2] = [Self::Data, Self::Wal];
 
-    /// Name of its template in the StatefulSet, which the names of the claims begin with.
+    /// Name of the StatefulSet's volume claim template, which is the prefix of the PVC names.
     pub fn name(self) -> &'static str {
         match self {
             Self::Data => "data",

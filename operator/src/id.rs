@@ -1,8 +1,9 @@
-//! Identities: cluster and member ids as 16 hex digits, and how they are made.
+//! Cluster and member ids: their text form (16 hex digits) and how they are derived.
 //!
-//! Ids of clusters that are founded or recovered follow the server's rule (`store/core/src/membership/identity.rs`): member id = first 8 bytes, big-endian, of
-//! sha1(peer URLs joined ∥ token), cluster id the same of the sorted member ids; the token is the UID of the
-//! `QuorateCluster`, so that a re-created one never gets the ids of its predecessor.
+//! Ids of bootstrapped or recovered clusters follow the server's rule (`store/core/src/membership/identity.rs`). The
+//! member id is the first 8 bytes, big-endian, of sha1(peer URLs joined ∥ token), and the cluster id is the same hash
+//! of the sorted member ids. The token is the UID of the `QuorateCluster`, so a recreated one never gets the ids of its
+//! predecessor.
 
 use std::fmt;
 use std::str::FromStr;
@@ -17,7 +18,7 @@ pub struct Id(pub u64);
 
 /// The text is not 16 hex digits.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{text:?} is not an id: 16 lower-case hex digits are wanted")]
+#[error("{text:?} is not a valid id: expected 16 lower-case hex digits")]
 pub struct InvalidId {
     text: String,
 }
@@ -60,17 +61,18 @@ impl From<Id> for String {
     }
 }
 
-/// Id of the member that founds a cluster.
+/// Id of the member that bootstraps a cluster.
 pub fn founding_member(peer_url: &str, owner_uid: &str) -> Id {
     first_eight(Sha1::new().chain_update(peer_url).chain_update(owner_uid))
 }
 
-/// Id of a cluster founded by this one member.
+/// Id of a cluster that this member bootstraps alone.
 pub fn founding_cluster(member: Id) -> Id {
     first_eight(Sha1::new().chain_update(member.0.to_be_bytes()))
 }
 
-/// Id of the cluster that a survivor makes of one that lost its quorum: neither that one's nor 0. `incident` names the decision.
+/// Id of the cluster that `survivor` forms after `cluster` has lost its quorum; never the old id or 0. `incident`
+/// identifies the recovery.
 pub fn recovered_cluster(cluster: Id, survivor: Id, incident: &str) -> Id {
     let ids = Sha1::new().chain_update(cluster.0.to_be_bytes()).chain_update(survivor.0.to_be_bytes());
     let Id(made) = first_eight(ids.chain_update(incident));
@@ -78,8 +80,8 @@ pub fn recovered_cluster(cluster: Id, survivor: Id, incident: &str) -> Id {
     Id(made.wrapping_add((0..2).find(is_free).unwrap_or(2)))
 }
 
-/// Id under which a disk joins. It depends on the disk and on the configuration index, so that planning twice gives
-/// one id, and neither another disk nor a later attempt ever gets the same.
+/// Member id for a joining disk. It depends on the disk and the configuration index, so repeated planning gives the
+/// same id, while another disk or a later attempt gets a different one.
 pub fn joining_member(peer_url: &str, disk_id: &str, configuration_index: u64) -> Id {
     first_eight(
         Sha1::new().chain_update(peer_url).chain_update(disk_id).chain_update(configuration_index.to_be_bytes()),

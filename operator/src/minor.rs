@@ -1,4 +1,5 @@
-//! Minor versions. Members change by one of them at a time, and each may bring features that earlier ones do not know.
+//! Minor versions. Members move one minor version at a time, because each may add features that earlier ones do not
+//! support.
 
 use std::fmt;
 
@@ -12,19 +13,19 @@ pub struct Minor {
 }
 
 impl Minor {
-    /// The minor version of a full one; `None` if the text is no version.
+    /// The minor version of a full version; `None` if the text is not a valid version.
     pub fn of(version: &str) -> Option<Self> {
         let Version { major, minor, .. } = Version::parse(version).ok()?;
         Some(Self { major, minor })
     }
 
-    /// Whether members can change from one to the other. The first release of another major version has to add here which minor version it
-    /// follows.
+    /// Whether members can move directly between the two versions. The first release of a new major version must add
+    /// here which minor version it follows.
     pub fn is_near(self, other: Self) -> bool {
         self.major == other.major && self.minor.abs_diff(other.minor) <= 1
     }
 
-    /// Those that are near, the lowest first.
+    /// This version and its neighbours, in ascending order.
     pub fn near(self) -> impl Iterator<Item = Self> {
         let minors = self.minor.saturating_sub(1)..=self.minor.saturating_add(1);
         minors.map(move |minor| Self { minor, ..self })

@@ -1,6 +1,6 @@
-//! What was seen of a cluster at one instant: plain values, gathered by `observe`, judged by `plan`.
+//! The observed state of a cluster at one instant: plain values that `observe` gathers and `plan` evaluates.
 //!
-//! Everything here comes from live reads, never from a watch's cache.
+//! Everything here comes from live reads, never from a watch cache.
 
 use std::collections::BTreeMap;
 
@@ -14,62 +14,62 @@ use crate::id::Id;
 use crate::record::Record;
 use crate::render::Drift;
 
-/// Bytes of one.
+/// Bytes in a mebibyte.
 pub const MEBIBYTE: i64 = 1 << 20;
 
-/// All that decisions are made of.
+/// The observed input of the planner.
 #[derive(Clone, Debug)]
 pub struct Observed {
     /// Whether the object carries our finalizer.
     pub finalizer: bool,
-    /// Cluster id in the status: a view, but one more trace of a cluster that exists.
+    /// Cluster id in the status. It is not authoritative, but it is evidence that a cluster exists.
     pub status_cluster_id: Option<Id>,
     pub record: RecordSeen,
     pub statefulset: Option<StatefulSetSeen>,
     pub budget: ObservedBudget,
     /// By ordinal, as are the maps below.
     pub pods: BTreeMap<u32, PodSeen>,
-    /// Pods that could not be made; read only while one is missing.
+    /// Pods that could not be created; read only while a pod is missing.
     pub refused_pods: BTreeMap<u32, RefusedPod>,
-    /// The claims of the members' data.
+    /// The members' data PVCs.
     pub volumes: BTreeMap<u32, VolumeSeen>,
-    /// Those of their logs, where these have volumes of their own.
+    /// The members' WAL PVCs, if the WAL has a separate volume.
     pub wal_volumes: BTreeMap<u32, VolumeSeen>,
     pub members: BTreeMap<u32, MemberSeen>,
-    /// Pods that carry the cluster's label and are not the StatefulSet's.
+    /// Pods that have the cluster's label but do not belong to the StatefulSet.
     pub strangers: Vec<StrangerSeen>,
-    /// Read linearizably, or `None` when no member could answer.
+    /// From a linearizable read; `None` if no member could serve it.
     pub configuration: Option<Configuration>,
-    /// Children that are not as they shall be, in the order in which they are put right.
+    /// Child objects that differ from the desired state, in the order in which they are corrected.
     pub drift: Vec<Drift>,
-    /// What outlives the object and carries a label of GitOps tools.
+    /// Objects that outlive the `QuorateCluster` and carry a GitOps tracking label.
     pub tracked: Vec<Tracked>,
-    /// Secrets with a certificate authority that exist, with the UID of the `QuorateCluster` they were made for.
+    /// Existing CA Secrets, with the UID of the `QuorateCluster` that they were created for.
     pub authorities: Vec<AuthoritySeen>,
     pub trust: TrustSeen,
     /// Deleted nodes, by the ordinals of the members whose volumes can only be used there.
     pub deleted_nodes: BTreeMap<u32, String>,
-    /// Members whose pod is to be made anew, and whose node takes no pods, with that node.
+    /// Cordoned nodes, by the ordinals of the members whose pods are due to be recreated there.
     pub cordoned_nodes: BTreeMap<u32, String>,
-    /// The orders of people, the oldest first.
+    /// The `QuorateOperation`s, oldest first.
     pub orders: Vec<OrderSeen>,
-    /// Whether there may be others for a fence or a recovery, because the operator may not read them, or does not understand one. So neither ends
-    /// because its order is not among these.
+    /// Whether a `QuorateOperation` for a fence or a recovery may be missing from `orders`, because the operator cannot
+    /// read or parse it. If so, its absence does not end the fence or the recovery.
     pub has_hidden_orders: bool,
-    /// The backups, the oldest first, if the spec asks for some.
+    /// The backups, oldest first, if the spec enables backups.
     pub backups: Vec<BackupSeen>,
-    /// Why these are not known, and none is there.
+    /// Why the backups could not be read. `backups` is then empty.
     pub unread_backups: Option<Unread>,
-    /// Why Kubernetes refuses to create the next one. The controller remembers that.
+    /// Why Kubernetes rejected the creation of the next backup, as remembered by the controller.
     pub refused_backup: Option<Failure>,
-    /// What ships every change to the place of the backups, once there is such a thing.
+    /// The state of continuous backup, once its workload exists.
     pub continuous: Option<ContinuousSeen>,
-    /// The Job that restores the first member, if the spec asks for that and there is no StatefulSet.
+    /// The Job that restores the first member, if the spec requests a restore and there is no StatefulSet.
     pub restoration: Option<JobSeen>,
 }
 
 impl Observed {
-    /// A volume claim of an ordinal.
+    /// The given PVC of an ordinal.
     pub fn claim(&self, claim: Claim, ordinal: u32) -> Option<&VolumeSeen> {
         match claim {
             Claim::Data => self.volumes.get(&ordinal),
@@ -77,13 +77,13 @@ impl Observed {
         }
     }
 
-    /// All volume claims, with whose they are by their names.
+    /// All PVCs, each with the kind and ordinal that its name implies.
     pub fn claims(&self) -> impl Iterator<Item = (Claim, u32, &VolumeSeen)> {
         let of = |claim| move |(ordinal, volume): (&u32, _)| (claim, *ordinal, volume);
         self.volumes.iter().map(of(Claim::Data)).chain(self.wal_volumes.iter().map(of(Claim::Wal)))
     }
 
-    /// Microseconds from a leader to the member that is farthest away; `None` while there is no other.
+    /// The leader's longest round-trip time to another member, in microseconds; `None` if there is no other member.
     pub fn longest_round_trip(&self) -> Option<u64> {
         let states = self.members.values().filter_map(MemberSeen::state);
         states.filter_map(MemberState::longest_round_trip).max()
@@ -99,7 +99,7 @@ pub enum RecordSeen {
 }
 
 impl RecordSeen {
-    /// The record, when there is one that can be read.
+    /// The record, if it exists and is readable.
     pub fn record(&self) -> Option<&Record> {
         match self {
             Self::Present { record, .. } => Some(record),
@@ -114,22 +114,22 @@ pub struct StatefulSetSeen {
     pub uid: String,
     pub resource_version: String,
     pub replicas: u32,
-    /// Sizes in its templates of claims, which cannot be changed.
+    /// Sizes in its volume claim templates, which are immutable.
     pub claim_sizes: BTreeMap<Claim, String>,
-    /// Whether its controller is this very `QuorateCluster`.
+    /// Whether this `QuorateCluster` is its controller.
     pub ours: bool,
-    /// Whether anything owns it: it goes with its owner.
+    /// Whether it has any owner, and is therefore garbage-collected with that owner.
     pub owned: bool,
     pub deleting: bool,
-    /// Whether its template has the spec's rules between pods as wishes only.
+    /// Whether its template relaxes the spec's inter-pod scheduling rules to preferences.
     pub lenient: bool,
-    /// Revision that a new pod gets; empty until the StatefulSet controller has looked.
+    /// Revision that a new pod gets; empty until the StatefulSet controller has processed the object.
     pub update_revision: String,
     /// Whether its controller has seen its newest template.
     pub settled: bool,
-    /// Number of the edition that it makes pods of, and the fingerprint of that; `None` where an earlier operator made it.
+    /// Number and fingerprint of its template revision; `None` if an earlier operator version wrote it.
     pub made_of: Option<(u32, String)>,
-    /// When its controller was last asked to try again to make pods that were refused.
+    /// When its controller was last prompted to retry the creation of rejected pods.
     pub retried_at: Option<Timestamp>,
 }
 
@@ -151,51 +151,51 @@ pub struct PodSeen {
     /// When the grace period of its deletion ends; `None` if it is not terminating, or was force-deleted.
     pub grace_ends_at: Option<Timestamp>,
     pub ready: bool,
-    /// The scheduler finds no node for it.
+    /// Whether the scheduler finds no node for it.
     pub unschedulable: bool,
-    /// The node it was given.
+    /// The node that it is scheduled on.
     pub node: Option<String>,
     /// Whether it carries the label that client Service and disruption budget select.
     pub serving: bool,
-    /// Since when it is ready, or is not: the last transition of its condition Ready, or its creation.
+    /// The last transition of its Ready condition, or its creation time.
     pub readiness_since: Option<Timestamp>,
-    /// When its process last ended with an error; `None` if it never did.
+    /// When its process last exited with an error; `None` if it never did.
     pub crashed_at: Option<Timestamp>,
-    /// Where it can be reached, once it has an address.
+    /// Its network address, once it has one.
     pub address: Option<String>,
     pub revision: String,
-    /// Number of the edition of the template that it was made of.
+    /// Number of the template revision that it was created from.
     pub edition: u32,
-    /// Whether that had the spec's rules between pods as wishes only.
+    /// Whether that template relaxed the spec's inter-pod scheduling rules to preferences.
     pub lenient: bool,
-    /// Why it does not run, in words; empty when it does.
+    /// Why it is not running, as text; empty if it is running.
     pub trouble: String,
-    /// Whether that is a volume which its node does not have yet.
+    /// Whether it is waiting for a volume to become available on its node.
     pub awaits_volume: bool,
 }
 
-/// How the scheduler says that a volume is on another node, in different releases.
+/// The scheduler's messages, across releases, for a volume that is bound to another node.
 const VOLUME_ELSEWHERE: [&str; 2] = ["volume node affinity conflict", "PersistentVolume's node affinity"];
 
 impl PodSeen {
-    /// Whether it finds no node because of where its volume is. With a new volume it would find one; where memory or processors are short, or rules
-    /// on nodes forbid them all, a good disk would be given up for nothing.
+    /// Whether its volume's node affinity keeps it from being scheduled, so that a new volume would help. If memory or
+    /// CPU is short, or node rules exclude every node, replacing the volume would discard a good disk for nothing.
     pub fn lacks_its_volume(&self) -> bool {
         let says = |words: &str| self.trouble.contains(words);
         VOLUME_ELSEWHERE.into_iter().any(says) && !says("Insufficient")
     }
 }
 
-/// What the StatefulSet's controller said last of a pod that it could not make.
+/// The StatefulSet controller's latest event about a pod that it could not create.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RefusedPod {
     pub why: String,
-    /// When it said so first, and last.
+    /// First and last occurrence of the event.
     pub since: Timestamp,
     pub at: Timestamp,
 }
 
-/// A pod with the cluster's label that the StatefulSet did not make.
+/// A pod with the cluster's label that the StatefulSet did not create.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StrangerSeen {
     pub name: String,
@@ -203,66 +203,66 @@ pub struct StrangerSeen {
     pub serving: bool,
 }
 
-/// A volume claim of the StatefulSet.
+/// A PVC of the StatefulSet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VolumeSeen {
     pub uid: String,
     pub resource_version: String,
     pub deleting: bool,
-    /// The volume behind the claim is gone.
+    /// Whether the PVC's volume no longer exists.
     pub lost: bool,
-    /// The size that was asked for.
+    /// The requested size.
     pub request: String,
-    /// The storage class that was asked for, or that Kubernetes has chosen.
+    /// The storage class, as requested or as chosen by Kubernetes.
     pub class: Option<String>,
     /// Whether a provisioner creates the volume on demand.
     pub dynamic: bool,
-    /// What the volume holds, as its provisioner says; `None` while there is no volume.
+    /// The capacity that the provisioner reports; `None` while there is no volume.
     pub capacity: Option<String>,
-    /// What it waits for while it has less than that, in words.
+    /// What a pending expansion is waiting for, as text.
     pub growth: String,
     /// When the operator last requested another size.
     pub resized_at: Option<Timestamp>,
-    /// What the annotations say that lives on it.
+    /// The member that the annotations assign to this PVC.
     pub marked: Option<VolumeMark>,
-    /// Whether the annotations name the claim that was marked. Earlier operators did not write that.
+    /// Whether the annotations include the UID of the annotated PVC. Earlier operator versions did not write it.
     pub names_claim: bool,
-    /// UID of the claim that was marked, if this one was made with its annotations.
+    /// UID of the original PVC, if this one was created with a copy of its annotations.
     pub copy_of: Option<String>,
 }
 
 impl VolumeSeen {
-    /// Whether it never had a volume, so that nothing can be on it.
+    /// Whether it never had a volume, and so cannot hold data.
     pub fn is_empty(&self) -> bool {
         self.capacity.is_none() && self.marked.is_none() && !self.lost
     }
 
-    /// Whether it does not yet have the size that it was asked for. What cannot be read is not waited for, and neither is what is left of a
-    /// request that was taken back.
+    /// Whether its capacity is still below its request. An unparsable size does not count, and neither does the
+    /// remainder of a reverted request.
     pub fn is_resizing(&self) -> bool {
         self.least_request_mebibytes()
             .zip(self.request_bytes())
             .is_some_and(|(least, request)| least.saturating_mul(MEBIBYTE) < request)
     }
 
-    /// The smallest size, in MiB, that it can be asked for instead of one that it did not get: the API server takes only more than it has. A
-    /// driver may count in MiB, and would never give a part of one.
+    /// The smallest size, in MiB, to which a failed expansion can be reverted: the API server accepts only requests
+    /// above the current capacity. It is a whole number because a driver may allocate in MiB.
     pub fn least_request_mebibytes(&self) -> Option<i64> {
         Some(self.capacity_bytes()? / MEBIBYTE + 1)
     }
 
-    /// `None` when it cannot be read.
+    /// `None` if the request is unparsable.
     pub fn request_bytes(&self) -> Option<i64> {
         quantity_bytes(&self.request).ok()
     }
 
-    /// `None` when it cannot be read, or is not known yet.
+    /// `None` if the capacity is unparsable or not yet known.
     pub fn capacity_bytes(&self) -> Option<i64> {
         self.capacity.as_deref().and_then(|capacity| quantity_bytes(capacity).ok())
     }
 }
 
-/// The part of the record that a volume claim carries.
+/// The part of the record that is stored in a PVC's annotations.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VolumeMark {
     pub cluster_id: Id,
@@ -270,7 +270,7 @@ pub struct VolumeMark {
     pub disk_id: String,
 }
 
-/// An object that must survive its `QuorateCluster` and that a GitOps tool would take for its own.
+/// An object that must outlive its `QuorateCluster`, but that a GitOps tool would treat as its own.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Tracked {
     Record,
@@ -278,7 +278,7 @@ pub enum Tracked {
     Volume { name: String, uid: String },
 }
 
-/// A Secret with a certificate authority.
+/// A Secret that holds a CA.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AuthoritySeen {
     pub name: String,
@@ -287,16 +287,16 @@ pub struct AuthoritySeen {
     pub owner_uid: Option<String>,
 }
 
-/// Whom the Secrets of a cluster tell its members and clients to trust.
+/// The CAs that a cluster's Secrets configure its members and clients to trust.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TrustSeen {
-    /// What members have in force once they have the files; empty where nobody is told.
+    /// The bundles that members use once they have loaded the files; empty if no bundle is configured.
     pub bundles: Bundles,
-    /// When the authority of the clients' port took the place of another one, while certificates from before may be valid.
+    /// When the client CA was replaced, for as long as earlier certificates may be valid.
     pub replaced_at: Option<Timestamp>,
 }
 
-/// An order: what a person asked for once, with a `QuorateOperation`.
+/// A `QuorateOperation`: a user's request for a one-off operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OrderSeen {
     pub name: String,
@@ -306,13 +306,13 @@ pub struct OrderSeen {
     /// Whether it has an owner, with which it is deleted.
     pub is_owned: bool,
     pub task: Task,
-    /// How long it is kept after its end; `None`: until a person deletes it.
+    /// How long it is kept after it finishes; `None` keeps it until a user deletes it.
     pub kept: Option<SignedDuration>,
     /// Its status; `None` until the operator has written one.
     pub status: Option<OrderStatus>,
 }
 
-/// The task of an order. Members are given by the names of their pods.
+/// What a `QuorateOperation` requests. Members are identified by pod name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Task {
     MoveLeader { to: Option<String> },
@@ -325,29 +325,29 @@ pub enum Task {
     RecoverQuorum { lost: Vec<LostMember> },
 }
 
-/// A member that will never come back, as a person says.
+/// A member that an administrator has declared permanently lost.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LostMember {
     pub member: String,
     pub id: Id,
 }
 
-/// The progress of an order, as its status stores it.
+/// The progress of a `QuorateOperation`, as stored in its status.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OrderStatus {
     pub phase: OperationPhase,
     pub reason: String,
     pub message: String,
-    /// What was there when it began: the UID of a pod, the id of a member, or a revision.
+    /// The state at the start: a pod UID, a member id, or a revision.
     pub before: Option<String>,
     pub started_at: Option<Timestamp>,
     pub finished_at: Option<Timestamp>,
 }
 
-/// What a member said.
+/// The result of querying a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MemberSeen {
-    /// It did not answer; absence alone is never a reason to remove a member.
+    /// The member did not respond. That alone is never a reason to remove it.
     Silent {
         reason: String,
     },
@@ -355,7 +355,7 @@ pub enum MemberSeen {
 }
 
 impl MemberSeen {
-    /// What it said, if it did.
+    /// The reported state, if the member responded.
     pub fn state(&self) -> Option<&MemberState> {
         match self {
             Self::Answered(state) => Some(state),
@@ -376,13 +376,14 @@ pub struct MemberState {
     /// UID of the `QuorateCluster` that the disk belongs to; empty on an empty disk.
     pub owner_uid: String,
     pub leader_id: Option<Id>,
-    /// Whether it heard of no leader for an election timeout. Of a fenced member: whether it was so at the fence.
+    /// Whether it has had no leader for an election timeout. For a fenced member, this is the value at the time of
+    /// fencing.
     pub leaderless: bool,
     /// Term and index of the last entry of its log; zeros when unknown.
     pub log_end: (u64, u64),
     /// Generation of the fence that was pushed last; 0 when none was.
     pub fence_generation: u64,
-    /// Whether a fence stands, also while another owner has to adopt the member first.
+    /// Whether it is fenced, even if a new owner must adopt it first.
     pub fenced: bool,
     pub committed_index: u64,
     pub applied_index: u64,
@@ -393,16 +394,16 @@ pub struct MemberState {
     pub db_size_bytes: i64,
     pub db_in_use_bytes: i64,
     pub defragmentation: Defragmentation,
-    /// Whether the operator can ask its release to defragment, to compact and to disarm NOSPACE; false until the member runs.
+    /// Whether its release lets the operator defragment, compact and disarm NOSPACE; false until the member runs.
     pub supports_maintenance: bool,
     pub version: String,
-    /// Features that the members may use, as far as this one has applied; 0 when unknown.
+    /// The cluster's feature level, as far as this member has applied the log; 0 when unknown.
     pub feature_level: u32,
     /// The highest feature level that it can use; 0 when unknown.
     pub known_feature_level: u32,
-    /// The oldest release that can take its place on its disk; empty when unknown.
+    /// The oldest release that can open its data directory; empty when unknown.
     pub oldest_release: String,
-    /// Whether it asks clients to go to other members, and how many of their connections are open.
+    /// Whether it is draining its clients. The next field counts their open connections.
     pub draining: bool,
     pub client_connections: u64,
     pub timers: Timers,
@@ -416,30 +417,31 @@ pub struct MemberState {
     pub no_space: Vec<Id>,
     /// It cannot store more data, or cannot even start.
     pub disk_full: bool,
-    /// The full disk is the one of its log.
+    /// Whether the full disk is the WAL disk.
     pub log_disk_full: bool,
-    /// For that reason it does not follow the others, who go on.
+    /// Whether the full disk keeps it from following the leader while the others continue.
     pub left_behind: bool,
-    /// Why the directory is refused.
+    /// Why the member rejects its data directory.
     pub refusal: String,
-    /// How far the leader has brought the others; empty on the others.
+    /// The leader's replication progress for the other members; empty on followers.
     pub progress: Vec<Progress>,
-    /// The configuration as this member has applied it, which may be an old one.
+    /// The configuration that this member has applied, which may be stale.
     pub configuration: Option<Configuration>,
 }
 
 impl MemberState {
-    /// Whether it leads, by its own account.
+    /// Whether it reports itself as the leader.
     pub fn leads(&self) -> bool {
         self.phase == MemberPhase::Running && self.leader_id.is_some() && self.leader_id == self.member_id
     }
 
-    /// How far it is behind at most, in powers of two: the status is written whenever it changes, and each time the next round begins at once.
+    /// Its lag, rounded up to a power of two. Every change causes a status write, and every status write triggers
+    /// another reconcile.
     pub fn lag_entries_at_most(&self) -> u64 {
         self.lag_entries.checked_next_power_of_two().unwrap_or(u64::MAX)
     }
 
-    /// The same for people.
+    /// Its lag, as text for messages.
     pub fn behind(&self) -> String {
         match self.lag_entries {
             0 => "not yet brought up to date by the leader".to_owned(),
@@ -447,12 +449,12 @@ impl MemberState {
         }
     }
 
-    /// Whether it runs a release that cannot be asked to defragment, to compact or to disarm NOSPACE.
+    /// Whether its release does not let the operator defragment, compact or disarm NOSPACE.
     pub fn lacks_maintenance(&self) -> bool {
         self.phase == MemberPhase::Running && !self.supports_maintenance
     }
 
-    /// Whether it says where its log ends; an earlier release does not.
+    /// Whether it reports its last log entry, which earlier releases do not.
     pub fn tells_its_log(&self) -> bool {
         self.log_end != (0, 0)
     }
@@ -462,7 +464,7 @@ impl MemberState {
         self.db_size_bytes.saturating_sub(self.db_in_use_bytes)
     }
 
-    /// Microseconds to the member that is farthest away; `None` when it leads no other.
+    /// Its longest round-trip time to another member, in microseconds; `None` unless it leads other members.
     pub fn longest_round_trip(&self) -> Option<u64> {
         self.progress.iter().map(|progress| progress.round_trip_microseconds).max().filter(|longest| *longest > 0)
     }
@@ -471,9 +473,9 @@ impl MemberState {
 /// What a member reports about its defragmentations.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Defragmentation {
-    /// Whether one is running, whoever asked for it.
+    /// Whether a defragmentation is running, regardless of who requested it.
     pub running: bool,
-    /// The last one that the operator asked for; `None` if there was none since the member started.
+    /// The last one that the operator requested; `None` if there was none since the member started.
     pub last: Option<EndedDefragmentation>,
 }
 
@@ -485,14 +487,14 @@ pub struct EndedDefragmentation {
     pub failure: String,
 }
 
-/// The CA bundles that a member has in force: the sha256 of each file in lower-case hex, empty on a plane without one.
+/// The CA bundles that a member uses: the sha256 of each file in lower-case hex, empty for a plane without a bundle.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Bundles {
     pub peers: String,
     pub clients: String,
 }
 
-/// Where a member is on its way.
+/// The lifecycle phase of a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum MemberPhase {
     Starting,
@@ -504,7 +506,7 @@ pub enum MemberPhase {
     Fenced,
 }
 
-/// What a running member is.
+/// The Raft role of a running member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Role {
     Unknown,
@@ -524,7 +526,7 @@ pub struct Progress {
     pub round_trip_microseconds: u64,
 }
 
-/// The members as the raft log has them.
+/// The membership according to the Raft log.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Configuration {
     pub cluster_id: Id,
@@ -537,7 +539,7 @@ pub struct Configuration {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ConfiguredMember {
     pub id: Id,
-    /// Name of its pod; empty on a member that something else added.
+    /// Name of its pod; empty if the operator did not add the member.
     pub name: String,
     pub learner: bool,
     pub disk_id: String,
@@ -546,12 +548,12 @@ pub struct ConfiguredMember {
 }
 
 impl Configuration {
-    /// Members with a vote.
+    /// The voting members.
     pub fn voters(&self) -> impl Iterator<Item = &ConfiguredMember> {
         self.members.iter().filter(|member| !member.learner)
     }
 
-    /// The one learner: there is never a second.
+    /// The learner. There is at most one.
     pub fn learner(&self) -> Option<&ConfiguredMember> {
         self.members.iter().find(|member| member.learner)
     }

@@ -1,7 +1,7 @@
-//! The record: what must be remembered of a cluster, written ahead of every act.
+//! The record: the operator's persistent state for one cluster, written ahead of every action.
 //!
-//! It lives in the ConfigMap `NAME-latch`, which has no owner reference and therefore outlives the `QuorateCluster`
-//! whose disks are retained. Status is only a view of it.
+//! It is stored in the ConfigMap `NAME-latch`, which has no owner reference and therefore outlives a `QuorateCluster`
+//! whose volumes are retained. The status is only a view of it.
 
 mod edition;
 mod operation;
@@ -16,16 +16,16 @@ use crate::id::Id;
 pub use edition::{Edition, Editions, Finalized, Turn};
 pub use operation::{Operation, RemovalReason, Work};
 
-/// Format of a record whose pods are all made of the template that the cluster was founded with.
+/// Format of a record whose pods all have the bootstrap template.
 pub const FORMAT: u32 = 1;
-/// Since pods are made of others. An operator that knows nothing of that leaves such a record alone.
+/// Format of a record with further template revisions. Operator versions without them leave such a record alone.
 pub const FORMAT_WITH_EDITIONS: u32 = 2;
-/// Written while a member leaves for a reason that earlier operators do not know. Afterwards the format is lower again, so that they can
-/// take over.
+/// Format while a member is removed for a reason that earlier operator versions do not know. The format is lowered
+/// afterwards, so that they can take over again.
 const FORMAT_WITH_REASONS: u32 = 3;
-/// In the same way, until the last member of a cluster that lost its quorum is replaced, and while members are on copies of their disks.
+/// Likewise temporary: used until a recovery has replaced the last old member, and while members run on volume copies.
 const FORMAT_WITH_RECOVERY: u32 = 4;
-/// What is newer is left alone.
+/// Records with a higher format are left alone.
 const FORMAT_MAX: u32 = FORMAT_WITH_RECOVERY;
 
 /// The record of one cluster.
@@ -34,30 +34,30 @@ const FORMAT_MAX: u32 = FORMAT_WITH_RECOVERY;
 pub struct Record {
     pub format: u32,
     pub cluster_id: Id,
-    /// UID of the `QuorateCluster` that owns the disks.
+    /// UID of the `QuorateCluster` that owns the volumes.
     pub owner_uid: String,
-    /// UID of the one that owned them before they were adopted; its certificate authorities are taken over.
+    /// UID of the previous owner, if the volumes were adopted. Its CAs are taken over.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub adopted_from: Option<String>,
     pub phase: Phase,
-    /// The disk that the cluster was or will be founded on.
+    /// The disk that the cluster was or will be bootstrapped on.
     pub founder: Disk,
     /// Whether the members are on copies of their disks, one of which has to be chosen.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub copied: bool,
-    /// Members by ordinal, as the configuration last read linearizably has them.
+    /// Members by ordinal, from the last linearizable read of the configuration.
     pub members: Vec<RecordedMember>,
-    /// Revision of the renderer that the template was proven with.
+    /// Version of the renderer with which the template is known to be good.
     pub template_epoch: u32,
-    /// The last proven template: what a pod that is re-created at any moment gets.
+    /// The last known good template, which a pod gets if it is recreated at any moment.
     pub template: Template,
-    /// Its number, and what else pods are made of.
+    /// The revision number of `template`, and the other template revisions.
     #[serde(default, skip_serializing_if = "Editions::is_first")]
     pub editions: Editions,
-    /// The one operation under way.
+    /// The current operation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub operation: Option<Operation>,
-    /// Operations that gave way to a more urgent one, and go on after it.
+    /// Operations that yielded to a more urgent one, and resume after it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub postponed: Vec<Operation>,
     /// Members whose volume is bound to a node that was deleted.
@@ -66,11 +66,11 @@ pub struct Record {
     /// Set from a scale-in until the placement of the remaining members was checked. Earlier operators ignore it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rebalance: Option<Rebalance>,
-    /// What was last decided to be pushed to running members.
+    /// The settings that are pushed to running members.
     pub tuning: Tuning,
 }
 
-/// How far founding got.
+/// The progress of bootstrap.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Phase {
     /// `Found` may or may not have reached the disk in `founder`.
@@ -78,20 +78,20 @@ pub enum Phase {
     Founded,
 }
 
-/// A disk: the directory's own id and the volume claims that it and its log lie on.
+/// A member's storage: the id of its data directory, and the UIDs of its data and WAL PVCs.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Disk {
     pub member_id: Id,
     pub disk_id: String,
     pub pvc_uid: String,
-    /// Of the log's claim, where it has one of its own.
+    /// UID of the WAL PVC, if the WAL has a separate volume.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub wal_pvc_uid: Option<String>,
 }
 
 impl Disk {
-    /// Its volume claims with their UIDs.
+    /// Its PVCs with their UIDs.
     pub fn claims(&self) -> impl Iterator<Item = (Claim, &str)> {
         let wal = self.wal_pvc_uid.as_deref().map(|uid| (Claim::Wal, uid));
         std::iter::once((Claim::Data, self.pvc_uid.as_str())).chain(wal)
@@ -108,7 +108,7 @@ pub struct RecordedMember {
     pub voter: bool,
 }
 
-/// A member that finds no node because its own was deleted, and the time when that was noticed.
+/// A member that is unschedulable because its node was deleted, and when that was noticed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Homeless {
@@ -124,47 +124,50 @@ pub enum Rebalance {
     Moved { nodes: usize },
 }
 
-/// Live settings with their generation, which only rises.
+/// Live settings with their generation, which only increases.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Tuning {
     pub generation: u64,
-    /// The generation that changed the timers last; 0: they are those of the founding, which nobody pushed.
+    /// The generation that last changed the timers; 0 for the bootstrap timers, which were never pushed.
     #[serde(default)]
     pub timers_generation: u64,
     pub timers: Timers,
-    /// When others were decided on last; `None`: never, or by an operator that did not write it down.
+    /// When the timers last changed; `None` if they never did, or if an earlier operator version did not record it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timers_changed_at: Option<Timestamp>,
     pub limits: Limits,
 }
 
 impl Tuning {
-    /// What the members of a new cluster are started with.
+    /// The settings that the members of a new cluster start with.
     pub fn of_founding(timers: Timers, limits: Limits) -> Self {
         Self { generation: 0, timers_generation: 0, timers, timers_changed_at: None, limits }
     }
 }
 
-/// Why a ConfigMap cannot be taken for a record.
+/// Why a ConfigMap is not a usable record.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     #[error(
-        "the record has format {found} and this operator knows up to {FORMAT_MAX}: run the operator release that wrote it"
+        "the record has format {found}, but this operator supports only up to {FORMAT_MAX}: run the operator \
+         release that wrote it"
     )]
     Newer { found: u32 },
     #[error(
-        "the members' pods were made by template {found} and this operator knows up to {TEMPLATE_EPOCH}: run the operator release that wrote the record"
+        "the pods were rendered with template epoch {found}, but this operator supports only up to \
+         {TEMPLATE_EPOCH}: run the operator release that wrote the record"
     )]
     NewerTemplate { found: u32 },
     #[error(
-        "the record cannot be read ({detail}): delete the ConfigMap, and it is made anew from the members and their volume claims"
+        "cannot parse the record ({detail}): delete the ConfigMap, and the operator rebuilds it from the members \
+         and their PVCs"
     )]
     Unreadable { detail: String },
 }
 
 impl Record {
-    /// Parses the record; the format is looked at first, so that a newer one is named and not called broken.
+    /// Parses the record. The format is checked first, so that a newer record is reported as such and not as corrupt.
     pub fn parse(text: &str) -> Result<Self, Error> {
         #[derive(Deserialize)]
         #[serde(rename_all = "camelCase")]
@@ -197,7 +200,7 @@ impl Record {
         serde_json::to_string_pretty(&record).expect("the record holds only strings, numbers and maps with string keys")
     }
 
-    /// Whether the member of this disk may be of another cluster, because of a recovery that is not through.
+    /// Whether this disk's member may have another cluster id because a recovery is in progress.
     pub fn recovers(&self, disk_id: &str) -> bool {
         self.operation.iter().chain(&self.postponed).any(|operation| operation.recovers(disk_id))
     }
@@ -215,7 +218,7 @@ mod tests {
     use crate::plan::fixture;
 
     #[test]
-    fn what_a_newer_operator_wrote_is_named_and_left_alone() {
+    fn record_of_a_newer_operator_is_reported_and_left_alone() {
         let desired = fixture::desired(1);
         let RecordSeen::Present { record, .. } = fixture::running(&desired, 1).record else { panic!("a record") };
         assert_eq!(Record::parse(&record.to_text()), Ok((*record).clone()));
@@ -227,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn record_has_the_first_format_until_pods_are_made_of_another_template() {
+    fn record_has_the_first_format_until_there_is_another_template_revision() {
         let mut record = Record::parse(WITHOUT_ID).unwrap();
         assert!(record.editions.is_first() && !record.to_text().contains("editions"));
         assert_eq!(record.edition(&record.template), Some(0));
@@ -248,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn earlier_operator_leaves_alone_what_it_does_not_know() {
+    fn format_is_raised_for_contents_that_earlier_operators_do_not_know() {
         let mut record = Record::parse(WITHOUT_ID).unwrap();
         let disk = record.founder.clone();
         use RemovalReason::{Asked, DiskLost, NodeLost, Recovered};
@@ -264,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn disk_is_written_with_its_logs_claim_and_read_without_one() {
+    fn wal_pvc_is_optional_in_the_record() {
         let desired = fixture::desired_with_wal(1);
         let RecordSeen::Present { record, .. } = fixture::running(&desired, 1).record else { panic!("a record") };
         let text = record.to_text();
@@ -276,7 +279,7 @@ mod tests {
         assert!(!without.to_text().contains("walPvcUid") && text.contains("\"walPvcUid\": \"wal-0\""));
     }
 
-    /// Written by the operator that knew neither ids nor deadlines of operations.
+    /// Written by an operator version whose operations had neither ids nor deadlines.
     const WITHOUT_ID: &str = include_str!("record/without_operation_id.json");
 
     #[test]

@@ -37,7 +37,7 @@ pub async fn refused_for_the_quorum(world: &World) -> Outcome {
     let refused = refused?;
     println!("       {}", refused.message);
     assert_eq!((refused.phase, refused.reason.as_str()), (OperationPhase::Failed, "QuorumAtRisk"));
-    assert_eq!(refused.message, format!("{other} may not be away: {silent} is not ready"));
+    assert_eq!(refused.message, format!("cannot restart {other}: {silent} is not ready"));
     assert_eq!(world.pod_uids("main").await?, uids, "nobody was touched");
     world.await_ready("main", 3).await
 }

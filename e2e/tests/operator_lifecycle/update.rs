@@ -30,7 +30,7 @@ pub async fn memory(world: &World) -> Outcome {
         world.await_condition("main", "Stalled", "UpdateStopped").await?;
         let stalled = world.condition("main", "Stalled").await?.map(|one| one.message).unwrap_or_default();
         println!("       {stalled}");
-        assert!(stalled.contains("Change the spec, or put back what it said before"), "{stalled}");
+        assert!(stalled.contains("Change or revert the spec"), "{stalled}");
         assert_eq!(world.condition("main", "Ready").await?.map(|one| one.status).as_deref(), Some("False"));
         let now = world.pod_uids("main").await?;
         assert_eq!(now.iter().filter(|uid| uids.contains(uid)).count(), 2, "two members stay as they are");

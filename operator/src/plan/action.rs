@@ -1,4 +1,4 @@
-//! The vocabulary of decisions: what `act` can do, and what else a round can end with.
+//! The planner's output: the actions that `act` can perform, and the other outcomes of a reconcile.
 
 use crate::claim::Claim;
 use crate::crd::backup::QuorateBackupSpec;
@@ -10,25 +10,25 @@ use crate::render::Child;
 
 use super::{Answer, Facts};
 
-/// What one round came to.
+/// The result of planning one reconcile.
 #[derive(Clone, Debug)]
 pub struct Decision {
     pub facts: Facts,
-    /// What this round does; when nothing can be done, what stalls or is waited for.
+    /// The action of this reconcile or, if there is none, the stall or wait.
     pub step: Step,
-    /// What each lane says that is not through.
+    /// The step of each lane that has unfinished work.
     pub answers: Vec<Answer>,
     /// An operation missed its deadline, or a repair needs an administrator; the step is taken nevertheless.
     pub overdue: Option<Stall>,
 }
 
 impl Decision {
-    /// What a person has to look at first.
+    /// The stall that an administrator should look at first.
     pub fn stalled(&self) -> Option<&Stall> {
         self.answers.iter().find_map(|answer| answer.step.stalled()).or(self.step.stalled()).or(self.overdue.as_ref())
     }
 
-    /// What other lanes would do, for when the act of this round is refused.
+    /// The actions of the other lanes, as fallbacks if this reconcile's action is rejected.
     pub fn beside(&self) -> Vec<(&Action, &str)> {
         let acts = self.answers.iter().filter_map(|answer| match &answer.step {
             Step::Act { action, why } => Some((action, why.as_str())),
@@ -37,7 +37,7 @@ impl Decision {
         acts.skip(1).collect()
     }
 
-    /// Whether something outside has to happen, after which there may be more to do.
+    /// Whether a lane waits for an external event, after which there may be more to do.
     pub fn waits(&self) -> bool {
         self.answers.iter().any(|answer| matches!(answer.step, Step::Wait { .. }))
     }
@@ -46,19 +46,19 @@ impl Decision {
 /// The outcome of planning.
 #[derive(Clone, Debug)]
 pub enum Step {
-    /// Do this, and then look again at once.
+    /// Perform the action, then reconcile again immediately.
     Act { action: Action, why: String },
-    /// Something outside has to happen first.
+    /// An external event must happen first.
     Wait { reason: &'static str, message: String },
-    /// No step is safe, or a person has to decide; nothing is changed.
+    /// No step is safe, or an administrator must decide. Nothing is changed.
     Stall(Stall),
-    /// Mutations are switched off by the user.
+    /// The user has paused all mutations.
     Paused,
-    /// No pod runs, because the user wants that.
+    /// The user has hibernated the cluster, so no pod runs.
     Hibernated,
-    /// All is as it shall be.
+    /// The cluster matches the spec.
     Steady,
-    /// The finalizer is gone; there is nothing left to look after.
+    /// The finalizer is removed, so there is nothing left to manage.
     Gone,
 }
 
@@ -70,7 +70,7 @@ pub struct Stall {
 }
 
 impl Stall {
-    /// Both, where it stands behind another one.
+    /// Reason and message as one text, for appending to another stall.
     pub fn said(&self) -> String {
         format!("{}: {}", self.reason, self.message)
     }
@@ -98,7 +98,7 @@ impl Step {
     }
 }
 
-/// One mutation. Every variant carries what makes it harmless when the world moved on since it was planned.
+/// One mutation. Every variant carries the preconditions that make it harmless if the state has changed since planning.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Action {
     AddFinalizer,
@@ -107,7 +107,7 @@ pub enum Action {
     Apply(Child),
     /// Creates the record; fails when one exists.
     CreateRecord(Box<Record>),
-    /// Creates the record of a cluster that exists; fails when there is one.
+    /// Recreates the record of an existing cluster; fails when one exists.
     RestoreRecord(Box<Record>),
     /// Replaces the record at the version that was observed.
     WriteRecord {
@@ -115,13 +115,13 @@ pub enum Action {
         resource_version: String,
         what: &'static str,
     },
-    /// Asks the API server whether it takes a StatefulSet made of the newest template of this record, and then replaces the record at the
-    /// version that was observed.
+    /// Checks that the API server accepts a StatefulSet with this record's newest template, then replaces the record at
+    /// the observed version.
     ProposeTemplate {
         record: Box<Record>,
         resource_version: String,
     },
-    /// Writes on a volume claim which member lives on it, at the version that was observed.
+    /// Annotates a PVC with its member, at the observed version.
     MarkVolume {
         claim: Claim,
         ordinal: u32,
@@ -129,22 +129,22 @@ pub enum Action {
         resource_version: String,
         mark: VolumeMark,
     },
-    /// Takes off the label by which a GitOps tool would know it as its own.
+    /// Removes the GitOps tracking label.
     Untrack(Tracked),
-    /// Founds the cluster on this ordinal's disk; the server repeats it harmlessly and refuses any other disk.
+    /// Bootstraps the cluster on this ordinal's disk. The server treats a repeat as a no-op and rejects any other disk.
     Found {
         ordinal: u32,
         disk_id: String,
         cluster_id: Id,
     },
-    /// Gives an awaiting member the configuration that it was added to.
+    /// Sends a waiting member the configuration that it was added to.
     Admit {
         ordinal: u32,
         member_id: Id,
         disk_id: String,
         configuration: Configuration,
     },
-    /// Hands retained disks to this owner.
+    /// Transfers a retained disk to this owner.
     Adopt {
         ordinal: u32,
         cluster_id: Id,
@@ -160,23 +160,25 @@ pub enum Action {
         expected_index: u64,
         change: MembershipChange,
     },
-    /// Lets a member ask its clients to go to other members, or no longer.
+    /// Starts or stops draining a member's clients.
     Drain {
         ordinal: u32,
         draining: bool,
     },
-    /// Hands leadership to this member.
+    /// Transfers leadership to this member.
     HandOver {
         to: Id,
     },
-    /// Keeps the member on this disk from taking part in its cluster, or lets it again. It refuses a generation that is not above the last one.
+    /// Fences or unfences the member on this disk. A fenced member takes no part in its cluster. It rejects a
+    /// generation that is not above the last one.
     Fence {
         ordinal: u32,
         disk_id: String,
         generation: u64,
         fenced: bool,
     },
-    /// Makes a fenced member the only one of a new cluster with all its data; it checks what it can know, and repeats it harmlessly.
+    /// Makes a fenced member the only member of a new cluster, with all its data. The member checks the preconditions
+    /// that it can. Idempotent.
     Recover {
         ordinal: u32,
         disk: Disk,
@@ -184,7 +186,7 @@ pub enum Action {
         from: Id,
         incident: String,
         cluster_id: Id,
-        /// Whether its disk is a copy, so that it must never take part in that cluster.
+        /// Whether its disk is a copy, which must never take part in the old cluster.
         is_copy: bool,
     },
     SetTimers {
@@ -213,13 +215,13 @@ pub enum Action {
     RaiseFeatureLevel {
         level: u32,
     },
-    /// Says on this very pod whether clients and evictions may count on it.
+    /// Sets the pod's serving label, which the client Service and the disruption budget select.
     SetServing {
         pod: String,
         uid: String,
         serving: bool,
     },
-    /// Deletes this very pod at the version that was observed.
+    /// Deletes the pod with this UID, at the observed version.
     DeletePod {
         ordinal: u32,
         uid: String,
@@ -230,7 +232,7 @@ pub enum Action {
         ordinal: u32,
         uid: String,
     },
-    /// Asks for another size of this very volume claim at the version that was observed.
+    /// Requests a new size for the PVC with this UID, at the observed version.
     ResizeVolume {
         claim: Claim,
         ordinal: u32,
@@ -238,19 +240,19 @@ pub enum Action {
         resource_version: String,
         size: String,
     },
-    /// Deletes this very volume claim at the version that was observed.
+    /// Deletes the PVC with this UID, at the observed version.
     DeleteVolume {
         claim: Claim,
         ordinal: u32,
         uid: String,
         resource_version: String,
     },
-    /// Has the controller of this very StatefulSet try again at once to make the pods that are missing.
+    /// Prompts the StatefulSet controller to retry creating the missing pods immediately.
     RetryPods {
         uid: String,
         resource_version: String,
     },
-    /// Deletes this very StatefulSet and, in the background, its pods.
+    /// Deletes the StatefulSet with this UID and, in the background, its pods.
     DeleteStatefulSet {
         uid: String,
     },
@@ -277,7 +279,7 @@ pub enum Action {
         uid: String,
         resource_version: String,
     },
-    /// Deletes a Secret of a certificate authority.
+    /// Deletes a CA Secret.
     DeleteAuthority {
         name: String,
         uid: String,
@@ -287,9 +289,9 @@ pub enum Action {
         name: String,
         spec: Box<QuorateBackupSpec>,
     },
-    /// Creates the Job that restores the first member, and the volume claims that it writes to.
+    /// Creates the Job that restores the first member, and the PVCs that it writes to.
     Restore,
-    /// Deletes that Job.
+    /// Deletes the restore Job.
     DeleteRestoration {
         name: String,
         uid: String,
@@ -305,22 +307,23 @@ pub enum MembershipChange {
 }
 
 impl Action {
-    /// Replaces the record that was seen by this one; `what` says what is new in it.
+    /// Replaces the observed record. `what` describes the change.
     pub(crate) fn write_record(record: impl Into<Box<Record>>, resource_version: &str, what: &'static str) -> Self {
         Self::WriteRecord { record: record.into(), resource_version: resource_version.to_owned(), what }
     }
 
-    /// The deletion of a pod as it was seen.
+    /// Deletes a pod at the observed version.
     pub(crate) fn delete_pod(ordinal: u32, pod: &PodSeen) -> Self {
         Self::DeletePod { ordinal, uid: pod.uid.clone(), resource_version: pod.resource_version.clone() }
     }
 
-    /// The next fence of a member, or the end of its last one.
+    /// Fences or unfences a member, with the next generation.
     pub(crate) fn fence(ordinal: u32, state: &MemberState, fenced: bool) -> Self {
         Self::Fence { ordinal, disk_id: state.disk_id.clone(), generation: state.fence_generation + 1, fenced }
     }
 
-    /// Name for metrics, logs and events. People have these in their dashboards, so they stay: the record was called latch at first.
+    /// Name for metrics, logs and events. Dashboards depend on these names, so they must not change. "Latch" is the
+    /// record's former name.
     pub fn name(&self) -> &'static str {
         match self {
             Self::AddFinalizer => "AddFinalizer",

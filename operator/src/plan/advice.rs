@@ -1,12 +1,14 @@
-//! What people are told to do when a volume is in the way. Nobody knows what is on it, so no text has them delete the only data.
+//! Remedies for a volume that blocks a member. Its contents are unknown, so no message may tell the user to delete what
+//! could be the only copy.
 
 use crate::desired::Desired;
 
-/// Takes the volumes of a member away from its pod, which then gets empty ones. All that is on them is kept.
+/// How to give a member's pod empty volumes while keeping the data on the old ones.
 pub(super) fn set_aside(desired: &Desired, ordinal: u32) -> String {
     let (pod, claims) = (desired.pod(ordinal), desired.claims(ordinal).join(" "));
     format!(
-        "set persistentVolumeReclaimPolicy to Retain on the volumes of {claims}, so that their data stay, and then `kubectl delete pvc {claims} --wait=false` and `kubectl delete pod {pod}`"
+        "set persistentVolumeReclaimPolicy to Retain on the volumes of {claims} to keep their data, then run \
+         `kubectl delete pvc {claims} --wait=false` and `kubectl delete pod {pod}`"
     )
 }
 
@@ -18,8 +20,8 @@ mod tests {
     use crate::observed::{MemberSeen, Observed, RecordSeen};
     use crate::plan::{fixture, plan};
 
-    /// What a person is told while the first member serves no clients.
-    fn said(replicas: u32, change: impl FnOnce(&mut Observed)) -> String {
+    /// The stall message while the first member serves no clients.
+    fn stall_message(replicas: u32, change: impl FnOnce(&mut Observed)) -> String {
         let desired = fixture::desired(replicas);
         let mut observed = fixture::running(&desired, replicas);
         observed.pods.get_mut(&0).unwrap().serving = false;
@@ -29,7 +31,7 @@ mod tests {
     }
 
     #[test]
-    fn no_claim_that_may_hold_the_only_data_is_deleted_before_its_volume_is_kept() {
+    fn advice_retains_a_volume_before_deleting_a_pvc_that_may_hold_the_only_data() {
         let copied = |observed: &mut Observed| observed.volumes.get_mut(&0).unwrap().uid = "pvc-copy".to_owned();
         let foreign = |observed: &mut Observed| {
             let MemberSeen::Answered(state) = observed.members.get_mut(&0).unwrap() else { panic!("it answers") };
@@ -48,7 +50,13 @@ mod tests {
             let RecordSeen::Present { record, .. } = &mut observed.record else { panic!("no record") };
             record.owner_uid = "uid-0".to_owned();
         };
-        let texts = [said(1, copied), said(3, foreign), said(3, unknown), said(3, without_quorum), said(1, retained)];
+        let texts = [
+            stall_message(1, copied),
+            stall_message(3, foreign),
+            stall_message(3, unknown),
+            stall_message(3, without_quorum),
+            stall_message(1, retained),
+        ];
         for text in texts {
             let before = text.split("delete").next().unwrap_or_default();
             assert!(before == text || before.contains("Retain") || text.contains("whenDeleted: Retain"), "{text}");

@@ -1,4 +1,4 @@
-//! Backups that `spec.backup` wants first: without a good one no member gets another version (`beforeUpdate`), and no cluster is hibernated
+//! Backups that must complete before a version change (`spec.backup.beforeUpdate`) or before hibernation
 //! (`beforeHibernation`).
 
 use sha2::{Digest as _, Sha256};
@@ -11,23 +11,23 @@ use crate::record::Record;
 
 use super::{Action, Context, Step};
 
-/// Reason of a stall, because a person has to look at a backup that failed, or see to it that backups can be read.
+/// Stall reason for a required backup that failed, or for backups that cannot be read.
 pub(super) const FAILED: &str = "BackupFailed";
 
-/// A backup that comes first.
-struct First<'a> {
+/// A backup that must complete before an operation.
+struct RequiredBackup<'a> {
     desired: &'a Desired,
     observed: &'a Observed,
     spec: &'a ClusterBackupSpec,
-    /// The field that asks for it.
+    /// The spec field that requires it.
     field: &'static str,
-    /// Tells it from those that came first before.
+    /// Distinguishes it from the backups for earlier operations.
     key: String,
-    /// What comes after it, as the beginning of a sentence.
+    /// The operation that waits for it, as the start of a sentence.
     next: &'static str,
 }
 
-/// What has to happen before the first member is made anew from this edition.
+/// The next step, if any, before the first member is updated to this template revision.
 pub(super) fn of_update(context: Context<'_>, record: &Record, edition: u32) -> Option<Step> {
     let Context { desired, observed, .. } = context;
     let spec = desired.backup.as_ref().filter(|backup| backup.before_update)?;
@@ -35,51 +35,51 @@ pub(super) fn of_update(context: Context<'_>, record: &Record, edition: u32) -> 
     if has_begun || record.template.version == desired.template.version {
         return None;
     }
-    let (key, next) = (format!("{edition} {}", desired.template.version), "members get another version");
-    First { desired, observed, spec, field: OF_UPDATE, key, next }.step()
+    let (key, next) = (format!("{edition} {}", desired.template.version), "the version change starts");
+    RequiredBackup { desired, observed, spec, field: OF_UPDATE, key, next }.step()
 }
 
-/// What has to happen before the pods of a cluster end.
+/// The next step, if any, before the pods are stopped for hibernation.
 pub(super) fn of_hibernation(context: Context<'_>) -> Option<Step> {
     hibernation(context.desired, context.observed)?.step()
 }
 
-/// Whether a cluster that shall be hibernated still waits for its backup.
+/// Whether hibernation is still waiting for its backup.
 pub(super) fn delays_hibernation(desired: &Desired, observed: &Observed) -> bool {
-    hibernation(desired, observed).is_some_and(|first| first.phase().is_none_or(|phase| !is_there(phase)))
+    hibernation(desired, observed).is_some_and(|first| first.phase().is_none_or(|phase| !has_succeeded(phase)))
 }
 
-/// Once the StatefulSet has no replicas nothing more is asked for, whatever becomes of the spec and of the backup meanwhile.
-fn hibernation<'a>(desired: &'a Desired, observed: &'a Observed) -> Option<First<'a>> {
+/// Once the StatefulSet has no replicas, no backup is required, even if the spec or the backup changes afterwards.
+fn hibernation<'a>(desired: &'a Desired, observed: &'a Observed) -> Option<RequiredBackup<'a>> {
     let spec = desired.backup.as_ref().filter(|backup| backup.before_hibernation && desired.hibernated)?;
     observed.statefulset.as_ref().filter(|set| set.replicas > 0)?;
     let (key, next) = (format!("hibernation {}", desired.generation), "the cluster is hibernated");
-    Some(First { desired, observed, spec, field: OF_HIBERNATION, key, next })
+    Some(RequiredBackup { desired, observed, spec, field: OF_HIBERNATION, key, next })
 }
 
-/// Later ones may have taken its place.
-fn is_there(phase: BackupPhase) -> bool {
+/// `Deleted` counts too, because later backups may have superseded this one.
+fn has_succeeded(phase: BackupPhase) -> bool {
     matches!(phase, BackupPhase::Complete | BackupPhase::Deleted)
 }
 
-impl First<'_> {
-    /// An earlier cluster of this name may have left others.
+impl RequiredBackup<'_> {
+    /// Includes the UID, because an earlier cluster of the same name may have left backups.
     fn name(&self) -> String {
         let hash = Sha256::digest(format!("{} {}", self.desired.uid, self.key));
         format!("{}-before-{}", self.desired.name, hex::encode(&hash[..4]))
     }
 
-    /// `None` if nobody has asked for it yet.
+    /// `None` if the backup has not been created yet.
     fn phase(&self) -> Option<BackupPhase> {
         let name = self.name();
         self.observed.backups.iter().find(|made| made.name == name).map(|made| made.status.phase)
     }
 
-    /// Creates it, or waits until it is good.
+    /// Creates the backup, or waits for it to complete.
     fn step(&self) -> Option<Step> {
         let (Self { field, next, spec, .. }, name) = (self, self.name());
         if let Some(Unread { why, may_pass }) = &self.observed.unread_backups {
-            let message = format!("{next} only after a good backup: {}", why.message);
+            let message = format!("{next} only after a successful backup: {}", why.message);
             return Some(if *may_pass { Step::wait("AwaitBackup", message) } else { Step::stall(FAILED, message) });
         }
         let Some(made) = self.observed.backups.iter().find(|made| made.name == name) else {
@@ -96,11 +96,12 @@ impl First<'_> {
         };
         let said = &made.status.message;
         match made.status.phase {
-            phase if is_there(phase) => None,
+            phase if has_succeeded(phase) => None,
             BackupPhase::Failed => Some(Step::stall(
                 FAILED,
                 format!(
-                    "{next} only after a good backup, and {name} failed ({said}): delete this QuorateBackup, and another one is made; or set {field} to false"
+                    "{next} only after a successful backup, but {name} failed ({said}). Delete this \
+                     QuorateBackup to retry, or set {field} to false"
                 ),
             )),
             _ => Some(Step::wait("AwaitBackup", format!("{next} after the backup {name}: {said}"))),
@@ -119,7 +120,7 @@ mod tests {
     use crate::observed::{MemberSeen, OrderSeen, RecordSeen, Task};
     use crate::plan::{Stall, fixture, plan, sleeps, statefulset_replicas};
 
-    /// Three members of 0.1.0, of which the spec asks for 0.2.0 after a backup, and the number of that edition.
+    /// Three members at 0.1.0 whose spec requests 0.2.0 after a backup, and the number of that template revision.
     fn outdated() -> (Desired, Observed, u32) {
         let mut desired = fixture::desired(3);
         let mut observed = fixture::running(&desired, 3);
@@ -135,7 +136,7 @@ mod tests {
         plan(desired, observed, Timestamp::UNIX_EPOCH, 7).step
     }
 
-    /// Creates the backup that is asked for now.
+    /// Creates the backup that the plan requests.
     fn ask(desired: &Desired, observed: &mut Observed) {
         let Step::Act { action: Action::AskBackup { name, spec }, .. } = decide(desired, observed) else {
             panic!("{:?}", decide(desired, observed))
@@ -143,33 +144,33 @@ mod tests {
         observed.backups.push(BackupSeen { spec: *spec, ..backup(&name) });
     }
 
-    fn tell(observed: &mut Observed, phase: BackupPhase) {
+    fn set_phase(observed: &mut Observed, phase: BackupPhase) {
         observed.backups.last_mut().unwrap().status.phase = phase;
     }
 
     #[test]
-    fn first_member_waits_for_a_good_backup_and_the_others_for_none() {
+    fn only_the_first_member_waits_for_a_successful_backup() {
         let (desired, mut observed, edition) = outdated();
         ask(&desired, &mut observed);
         let made = &observed.backups[0];
         assert!(made.name.starts_with("main-before-"), "{}", made.name);
         assert_eq!(made.spec.schedule.as_deref(), Some("spec.backup.beforeUpdate"));
-        tell(&mut observed, BackupPhase::Running);
+        set_phase(&mut observed, BackupPhase::Running);
         let Step::Wait { reason: "AwaitBackup", message } = decide(&desired, &observed) else { panic!("it waits") };
-        assert!(message.starts_with("members get another version after the backup"), "{message}");
-        tell(&mut observed, BackupPhase::Failed);
+        assert!(message.starts_with("the version change starts after the backup"), "{message}");
+        set_phase(&mut observed, BackupPhase::Failed);
         let Step::Stall(stall) = decide(&desired, &observed) else { panic!("a person has to look") };
         assert!(stall.message.ends_with("set spec.backup.beforeUpdate to false"), "{}", stall.message);
-        tell(&mut observed, BackupPhase::Complete);
+        set_phase(&mut observed, BackupPhase::Complete);
         let why = Failure { reason: "NotRead".to_owned(), message: "nobody answers".to_owned() };
         let unread = |may_pass| {
             let unread_backups = Some(Unread { why: why.clone(), may_pass });
             decide(&desired, &Observed { backups: Vec::new(), unread_backups, ..observed.clone() })
         };
         let Step::Wait { reason: "AwaitBackup", message } = unread(true) else { panic!("it may be there") };
-        assert!(message.ends_with("only after a good backup: nobody answers"), "{message}");
+        assert!(message.ends_with("only after a successful backup: nobody answers"), "{message}");
         let Step::Stall(Stall { reason: FAILED, message }) = unread(false) else { panic!("a person has to help") };
-        assert!(message.ends_with("only after a good backup: nobody answers"), "{message}");
+        assert!(message.ends_with("only after a successful backup: nobody answers"), "{message}");
         let begins = |step| matches!(step, Step::Act { action: Action::WriteRecord { .. }, .. });
         assert!(begins(decide(&desired, &observed)), "the update begins");
         observed.backups.clear();
@@ -179,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn member_that_does_not_run_waits_for_the_backup_too_unless_the_quorum_does_for_the_member() {
+    fn member_that_is_down_waits_for_the_backup_unless_quorum_depends_on_it() {
         let (desired, mut observed, edition) = outdated();
         let pod = observed.pods.get_mut(&2).unwrap();
         (pod.ready, pod.trouble) = (false, "ImagePullBackOff".to_owned());
@@ -194,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn restart_that_gives_another_version_begins_after_the_backup() {
+    fn restart_that_changes_the_version_starts_after_the_backup() {
         let (mut desired, mut observed, _) = outdated();
         desired.strategy = UpdateStrategy::Manual;
         observed.orders.push(OrderSeen {
@@ -213,23 +214,23 @@ mod tests {
             other => panic!("{other:?}"),
         };
         assert_eq!(told(&observed), "Waiting");
-        tell(&mut observed, BackupPhase::Complete);
+        set_phase(&mut observed, BackupPhase::Complete);
         assert_eq!(told(&observed), "Begun");
     }
 
     #[test]
-    fn cluster_serves_until_there_is_the_backup_that_it_shall_have_before_it_is_hibernated() {
+    fn cluster_serves_until_its_pre_hibernation_backup_is_complete() {
         let mut asked = asks("0 0 * * *");
         asked.before_hibernation = true;
         let mut desired = Desired { hibernated: true, backup: Some(asked), ..fixture::desired(3) };
         let mut observed = fixture::running(&desired, 3);
         ask(&desired, &mut observed);
         for phase in [BackupPhase::Waiting, BackupPhase::Verifying, BackupPhase::Failed] {
-            tell(&mut observed, phase);
+            set_phase(&mut observed, phase);
             assert_eq!((sleeps(&desired, &observed), statefulset_replicas(&desired, &observed)), (false, 3));
         }
         assert!(matches!(decide(&desired, &observed), Step::Stall(stall) if stall.reason == FAILED));
-        tell(&mut observed, BackupPhase::Complete);
+        set_phase(&mut observed, BackupPhase::Complete);
         assert_eq!((sleeps(&desired, &observed), statefulset_replicas(&desired, &observed)), (true, 0));
         // An edit never wakes it.
         observed.statefulset.as_mut().unwrap().replicas = 0;

@@ -1,4 +1,4 @@
-//! Puts right the children that are not as they shall be; never blocked by an operation.
+//! Corrects child objects that differ from the desired state. Operations never block this.
 
 use jiff::{SignedDuration, Timestamp};
 
@@ -11,29 +11,29 @@ use crate::tls::SecretKind;
 
 use super::{Action, Context, Decision, Step, delete, sleeps, template};
 
-/// Shortest time between two attempts to make a pod that is refused. It is less than the two minutes after which the operator reads such a cluster
-/// again, so that each read may bring one.
+/// Minimum interval between attempts to create a rejected pod. It is below the two-minute requeue interval of such a
+/// cluster, so every reconcile can retry.
 const RETRY_EVERY: SignedDuration = SignedDuration::from_mins(1);
 
-/// Secrets with certificates and their authorities.
+/// Certificate and CA Secrets.
 pub(super) fn secrets(context: Context<'_>) -> Option<Step> {
     differing(context, |child| matches!(child, Child::Secret(_)))
 }
 
-/// What stands before the pods.
+/// The other children that must exist before the pods.
 pub(super) fn services(context: Context<'_>) -> Option<Step> {
     differing(context, |child| !matches!(child, Child::Secret(_) | Child::StatefulSet))
 }
 
-/// The StatefulSet that makes the pods, and pods that cannot run as they were made.
+/// The StatefulSet, and pods that cannot run with the template that they were created from.
 pub(super) fn pods(context: Context<'_>) -> Option<Step> {
     template::pass_over(context)
-        .or_else(|| unprovided(context))
+        .or_else(|| unprovisioned(context))
         .or_else(|| differing(context, |child| *child == Child::StatefulSet))
-        .or_else(|| unplaced(context))
+        .or_else(|| unscheduled(context))
 }
 
-/// The first of these children that is not as it shall be.
+/// Corrects the first matching child that has drifted.
 fn differing(context: Context<'_>, is: impl Fn(&Child) -> bool) -> Option<Step> {
     let drift = context.observed.drift.iter().find(|drift| is(&drift.child))?;
     Some(match &drift.conflict {
@@ -42,11 +42,11 @@ fn differing(context: Context<'_>, is: impl Fn(&Child) -> bool) -> Option<Step> 
     })
 }
 
-/// A cluster whose first pod has never got the volume that the spec asked for, and the spec asks for another one by now. Claims cannot change, and
-/// neither can what the StatefulSet makes them of, so both are made anew.
-fn unprovided(context: Context<'_>) -> Option<Step> {
+/// Handles a new cluster whose first PVC was never provisioned and whose spec now requests different storage. PVCs and
+/// volume claim templates are immutable, so both the PVC and the StatefulSet are recreated.
+fn unprovisioned(context: Context<'_>) -> Option<Step> {
     let Context { desired, observed, .. } = context;
-    // A record may be lost. Then the members' volumes say whose they are, and so does the status.
+    // The record may merely be lost. In that case the PVC annotations and the status still identify the cluster.
     let is_unknown = matches!(observed.record, RecordSeen::Absent) && observed.status_cluster_id.is_none();
     let is_unmarked = || observed.claims().all(|(.., volume)| volume.marked.is_none());
     if !is_unknown || !observed.members.is_empty() || observed.restoration.is_some() || !is_unmarked() {
@@ -63,41 +63,43 @@ fn unprovided(context: Context<'_>) -> Option<Step> {
     };
     let found = observed.claims().find(|(claim, _, volume)| volume.is_empty() && is_other(*claim, volume))?;
     let (claim, ordinal, volume) = found;
-    let why = "it never got a volume, and the spec asks for another one by now";
+    let why = "the PVC was never provisioned, and the spec now requests different storage";
     if let Some(set) = observed.statefulset.as_ref().filter(|set| set.ours && !set.deleting) {
         return Some(Step::act(Action::DeleteStatefulSet { uid: set.uid.clone() }, why));
     }
     if volume.deleting {
-        let message = format!("the volume claim {} is being deleted", desired.claim(claim, ordinal));
+        let message = format!("PVC {} is being deleted", desired.claim(claim, ordinal));
         return Some(Step::wait("AwaitVolume", message));
     }
     Some(delete::delete_claim(found, why))
 }
 
-/// A pod that no node has taken runs nothing. One that was made from an earlier template is made anew from the present one, whose
-/// conditions a node may meet; nothing else replaces it, because a template never restarts pods.
-fn unplaced(context: Context<'_>) -> Option<Step> {
+/// Recreates an unscheduled pod that has an outdated template, because the current template may be schedulable. This is
+/// safe because the pod runs nothing, and necessary because a template change never restarts pods.
+fn unscheduled(context: Context<'_>) -> Option<Step> {
     let set = context.observed.statefulset.as_ref().filter(|set| set.ours && !set.update_revision.is_empty())?;
     let record = context.observed.record.record();
-    let (at_rest, turn) = record.map_or((0, None), |record| (record.editions.proven, record.editions.turn));
+    let (last_good, turn) = record.map_or((0, None), |record| (record.editions.proven, record.editions.turn));
     let wanted = record.and_then(|record| record.edition(&context.desired.template));
-    // Those of another edition than the one at rest are for `template`, but for one that is yet to join and of which nobody asks that any more: it
-    // would join with an earlier version.
+    // `template` handles pods that are not on the last known good revision. The exception is a pod that has yet to join
+    // and whose revision is no longer desired: it would join with an earlier version.
     let is_left = |ordinal: u32, pod: &PodSeen| {
         record.is_some() && wanted != Some(pod.edition) && !context.facts.voters.contains_key(&ordinal)
     };
     let is_outdated = |ordinal: u32, pod: &PodSeen| {
-        let is_ours = turn.is_none() && (pod.edition == at_rest || is_left(ordinal, pod));
+        let is_ours = turn.is_none() && (pod.edition == last_good || is_left(ordinal, pod));
         is_ours && pod.node.is_none() && !pod.deleting && pod.revision != set.update_revision
     };
     let (ordinal, pod) = context.observed.pods.iter().find(|(ordinal, pod)| is_outdated(**ordinal, pod))?;
-    Some(Step::act(Action::delete_pod(*ordinal, pod), "no node has taken it, and it was made from an earlier template"))
+    Some(Step::act(Action::delete_pod(*ordinal, pod), "the pod is unscheduled and has an outdated template"))
 }
 
-/// Has pods tried again that were refused, after a round that does nothing else, and says why. After each refusal the controller of the StatefulSet
-/// waits for twice as long, up to a quarter of an hour. The quota may have room, or the webhook may be back, long before.
+/// The action, with its reason, that retries the creation of rejected pods after an otherwise idle reconcile. The
+/// StatefulSet controller backs off exponentially, up to 15 minutes, but the quota or the webhook may recover much
+/// sooner.
 ///
-/// This is no step of the plan: the status would say something else for a moment each time, and the cluster would never come to rest.
+/// This is not a step of the plan, because every retry would briefly change the status and the cluster would never
+/// become idle.
 pub fn retry(desired: &Desired, observed: &Observed, decision: &Decision, now: Timestamp) -> Option<(Action, String)> {
     let is_left_alone = desired.deleting || desired.paused || sleeps(desired, observed);
     if is_left_alone || matches!(decision.step, Step::Act { .. } | Step::Gone) {
@@ -109,13 +111,13 @@ pub fn retry(desired: &Desired, observed: &Observed, decision: &Decision, now: T
     let mut refused = observed.refused_pods.iter().filter(|(_, refused)| is_due(refused.at));
     let (ordinal, _) = refused.find(|(ordinal, _)| is_missing(**ordinal) && set.retried_at.is_none_or(is_due))?;
     let (uid, resource_version) = (set.uid.clone(), set.resource_version.clone());
-    let why = format!("{} was refused, and may be let in by now", desired.pod(*ordinal));
+    let why = format!("retrying the rejected creation of pod {}", desired.pod(*ordinal));
     Some((Action::RetryPods { uid, resource_version }, why))
 }
 
-/// Whether pods are made without the spec's rules on who may run beside whom. A member's disk may be bound to its node, and then it has to
-/// run there. It begins when the scheduler finds no node for a member with its disk, and ends when all such members have one: in between its
-/// pod is made anew, and nobody has judged that yet.
+/// Whether the spec's inter-pod scheduling rules are relaxed. A member's volume may be bound to a node, and the member
+/// must then run there. Relaxing starts when a member that has its volumes is unschedulable, and ends when all such
+/// members are scheduled. It lasts while the pod is recreated and the scheduler has not yet evaluated it.
 pub fn is_lenient(observed: &Observed) -> bool {
     let Some(record) = observed.record.record() else { return false };
     let is_already = observed.statefulset.as_ref().is_some_and(|set| set.lenient);
@@ -129,8 +131,8 @@ pub fn is_lenient(observed: &Observed) -> bool {
     })
 }
 
-/// The authorities of this very cluster, and what they have signed, are renewed while the cluster is paused or a person has to decide, too: neither
-/// must end in members that cannot speak to each other.
+/// Renews this cluster's CAs and the certificates that they signed, even while the cluster is paused or stalled.
+/// Otherwise the members could lose the ability to talk to each other.
 pub(super) fn renewal(context: Context<'_>) -> Option<Step> {
     let Context { desired, observed, .. } = context;
     let has_an_authority = || observed.authorities.iter().any(|one| one.owner_uid.as_ref() == Some(&desired.uid));
@@ -148,7 +150,7 @@ pub(super) fn renewal(context: Context<'_>) -> Option<Step> {
     };
     let can_be_renewed = |child: &Child| match child {
         Child::Secret(SecretKind::Leaf(leaf)) => is_sound(leaf.plane()),
-        // One that is gone is no renewal.
+        // Recreating a deleted CA is not a renewal.
         Child::Secret(authority) => is_own(*authority),
         _ => false,
     };
@@ -171,7 +173,7 @@ mod tests {
     use crate::tls::{LeafKind, Plane};
 
     #[test]
-    fn authority_that_ends_gets_a_successor_before_what_it_signs_also_while_paused() {
+    fn expiring_ca_is_renewed_before_its_certificates_even_while_paused() {
         let desired = Desired { paused: true, ..fixture::desired(3) };
         let mut observed = fixture::running(&desired, 3);
         let (authority, leaf) = (SecretKind::Authority(Plane::Peers), SecretKind::Leaf(LeafKind::Peer));
@@ -194,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn first_volume_that_cannot_be_had_is_asked_for_anew_when_the_spec_asks_for_another_one() {
+    fn unprovisioned_first_pvc_is_recreated_when_the_spec_requests_other_storage() {
         let mut desired = fixture::desired(1);
         let running = fixture::running(&desired, 1);
         let pending = VolumeSeen { marked: None, capacity: None, ..fixture::volume(0) };
@@ -220,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn rules_between_pods_are_wishes_from_when_a_member_with_its_disk_finds_no_node_until_all_have_one() {
+    fn scheduling_rules_are_relaxed_until_all_members_with_volumes_are_scheduled() {
         let mut observed = fixture::running(&fixture::desired(3), 3);
         assert!(!is_lenient(&observed));
         let pod = observed.pods.get_mut(&1).unwrap();
@@ -229,7 +231,7 @@ mod tests {
         observed.volumes.get_mut(&1).unwrap().uid = "pvc-new".to_owned();
         assert!(!is_lenient(&observed), "a new disk goes where the rules let it");
         observed.volumes.insert(1, fixture::volume(1));
-        // Its pod is deleted, then there is another, and nobody has judged that yet.
+        // The pod is deleted and recreated, and the scheduler has not evaluated the new one yet.
         observed.statefulset.as_mut().unwrap().lenient = true;
         let mut pod = observed.pods.remove(&1).unwrap();
         assert!(is_lenient(&observed));
@@ -241,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn pod_without_a_node_is_made_anew_from_the_present_template_and_one_that_runs_is_not() {
+    fn only_an_unscheduled_pod_is_recreated_from_the_current_template() {
         let desired = fixture::desired(3);
         let mut observed = fixture::running(&desired, 3);
         let deleted = |observed: &Observed| match plan(&desired, observed, Timestamp::UNIX_EPOCH, 7).step {
@@ -250,7 +252,7 @@ mod tests {
         };
         observed.statefulset.as_mut().unwrap().update_revision = "r2".to_owned();
         assert_eq!(deleted(&observed), None, "a template restarts nobody");
-        // Also without a quorum: it is what may bring it back.
+        // This also happens without a quorum, which it may restore.
         observed.pods.get_mut(&1).unwrap().node = None;
         observed.configuration = None;
         assert_eq!(deleted(&observed), Some(1));
@@ -275,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn refused_pod_is_tried_every_minute_while_it_is_missing_and_that_is_no_step() {
+    fn rejected_pod_is_retried_every_minute_without_a_plan_step() {
         let desired = fixture::desired(3);
         let mut observed = fixture::running(&desired, 3);
         let at = |seconds| Timestamp::UNIX_EPOCH + SignedDuration::from_secs(seconds);
@@ -290,7 +292,7 @@ mod tests {
         observed.pods.remove(&1);
         observed.members.remove(&1);
         assert_eq!([59, 60].map(|seconds| is_tried(&observed, seconds)), [false, true]);
-        // Kubernetes does not tell of every refusal.
+        // Kubernetes does not emit an event for every rejection.
         observed.statefulset.as_mut().unwrap().retried_at = Some(at(60));
         assert_eq!([119, 120].map(|seconds| is_tried(&observed, seconds)), [false, true]);
     }

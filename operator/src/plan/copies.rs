@@ -1,6 +1,7 @@
-//! A cluster whose volumes are copies, such as those restored from snapshots or into another namespace. Each copy may be of another moment, and
-//! members that run on such copies would contradict each other, or the originals, which may still serve. So all of them are fenced before they
-//! run, and the one with the newest log goes on alone as a new cluster (`order::recovery`); the others are made anew from it.
+//! Adopts a cluster whose volumes are copies, for example from volume snapshots or another namespace. The copies may be
+//! from different moments, so their members could conflict with each other or with the originals, which may still be
+//! serving. All copies are therefore fenced before they run. The one with the newest log becomes a new single-member
+//! cluster (`order::recovery`), and the others are recreated from it.
 
 use std::cmp::Reverse;
 
@@ -12,7 +13,7 @@ use super::facts::state;
 use super::founding::{self, await_pod};
 use super::{Action, Context, Step, advice, operation};
 
-/// Whether there are volume claims under the members' names, and none of them is a recorded one.
+/// Whether PVCs with the members' names exist, but none has a recorded UID.
 pub(super) fn are_there(context: Context<'_>, record: &Record) -> bool {
     let claims = |member: &RecordedMember| -> Vec<bool> {
         let seen = |(claim, uid)| Some((context.observed.claim(claim, member.ordinal)?, uid));
@@ -22,7 +23,7 @@ pub(super) fn are_there(context: Context<'_>, record: &Record) -> bool {
     !are_recorded.is_empty() && !are_recorded.contains(&true)
 }
 
-/// What is left to do until one of the copies is chosen.
+/// The next step until one of the copies is chosen.
 pub(super) fn next(context: Context<'_>) -> Option<Step> {
     let RecordSeen::Present { record, resource_version } = &context.observed.record else { return None };
     record.copied.then(|| match fenced(context, record) {
@@ -38,7 +39,7 @@ struct Fenced<'a> {
     state: &'a MemberState,
 }
 
-/// All copies, once they are fenced and say what they hold; or what has to happen before.
+/// All copies, once they are fenced and report their logs; otherwise the step that must come first.
 fn fenced<'a>(context: Context<'a>, record: &Record) -> Result<Vec<Fenced<'a>>, Box<Step>> {
     let Context { desired, observed, .. } = context;
     let mut copies = Vec::new();
@@ -49,7 +50,7 @@ fn fenced<'a>(context: Context<'a>, record: &Record) -> Result<Vec<Fenced<'a>>, 
             // Its volume was not restored, or its member had left.
             MemberPhase::AwaitingAdmission | MemberPhase::Removed => continue,
             MemberPhase::Fenced if state.configuration.is_some() && !state.tells_its_log() => {
-                let message = format!("{pod} does not say where its log ends; an earlier release never does");
+                let message = format!("{pod} does not report where its log ends; earlier releases never do");
                 Step::wait("AwaitPod", message)
             }
             MemberPhase::Fenced if state.configuration.is_some() => {
@@ -68,17 +69,17 @@ fn fenced<'a>(context: Context<'a>, record: &Record) -> Result<Vec<Fenced<'a>>, 
             ),
             MemberPhase::Refused => {
                 let remedy = advice::set_aside(desired, ordinal);
-                let message = format!("{pod}: {}. To go on without it {remedy}", state.refusal);
+                let message = format!("{pod}: {}. To continue without it, {remedy}", state.refusal);
                 Step::stall("DirectoryRefused", message)
             }
-            _ => Step::wait("AwaitPod", format!("{pod} is opening its directory")),
+            _ => Step::wait("AwaitPod", format!("{pod} is opening its data directory")),
         };
         return Err(Box::new(step));
     }
     Ok(copies)
 }
 
-/// Records the voter with the newest log as the only member, and the others as what is left of members that are gone.
+/// Records the voter with the newest log as the only member, and queues the other copies for cleanup.
 fn choose(context: Context<'_>, record: &Record, resource_version: &str, copies: &[Fenced<'_>]) -> Step {
     let votes = |copy: &&Fenced<'_>| {
         let mut voters = copy.state.configuration.iter().flat_map(|configuration| configuration.voters());
@@ -86,7 +87,7 @@ fn choose(context: Context<'_>, record: &Record, resource_version: &str, copies:
     };
     let newest = copies.iter().filter(votes).max_by_key(|copy| (copy.state.log_end, Reverse(copy.ordinal)));
     let Some(Fenced { ordinal, disk, state }) = newest else {
-        return Step::stall("DisksLost", "none of the volumes holds a member that votes: restore a backup");
+        return Step::stall("DisksLost", "none of the volumes holds a voting member: restore a backup");
     };
     let others = copies.iter().filter(|copy| copy.ordinal != *ordinal).map(|copy| {
         let work = Work::Retire { disk: copy.disk.clone(), reason: RemovalReason::Recovered };
@@ -96,7 +97,7 @@ fn choose(context: Context<'_>, record: &Record, resource_version: &str, copies:
     (chosen.copied, chosen.founder) = (false, disk.clone());
     chosen.members = vec![RecordedMember { ordinal: *ordinal, disk: disk.clone(), voter: true }];
     (chosen.postponed, chosen.homeless) = (others.collect(), Vec::new());
-    // A member that was alone already decides alone.
+    // The only voter of a cluster is already a quorum.
     let is_alone = state.configuration.as_ref().is_some_and(|configuration| configuration.voters().count() == 1);
     let recovery = (!is_alone).then(|| {
         let incident = context.desired.uid.clone();
@@ -105,7 +106,7 @@ fn choose(context: Context<'_>, record: &Record, resource_version: &str, copies:
     });
     let (pod, revision) = (context.desired.pod(*ordinal), state.revision);
     let action = operation::write(&chosen, resource_version, recovery, "the newest copy is chosen");
-    Step::act(action, format!("{pod} has the newest log, and the data up to revision {revision} at least"))
+    Step::act(action, format!("{pod} has the newest log, with data up to at least revision {revision}"))
 }
 
 #[cfg(test)]
@@ -125,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn newest_copy_goes_on_alone_after_all_were_fenced_and_adopted() {
+    fn newest_copy_continues_alone_after_all_are_fenced_and_adopted() {
         let desired = Desired { uid: "uid-2".to_owned(), adopt: Some(fixture::CLUSTER), ..fixture::desired(3) };
         let mut observed = fixture::running(&fixture::desired(3), 3);
         let configuration = observed.configuration.take();
@@ -149,7 +150,7 @@ mod tests {
             observed.members.insert(ordinal, fixture::answered(waiting));
             assert_eq!(action(&desired, &observed), Action::Adopt { ordinal, cluster_id: fixture::CLUSTER });
             let (phase, configuration) = (MemberPhase::Fenced, configuration.clone());
-            // Taken for the oldest one, it could lose what only it holds.
+            // Treating it as the oldest copy could lose data that only it holds.
             let (log_end, known) = ((0, 0), configuration.clone());
             let silent = MemberState { phase, configuration: known, log_end, ..state.clone() };
             observed.members.insert(ordinal, fixture::answered(silent));
@@ -169,7 +170,7 @@ mod tests {
         assert_eq!(record.operation.as_ref().map(|operation| &operation.work), Some(&work));
         assert_eq!(record.postponed.iter().map(|one| one.ordinal).collect::<Vec<_>>(), [0, 2]);
         observed.record = RecordSeen::Present { record, resource_version };
-        // None of them ever takes part in the cluster of the originals, which may live.
+        // No copy ever takes part in the original cluster, which may still be running.
         let Action::MarkVolume { ordinal: 1, mark, .. } = action(&desired, &observed) else { panic!("it is ours now") };
         let volume = observed.volumes.get_mut(&1).unwrap();
         (volume.marked, volume.copy_of) = (Some(mark), None);

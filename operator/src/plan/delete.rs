@@ -1,4 +1,5 @@
-//! The `QuorateCluster` is deleted. Needs no quorum and only ever deletes: owner references take the rest with them.
+//! Handles the deletion of a `QuorateCluster`. This needs no quorum and only deletes objects; garbage collection
+//! removes the owned ones.
 //!
 //! With continuous backup, the members run until the writes before the deletion are stored, and the backup pod runs until the members have
 //! exited. Both waits are bounded.
@@ -43,17 +44,17 @@ pub(super) fn next(context: Context<'_>) -> Step {
         return await_backup();
     }
     let record = observed.record.record();
-    // A record that is not ours, or that we cannot read, means disks that are not ours to judge.
+    // If the record is foreign or unreadable, the volumes may belong to another cluster.
     let foreign = match &observed.record {
         RecordSeen::Unusable { .. } => true,
         RecordSeen::Absent => false,
         RecordSeen::Present { record, .. } => record.owner_uid != desired.uid,
     };
     if foreign {
-        return Step::act(Action::RemoveFinalizer, "the disks belong to another cluster and stay");
+        return Step::act(Action::RemoveFinalizer, "the volumes belong to another cluster and are retained");
     }
     if desired.storage.when_deleted == VolumePolicy::Retain && record.is_some() {
-        return Step::act(Action::RemoveFinalizer, "volumes, record and certificate authorities are retained");
+        return Step::act(Action::RemoveFinalizer, "the volumes, the record and the CAs are retained");
     }
     let volume = (desired.storage.when_deleted == VolumePolicy::Delete).then(|| delete_volume(observed, record));
     if let Some(step) = volume.flatten().or_else(|| delete_empty(observed, record)) {
@@ -64,15 +65,15 @@ pub(super) fn next(context: Context<'_>) -> Step {
         return Step::act(action, "the volumes are deleted");
     }
     if record.is_none() && observed.claims().any(|(.., volume)| volume.marked.is_some() && !volume.deleting) {
-        return Step::act(Action::RemoveFinalizer, "disks whose record is lost stay, with the certificate authorities");
+        return Step::act(Action::RemoveFinalizer, "the record is lost, so the volumes and the CAs are retained");
     }
     if let Some(authority) =
         observed.authorities.iter().find(|authority| authority.owner_uid.as_deref() == Some(desired.uid.as_str()))
     {
         let action = Action::DeleteAuthority { name: authority.name.clone(), uid: authority.uid.clone() };
-        return Step::act(action, "no disk needs this certificate authority any more");
+        return Step::act(action, "no volume needs this CA any more");
     }
-    Step::act(Action::RemoveFinalizer, "nothing is left behind")
+    Step::act(Action::RemoveFinalizer, "cleanup is complete")
 }
 
 /// Whether all writes from before the deletion are in the destination; `None` without continuous backup.
@@ -95,9 +96,10 @@ fn await_backup() -> Step {
     )
 }
 
-/// The next volume claim that is this cluster's by its mark or by the record, or that was never marked: no member was ever let in on it.
+/// Deletes the next PVC that belongs to this cluster by its annotations or the record, or that has no annotations and
+/// so never held a member.
 fn delete_volume(observed: &Observed, record: Option<&Record>) -> Option<Step> {
-    // After a recovery volumes may still be marked for the cluster before.
+    // After a recovery, PVCs may still be annotated with the previous cluster id.
     let ours = |volume: &VolumeSeen| match (record, &volume.marked) {
         (Some(record), _) if recorded(record).any(|uid| uid == volume.uid) => true,
         (Some(record), Some(mark)) => mark.cluster_id == record.cluster_id,
@@ -108,11 +110,11 @@ fn delete_volume(observed: &Observed, record: Option<&Record>) -> Option<Step> {
     Some(delete_claim(found, "storage.retention.whenDeleted is Delete"))
 }
 
-/// Volume claims of a cluster that was never founded, and that got no volume. They would keep the next cluster of this name from starting if
-/// what they ask for cannot be had.
+/// Deletes the unprovisioned PVCs of a cluster that was never bootstrapped. If their requests cannot be met, they would
+/// block the next cluster of this name.
 fn delete_empty(observed: &Observed, record: Option<&Record>) -> Option<Step> {
     let mut claims = observed.claims().filter(|(.., volume)| record.is_none() && volume.is_empty() && !volume.deleting);
-    Some(delete_claim(claims.next()?, "there was never a volume behind this claim"))
+    Some(delete_claim(claims.next()?, "the PVC was never provisioned"))
 }
 
 pub(super) fn delete_claim((claim, ordinal, volume): (Claim, u32, &VolumeSeen), why: &str) -> Step {
@@ -142,7 +144,7 @@ mod tests {
     use crate::plan::{fixture, plan};
 
     #[test]
-    fn volume_of_a_pod_that_never_joined_goes_with_the_others() {
+    fn volume_of_a_pod_that_never_joined_is_deleted_too() {
         let mut desired = Desired { deleting: true, ..fixture::desired(3) };
         desired.storage.when_deleted = VolumePolicy::Delete;
         let mut observed = Observed { statefulset: None, ..fixture::running(&desired, 1) };
@@ -152,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn claim_that_never_got_a_volume_goes_with_a_cluster_that_was_not_founded_whatever_is_retained() {
+    fn unprovisioned_pvc_of_a_cluster_that_never_bootstrapped_is_deleted_despite_retention() {
         let desired = Desired { deleting: true, ..fixture::desired(1) };
         assert_eq!(desired.storage.when_deleted, VolumePolicy::Retain);
         let running = fixture::running(&desired, 1);

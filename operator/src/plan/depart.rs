@@ -9,17 +9,17 @@ use crate::record::Operation;
 use super::facts::is_full;
 use super::{Action, Context, Step, disruption};
 
-/// Clients that watch, or that know no other member, keep their connections for as long as they may: they see them end.
+/// Bounds the drain. Clients that watch, or that know no other member, keep their connections until these are closed.
 const DRAIN_MAX: SignedDuration = SignedDuration::from_secs(10);
 
-/// What is left to do before the member that the operation is about may go.
+/// The next step, if any, before the operation's member may stop.
 pub(super) fn next(context: Context<'_>, operation: &Operation, id: Id, why: &'static str) -> Option<Step> {
     disruption::await_closed(context, operation.ordinal)
         .or_else(|| drain(context, operation, id, why))
-        .or_else(|| hand_over(context, operation.ordinal, id))
+        .or_else(|| transfer_leadership(context, operation.ordinal, id))
 }
 
-/// A request that a member has taken when it goes cannot be answered: clients go before, those that have somewhere to go.
+/// Drains the clients that can use another member, because requests in flight fail when the member stops.
 fn drain(context: Context<'_>, operation: &Operation, id: Id, why: &'static str) -> Option<Step> {
     let ordinal = operation.ordinal;
     let state = super::facts::state(context.observed, ordinal)?;
@@ -37,12 +37,13 @@ fn drain(context: Context<'_>, operation: &Operation, id: Id, why: &'static str)
     let waits = state.client_connections > 0 && (SignedDuration::ZERO..DRAIN_MAX).contains(&waited);
     let pod = context.desired.pod(ordinal);
     waits.then(|| {
-        Step::wait("AwaitDrain", format!("{} connections of clients to {pod} are open", state.client_connections))
+        Step::wait("AwaitDrain", format!("{} client connections to {pod} are still open", state.client_connections))
     })
 }
 
-/// To a healthy voter; to one whose own pod need not go after it, where there is one. One without room on its disk would hand leadership back.
-fn hand_over(context: Context<'_>, ordinal: u32, id: Id) -> Option<Step> {
+/// Transfers leadership to a healthy voter, preferably one that is already updated. A voter with a full disk would
+/// transfer it back.
+fn transfer_leadership(context: Context<'_>, ordinal: u32, id: Id) -> Option<Step> {
     let Context { desired, observed, facts, .. } = context;
     if facts.leader != Some(id) {
         return None;
@@ -53,11 +54,12 @@ fn hand_over(context: Context<'_>, ordinal: u32, id: Id) -> Option<Step> {
     let keeps = |other: u32| !is_full(observed, other) || is_full(observed, ordinal);
     let successors = facts.healthy.iter().filter(|other| **other != ordinal && keeps(**other));
     Some(match successors.min_by_key(|other| (is_full(observed, **other), is_outdated(**other))) {
-        Some(successor) => {
-            Step::act(Action::HandOver { to: facts.voters[successor] }, format!("{pod} leads and has to leave"))
-        }
+        Some(successor) => Step::act(
+            Action::HandOver { to: facts.voters[successor] },
+            format!("{pod} is the leader and is about to stop"),
+        ),
         None => {
-            let message = format!("{pod} leads, and no other healthy voter has room on its disk to do so");
+            let message = format!("cannot transfer leadership from {pod}: no other healthy voter has free disk space");
             Step::stall("MembershipGuard", message)
         }
     })
@@ -73,7 +75,7 @@ mod tests {
     use crate::record::Work;
 
     #[test]
-    fn leadership_goes_to_a_member_with_room_which_would_else_hand_it_back() {
+    fn leadership_is_transferred_to_a_member_with_free_space() {
         let desired = fixture::desired(3);
         let mut observed = fixture::running(&desired, 3);
         let state = |ordinal, disk_full| {

@@ -1,4 +1,4 @@
-//! Facts derived from what was observed: who votes, who is healthy, whose disk is gone.
+//! Facts derived from the observed state: which members vote, which are healthy, and which have lost their disks.
 
 use std::collections::BTreeMap;
 
@@ -7,28 +7,28 @@ use crate::id::Id;
 use crate::observed::{Configuration, MemberPhase, MemberState, Observed};
 use crate::record::{Disk, Record, RemovalReason};
 
-/// Log entries that a member may lag behind and still count as healthy, and as fit to vote: from here it catches up
-/// within one election timeout.
+/// Maximum lag, in log entries, of a member that counts as healthy and can be promoted. It can catch up within one
+/// election timeout.
 pub const LAG_ENTRIES_MAX: u64 = 1_000;
 
 /// Facts at one instant. Invariant: `healthy` and `lost_disks` are disjoint parts of `voters`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Facts {
-    /// Ordinal and id of every voter: by the configuration when it could be read, else by the newest that a member has
-    /// applied, else by the record.
+    /// Ordinal and id of every voter. The source is the linearizable configuration, else the newest applied one, else
+    /// the record.
     pub voters: BTreeMap<u32, Id>,
     /// Voters that take part: reachable, of this cluster, running under their id, and not far behind.
     pub healthy: Vec<u32>,
-    /// Voters with evidence that their disk is gone or is another one.
+    /// Voters whose disk is known to be lost or replaced.
     pub lost_disks: Vec<u32>,
-    /// Voters that the alarm CORRUPT names.
+    /// Voters with a CORRUPT alarm.
     pub corrupt: Vec<u32>,
-    /// Who leads, as the members say.
+    /// The leader, as the members report it.
     pub leader: Option<Id>,
 }
 
 impl Facts {
-    /// Derives them.
+    /// Derives the facts from the observed state.
     pub fn new(desired: &Desired, observed: &Observed) -> Self {
         let Some(record) = observed.record.record() else { return Self::default() };
         let voters = voters(desired, observed, record);
@@ -36,7 +36,7 @@ impl Facts {
         let mut facts = Self { leader: leader(observed, record), ..Self::default() };
         for (&ordinal, &id) in &voters {
             let is_healthy = is_healthy(observed, record, ordinal, id);
-            // Of a disk that is gone it does not matter any more what was on it.
+            // A lost disk takes precedence over a CORRUPT alarm.
             if !is_healthy && disk_is_lost(observed, record, ordinal, id) {
                 facts.lost_disks.push(ordinal);
             } else if corrupt_ids.contains(&id) {
@@ -50,34 +50,34 @@ impl Facts {
         facts
     }
 
-    /// Whether the voter of this ordinal leads.
+    /// Whether the voter with this ordinal is the leader.
     pub fn leads(&self, ordinal: u32) -> bool {
         self.leader.is_some() && self.voters.get(&ordinal) == self.leader.as_ref()
     }
 
-    /// Votes that decide.
+    /// The quorum size.
     pub fn quorum(&self) -> usize {
         super::guard::quorum(self.voters.len())
     }
 
-    /// Whether so many disks are gone that no quorum can come back by itself.
+    /// Whether so many disks are lost that quorum cannot return without a recovery.
     pub fn is_beyond_return(&self) -> bool {
         self.lost_disks.len() > self.voters.len().saturating_sub(self.quorum())
     }
 
-    /// The voter that has to be replaced first and why; one whose loss can be proven.
+    /// The first voter that is provably lost or corrupt and must be replaced, with the reason.
     pub fn replaceable(&self) -> Option<(u32, RemovalReason)> {
         let lost = self.lost_disks.first().map(|ordinal| (*ordinal, RemovalReason::DiskLost));
         lost.or_else(|| self.corrupt.first().map(|ordinal| (*ordinal, RemovalReason::Corrupt)))
     }
 }
 
-/// The members that answered.
+/// The members that responded.
 pub(super) fn answered(observed: &Observed) -> impl Iterator<Item = (u32, &MemberState)> {
     observed.members.iter().filter_map(|(ordinal, seen)| Some((*ordinal, seen.state()?)))
 }
 
-/// What the member of an ordinal said.
+/// The state that the member with this ordinal reported.
 pub(super) fn state(observed: &Observed, ordinal: u32) -> Option<&MemberState> {
     observed.members.get(&ordinal)?.state()
 }
@@ -87,12 +87,12 @@ pub(super) fn staying(observed: &Observed, facts: &Facts) -> impl Iterator<Item 
     facts.healthy.iter().copied().filter(|ordinal| observed.pods.get(ordinal).is_some_and(|pod| !pod.deleting))
 }
 
-/// Whether a member cannot store more, though it may still follow.
+/// Whether a member's disk is full. It may still be following the leader.
 pub(super) fn is_full(observed: &Observed, ordinal: u32) -> bool {
     state(observed, ordinal).is_some_and(|state| state.disk_full)
 }
 
-/// The voter that is being defragmented, whoever asked for it.
+/// The voter that is being defragmented, regardless of who requested it.
 pub(super) fn defragmenting(observed: &Observed, facts: &Facts) -> Option<u32> {
     let is_at_it = |ordinal: &u32| state(observed, *ordinal).is_some_and(|state| state.defragmentation.running);
     facts.voters.keys().copied().find(is_at_it)
@@ -112,8 +112,8 @@ fn voters(desired: &Desired, observed: &Observed, record: &Record) -> BTreeMap<u
     }
 }
 
-/// Without a quorum the newest configuration that a member has applied says better than the record who votes: a promotion
-/// is recorded only after it happened.
+/// The newest configuration that any member has applied. Without a quorum it is more accurate than the record, which
+/// lags behind promotions.
 fn newest_applied<'a>(observed: &'a Observed, record: &Record) -> Option<&'a Configuration> {
     answered(observed)
         .filter(|(_, state)| matches!(state.phase, MemberPhase::Running | MemberPhase::Fenced))
@@ -140,7 +140,8 @@ fn is_healthy(observed: &Observed, record: &Record, ordinal: u32, id: Id) -> boo
     })
 }
 
-/// Whether the leader has brought a member up to date. Its word counts: a member that never heard of it does not know that it lags.
+/// Whether a member has caught up, according to the leader. A member that never heard from the leader does not know
+/// that it lags.
 pub(super) fn has_caught_up(observed: &Observed, id: Id, state: &MemberState) -> bool {
     let Some((_, leader)) = answered(observed).find(|(_, state)| state.leads()) else { return false };
     if leader.member_id == Some(id) {
@@ -152,13 +153,14 @@ pub(super) fn has_caught_up(observed: &Observed, id: Id, state: &MemberState) ->
         && state.applied_index.saturating_add(LAG_ENTRIES_MAX) >= leader.committed_index
 }
 
-/// Whether the claims of an ordinal are those that a disk was recorded with.
+/// Whether an ordinal still has the PVCs that were recorded for this disk.
 pub(super) fn has_its_claims(observed: &Observed, ordinal: u32, disk: &Disk) -> bool {
     disk.claims().all(|(claim, uid)| observed.claim(claim, ordinal).is_some_and(|volume| volume.uid == uid))
 }
 
-/// Whether there is evidence that the disk is gone: a claim, that of the data or that of the log, is missing, lost or another one, or the pod
-/// waits for admission on an empty disk although its name votes. Silence is no evidence, and neither is a claim that could not be compared.
+/// Whether there is evidence that the disk is lost: the data or WAL PVC is missing, lost or replaced, or a voter's pod
+/// awaits admission on an empty disk. An unresponsive member is not evidence, and neither is a PVC that could not be
+/// compared.
 fn disk_is_lost(observed: &Observed, record: &Record, ordinal: u32, id: Id) -> bool {
     let Some(member) = record.member(ordinal).filter(|member| member.disk.member_id == id) else { return false };
     let is_lost = |(claim, _)| observed.claim(claim, ordinal).is_some_and(|volume| volume.lost);

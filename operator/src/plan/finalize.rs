@@ -1,5 +1,5 @@
-//! Finalizes upgrades: the members begin to use the features of a new minor version when all of them run it and have served for a while, or
-//! when a person says so. Until then the previous version can take over again.
+//! Finalizes upgrades: enables the features of a new minor version once all members have run it for the soak period, or
+//! when an administrator requests it. Until then, a rollback to the previous version is possible.
 
 use crate::observed::{MemberPhase, Observed, PodSeen, RecordSeen};
 use crate::record::{Finalized, Record};
@@ -16,10 +16,10 @@ pub(super) fn next(context: Context<'_>) -> Option<Step> {
         return Some(Step::act(Action::RaiseFeatureLevel { level }, "the upgrade is finalized"));
     }
     let is_due = !desired.finalized_by_hand && facts.voters.keys().all(|ordinal| has_soaked(context, *ordinal));
-    is_due.then(|| decide(record, resource_version, level, "all members have served with the new version for a while"))
+    is_due.then(|| decide(record, resource_version, level, "all members have run the new version for the soak period"))
 }
 
-/// The feature level that all members know, if it is higher than the one in use.
+/// The feature level that all members support, if it is higher than the current one.
 pub fn awaited(observed: &Observed, facts: &Facts) -> Option<u32> {
     let voters = facts.voters.iter().filter_map(|(ordinal, id)| Some((*id, state(observed, *ordinal)?)));
     let running = || voters.clone().filter(|(_, state)| state.phase == MemberPhase::Running);
@@ -27,12 +27,13 @@ pub fn awaited(observed: &Observed, facts: &Facts) -> Option<u32> {
     running().map(|(_, state)| state.known_feature_level).min().filter(|known| *known > leader.feature_level)
 }
 
-/// Whether the record says already that the members use this level.
+/// Whether the record already commits the cluster to this level.
 pub(super) fn is_decided(record: &Record, level: u32) -> bool {
     record.editions.finalized.as_ref().is_some_and(|finalized| finalized.level >= level)
 }
 
-/// Has the record say so. The members are told after that, so no operator lets an earlier version take over meanwhile.
+/// Records the finalization. The members are notified only afterwards, so that no operator rolls back the version in
+/// between.
 pub(super) fn decide(record: &Record, resource_version: &str, level: u32, why: &str) -> Step {
     let mut record = record.clone();
     let version = record.template.version.clone();
@@ -40,17 +41,17 @@ pub(super) fn decide(record: &Record, resource_version: &str, level: u32, why: &
     Step::act(Action::write_record(record, resource_version, "an upgrade is finalized"), why)
 }
 
-/// A voter that does not serve with the version in the spec, or would get another one if its pod was lost now; or a pod with another version that
-/// is yet to join.
+/// A member that blocks finalization: a voter that does not serve with the spec's version or would get another version
+/// if its pod were recreated now, or a joining pod with another version.
 pub(super) fn unready(context: Context<'_>, record: &Record) -> Option<u32> {
     let Context { desired, observed, facts, .. } = context;
     let proven = record.editions.proven;
-    let is_at_rest = record.editions.turn.is_none() && observed.statefulset.as_ref().is_some_and(|set| set.settled);
-    let is_proven = is_at_rest && record.edition(&desired.template) == Some(proven);
-    let is_of_it = |ordinal: u32| observed.pods.get(&ordinal).is_some_and(|pod| pod.edition == proven);
+    let is_idle = record.editions.turn.is_none() && observed.statefulset.as_ref().is_some_and(|set| set.settled);
+    let is_proven = is_idle && record.edition(&desired.template) == Some(proven);
+    let is_up_to_date = |ordinal: u32| observed.pods.get(&ordinal).is_some_and(|pod| pod.edition == proven);
     let mut voters = facts.voters.keys().copied();
     let joins = |(ordinal, pod): (&u32, &PodSeen)| (!pod.deleting && pod.edition != proven).then_some(*ordinal);
-    let voter = voters.find(|ordinal| !is_proven || !is_of_it(*ordinal) || !is_whole(context, *ordinal));
+    let voter = voters.find(|ordinal| !is_proven || !is_up_to_date(*ordinal) || !is_whole(context, *ordinal));
     voter.or_else(|| observed.pods.iter().find_map(joins))
 }
 
@@ -63,7 +64,7 @@ mod tests {
     use crate::observed::MemberSeen;
     use crate::plan::{fixture, plan};
 
-    /// Three members that know level 3 and use level 2.
+    /// Three members that support level 3 and use level 2.
     fn upgraded() -> (Desired, Observed) {
         let mut desired = fixture::desired(3);
         desired.soak = SignedDuration::from_secs(60);
@@ -84,7 +85,7 @@ mod tests {
         }
     }
 
-    /// Whether the record is to say that the upgrade is finalized.
+    /// Whether the next action records the finalization.
     fn is_decided_now(desired: &Desired, observed: &Observed) -> bool {
         match act(desired, observed) {
             Some(Action::WriteRecord { record, .. }) => is_decided(&record, 3),
@@ -94,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn new_features_are_used_when_all_members_have_served_with_them_for_a_while() {
+    fn upgrade_is_finalized_after_all_members_have_soaked() {
         let (mut desired, mut observed) = upgraded();
         assert!(is_decided_now(&desired, &observed));
         let since = |seconds| Some(Timestamp::UNIX_EPOCH - SignedDuration::from_secs(seconds));
@@ -117,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_used_that_one_member_does_not_know() {
+    fn feature_level_is_not_raised_above_what_every_member_supports() {
         let (desired, mut observed) = upgraded();
         let earlier = fixture::state(&desired, 1, 3);
         observed.members.insert(1, fixture::answered(earlier));
@@ -125,10 +126,10 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_used_that_a_new_pod_could_not_read() {
+    fn feature_level_is_not_raised_while_a_recreated_pod_would_get_the_old_version() {
         let (desired, mut observed) = upgraded();
         let RecordSeen::Present { record, .. } = &mut observed.record else { panic!("no record") };
-        // All pods are as the spec asks, but a lost one would still get the previous version.
+        // All pods match the spec, but a recreated one would still get the previous version.
         let wanted = record.add_edition(desired.template.clone());
         record.template.version = "0.0.9".to_owned();
         observed.pods.values_mut().for_each(|pod| pod.edition = wanted);

@@ -1,4 +1,4 @@
-//! Worlds that tests begin from.
+//! Desired and observed states that the planner's tests start from.
 
 use std::collections::BTreeMap;
 
@@ -25,19 +25,19 @@ pub fn desired(replicas: u32) -> Desired {
     Desired::parse(&serde_json::from_value(object).unwrap()).unwrap()
 }
 
-/// The same cluster, with the logs on volumes of their own.
+/// The same cluster, with separate WAL volumes.
 pub fn desired_with_wal(replicas: u32) -> Desired {
     let mut desired = desired(replicas);
     desired.storage.wal = Some(WalStorage { size: "512Mi".to_owned(), class: None });
     desired
 }
 
-/// Member id of an ordinal in these worlds.
+/// Member id of an ordinal in these fixtures.
 pub fn member(ordinal: u32) -> Id {
     Id(0x100 + u64::from(ordinal))
 }
 
-/// What a member answers in a world.
+/// The state that a member reports.
 pub fn state_of(observed: &mut Observed, ordinal: u32) -> &mut MemberState {
     match observed.members.get_mut(&ordinal) {
         Some(MemberSeen::Answered(state)) => state,
@@ -45,28 +45,28 @@ pub fn state_of(observed: &mut Observed, ordinal: u32) -> &mut MemberState {
     }
 }
 
-/// Cluster id of these worlds.
+/// Cluster id in these fixtures.
 pub const CLUSTER: Id = Id(0xc1);
 
-/// A disk of an ordinal, with the log on the volume of the data.
+/// The disk of an ordinal, with the WAL on the data volume.
 pub fn disk(ordinal: u32) -> Disk {
     let (disk_id, pvc_uid) = (format!("disk-{ordinal}"), format!("pvc-{ordinal}"));
     Disk { member_id: member(ordinal), disk_id, pvc_uid, wal_pvc_uid: None }
 }
 
-/// A disk of an ordinal, with the log where the spec says.
+/// The disk of an ordinal, with the WAL where the spec puts it.
 pub fn disk_of(desired: &Desired, ordinal: u32) -> Disk {
     Disk { wal_pvc_uid: desired.storage.wal.as_ref().map(|_| format!("wal-{ordinal}")), ..disk(ordinal) }
 }
 
-/// An operation that began at the epoch and has an hour.
+/// An operation that started at the epoch, with a deadline one hour later.
 pub fn operation(ordinal: u32, work: Work) -> Operation {
     let started_at = Timestamp::UNIX_EPOCH;
     let (id, deadline) = (Some(Ulid::from_parts(0, 1)), Some(started_at + SignedDuration::from_hours(1)));
     Operation { id, ordinal, started_at, deadline, attempt: 1, work }
 }
 
-/// A founded cluster in which every one of `count` members is healthy and ordinal 0 leads.
+/// A bootstrapped cluster of `count` healthy members, led by ordinal 0.
 pub fn running(desired: &Desired, count: u32) -> Observed {
     let record = Record {
         format: FORMAT,
@@ -168,7 +168,7 @@ pub fn pod(ordinal: u32) -> PodSeen {
     }
 }
 
-/// A volume claim that is marked for its member.
+/// A PVC that is annotated for its member.
 pub fn volume(ordinal: u32) -> VolumeSeen {
     let disk = disk(ordinal);
     VolumeSeen {
@@ -188,7 +188,7 @@ pub fn volume(ordinal: u32) -> VolumeSeen {
     }
 }
 
-/// A healthy member of `count`.
+/// A healthy member of a cluster of `count`.
 pub fn state(desired: &Desired, ordinal: u32, count: u32) -> MemberState {
     let progress = |ordinal| Progress {
         member_id: member(ordinal),
@@ -239,7 +239,7 @@ pub fn state(desired: &Desired, ordinal: u32, count: u32) -> MemberState {
     }
 }
 
-/// A member in the phase of a pod that waits on an empty disk.
+/// A member that awaits admission on an empty disk.
 pub fn awaiting(desired: &Desired, ordinal: u32, disk_id: &str) -> MemberSeen {
     answered(MemberState {
         phase: MemberPhase::AwaitingAdmission,
@@ -256,12 +256,12 @@ pub fn awaiting(desired: &Desired, ordinal: u32, disk_id: &str) -> MemberSeen {
     })
 }
 
-/// What a member said.
+/// A member that responded with this state.
 pub fn answered(state: MemberState) -> MemberSeen {
     MemberSeen::Answered(Box::new(state))
 }
 
-/// Nothing at all.
+/// The observed state before anything has been created.
 pub fn nothing() -> Observed {
     Observed {
         finalizer: true,

@@ -1,4 +1,5 @@
-//! Founding: the pod of ordinal 0 first, then the record, then `Found`, then a note that it worked.
+//! Bootstraps a cluster: waits for the pod of ordinal 0, creates the record, calls `Found`, and then records the
+//! success.
 
 use crate::claim::Claim;
 use crate::desired::TEMPLATE_EPOCH;
@@ -17,7 +18,7 @@ pub(super) fn next(context: Context<'_>) -> Option<Step> {
         RecordSeen::Unusable { .. } => None,
         RecordSeen::Absent => Some(create_record(context)),
         RecordSeen::Present { record, resource_version } if record.phase == Phase::Founding => {
-            Some(found(context, record, resource_version))
+            Some(bootstrap(context, record, resource_version))
         }
         RecordSeen::Present { .. } => None,
     }
@@ -25,16 +26,18 @@ pub(super) fn next(context: Context<'_>) -> Option<Step> {
 
 fn create_record(context: Context<'_>) -> Step {
     let Context { desired, observed, .. } = context;
-    // Before founding nothing is proven: a pod of an older template is replaced, so that a fixed spec takes effect.
+    // No template is known to be good before bootstrap. An outdated pod is recreated, so that a corrected spec takes
+    // effect.
     if let (Some(pod), Some(set)) = (observed.pods.get(&FOUNDER), &observed.statefulset) {
         if !set.settled {
-            let message = format!("Kubernetes has not yet seen what {} shall be made of", desired.pod(FOUNDER));
+            let message =
+                format!("the StatefulSet controller has not yet seen the template for {}", desired.pod(FOUNDER));
             return Step::wait("AwaitTemplate", message);
         }
         let outdated = !set.update_revision.is_empty() && pod.revision != set.update_revision;
         if outdated && !pod.deleting {
             let action = Action::delete_pod(FOUNDER, pod);
-            return Step::act(action, "the first pod was made from an earlier template");
+            return Step::act(action, "the first pod has an outdated template");
         }
     }
     let member_id = id::founding_member(&desired.peer_url(FOUNDER), &desired.uid);
@@ -45,10 +48,10 @@ fn create_record(context: Context<'_>) -> Step {
     if let Some(step) = restoration::forbids_founding(context) {
         return step;
     }
-    Step::act(Action::CreateRecord(Box::new(record(context, founder))), "the first pod waits on an empty disk")
+    Step::act(Action::CreateRecord(Box::new(record(context, founder))), "the first pod is waiting on an empty disk")
 }
 
-/// The record of a cluster that is about to be founded.
+/// The record of a cluster that is about to be bootstrapped.
 pub(super) fn record(context: Context<'_>, founder: Disk) -> Record {
     let desired = context.desired;
     Record {
@@ -71,7 +74,7 @@ pub(super) fn record(context: Context<'_>, founder: Disk) -> Record {
     }
 }
 
-/// Disk id of the first pod, once it waits on an empty disk.
+/// Disk id of the first pod, once it awaits admission on an empty disk.
 fn awaiting(context: Context<'_>) -> Result<String, Box<Step>> {
     let observed = context.observed;
     let pod = context.desired.pod(FOUNDER);
@@ -83,14 +86,14 @@ fn awaiting(context: Context<'_>) -> Result<String, Box<Step>> {
     }
 }
 
-/// The disk that a pod waits on, with the volume claims that it lies on; or the wait for these.
+/// The disk of a waiting pod, with the UIDs of its PVCs; or a wait for these PVCs.
 pub(super) fn disk(context: Context<'_>, ordinal: u32, member_id: id::Id, disk_id: String) -> Result<Disk, Box<Step>> {
     let Context { desired, observed, .. } = context;
     let uid = |claim| {
         let volume = observed.claim(claim, ordinal).filter(|volume| !volume.deleting);
         let wait = || {
             let name = desired.claim(claim, ordinal);
-            Box::new(Step::wait("AwaitVolume", format!("the volume claim {name} is not there")))
+            Box::new(Step::wait("AwaitVolume", format!("PVC {name} does not exist or is being deleted")))
         };
         volume.map(|volume| volume.uid.clone()).ok_or_else(wait)
     };
@@ -98,20 +101,20 @@ pub(super) fn disk(context: Context<'_>, ordinal: u32, member_id: id::Id, disk_i
     Ok(Disk { member_id, disk_id, pvc_uid: uid(Claim::Data)?, wal_pvc_uid })
 }
 
-fn found(context: Context<'_>, record: &Record, resource_version: &str) -> Step {
+fn bootstrap(context: Context<'_>, record: &Record, resource_version: &str) -> Step {
     let Context { desired, observed, .. } = context;
     let founder = &record.founder;
     let Some(state) = state(observed, FOUNDER) else { return await_pod(context, FOUNDER) };
-    // A disk that is refused may have no id; whether it is another one its claims say.
+    // A rejected data directory may have no disk id. The PVCs then show whether it is the same disk.
     let same_id = state.phase == MemberPhase::Refused || state.disk_id == founder.disk_id;
     let same = same_id && has_its_claims(observed, FOUNDER, founder);
     match state.phase {
         MemberPhase::Running if state.cluster_id == Some(record.cluster_id) => {
-            let mut founded = record.clone();
-            founded.phase = Phase::Founded;
-            founded.members = vec![RecordedMember { ordinal: FOUNDER, disk: founder.clone(), voter: true }];
-            let action = Action::write_record(founded, resource_version, "the cluster is founded");
-            Step::act(action, "the first member runs")
+            let mut bootstrapped = record.clone();
+            bootstrapped.phase = Phase::Founded;
+            bootstrapped.members = vec![RecordedMember { ordinal: FOUNDER, disk: founder.clone(), voter: true }];
+            let action = Action::write_record(bootstrapped, resource_version, "the cluster is bootstrapped");
+            Step::act(action, "the first member is running")
         }
         MemberPhase::AwaitingAdmission | MemberPhase::AwaitingAdoption | MemberPhase::Refused
             if !guard(Guard::FoundSameDisk, same) =>
@@ -119,13 +122,15 @@ fn found(context: Context<'_>, record: &Record, resource_version: &str) -> Step 
             Step::stall(
                 "FoundingDiskLost",
                 format!(
-                    "the cluster may have been founded on a disk that {} no longer has, and is not founded twice: delete this QuorateCluster and create it again, or put the disk back",
+                    "the cluster may have been bootstrapped on a volume that {} no longer has, and is never \
+                     bootstrapped twice. Delete this QuorateCluster and create it again, or restore the original \
+                     volume",
                     desired.pod(FOUNDER)
                 ),
             )
         }
         MemberPhase::AwaitingAdmission => {
-            if let Some(step) = found_anew(context, record, resource_version) {
+            if let Some(step) = rederive_ids(context, record, resource_version) {
                 return step;
             }
             if let Some(step) = mark(context, record.cluster_id, FOUNDER, founder) {
@@ -133,16 +138,17 @@ fn found(context: Context<'_>, record: &Record, resource_version: &str) -> Step 
             }
             let action =
                 Action::Found { ordinal: FOUNDER, disk_id: state.disk_id.clone(), cluster_id: record.cluster_id };
-            Step::act(action, "the record is written and the disk is the one it names")
+            Step::act(action, "the record is written and names this disk")
         }
         MemberPhase::Refused => Step::stall("DirectoryRefused", format!("{}: {}", desired.pod(FOUNDER), state.refusal)),
         _ => Step::wait("AwaitPod", format!("{} is starting", desired.pod(FOUNDER))),
     }
 }
 
-/// A record that was adopted before its cluster was founded: the disk is still empty, and only a pod of the present owner runs on it,
-/// so that the request of the earlier owner can no longer succeed. Ids are made of the owner; the server checks them.
-fn found_anew(context: Context<'_>, record: &Record, resource_version: &str) -> Option<Step> {
+/// Derives new ids for a record that was adopted before bootstrap, because the ids depend on the owner and the server
+/// checks them. The disk is still empty and only the current owner's pod runs on it, so the earlier owner's request can
+/// no longer succeed.
+fn rederive_ids(context: Context<'_>, record: &Record, resource_version: &str) -> Option<Step> {
     let member_id = id::founding_member(&context.desired.peer_url(FOUNDER), &context.desired.uid);
     if record.founder.member_id == member_id {
         return None;
@@ -150,12 +156,12 @@ fn found_anew(context: Context<'_>, record: &Record, resource_version: &str) -> 
     let mut record = record.clone();
     record.founder.member_id = member_id;
     record.cluster_id = id::founding_cluster(member_id);
-    let action = Action::write_record(record, resource_version, "the cluster will be founded for its new owner");
-    Some(Step::act(action, "the disk that was adopted is still empty"))
+    let action = Action::write_record(record, resource_version, "the cluster will be bootstrapped for its new owner");
+    Some(Step::act(action, "the adopted disk is still empty"))
 }
 
-/// Marks the volumes for a member before its disk becomes one; the changed version also fends off a deletion that
-/// another operator planned before.
+/// Annotates a member's PVCs before their disk is admitted. The new resource version also invalidates a deletion that
+/// another operator planned earlier.
 pub(super) fn mark(context: Context<'_>, cluster_id: id::Id, ordinal: u32, disk: &Disk) -> Option<Step> {
     let wanted = VolumeMark { cluster_id, member_id: disk.member_id, disk_id: disk.disk_id.clone() };
     let unmarked = |(claim, _)| {
@@ -171,19 +177,19 @@ pub(super) fn mark(context: Context<'_>, cluster_id: id::Id, ordinal: u32, disk:
         resource_version: volume.resource_version.clone(),
         mark: wanted,
     };
-    Some(Step::act(action, "the volume claim does not yet say whose it is"))
+    Some(Step::act(action, "the PVC is not yet annotated with its member"))
 }
 
-/// Waits for a pod, saying what keeps it.
+/// Waits for a pod, with a message that explains the delay.
 pub(super) fn await_pod(context: Context<'_>, ordinal: u32) -> Step {
     let pod = context.desired.pod(ordinal);
     let message = match (context.observed.pods.get(&ordinal), context.observed.members.get(&ordinal)) {
         (None, _) => match context.observed.refused_pods.get(&ordinal) {
-            Some(refused) => format!("{pod} cannot be made: {}", refused.why),
+            Some(refused) => format!("{pod} cannot be created: {}", refused.why),
             None => format!("{pod} does not exist yet"),
         },
         (Some(seen), _) if !seen.trouble.is_empty() => format!("{pod}: {}", seen.trouble),
-        (Some(_), Some(MemberSeen::Silent { reason })) => format!("{pod} does not answer: {reason}"),
+        (Some(_), Some(MemberSeen::Silent { reason })) => format!("{pod} does not respond: {reason}"),
         (Some(_), _) => format!("{pod} is starting"),
     };
     Step::wait("AwaitPod", message)

@@ -1,24 +1,24 @@
-//! The guards of membership, each with a name: where one refuses, a condition says so, and the exploration in `model`
-//! must find a violation when any of the planted ones is taken away.
+//! The named safety guards for membership changes. A condition reports when a guard blocks a step. The model checker in
+//! `model` must find a violation when any one guard is disabled.
 
-/// A guard that a test can take away.
+/// A guard that a test can disable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Guard {
-    /// No founding where any record, mark or member shows that a cluster exists.
+    /// No bootstrap if a record, a PVC annotation or a member shows that a cluster exists.
     FoundOnce,
-    /// Founding repeats only on the disk named in the record.
+    /// Bootstrap is retried only on the disk named in the record.
     FoundSameDisk,
     /// A learner's disk must be the one that it was added for.
     DiskIdentity,
-    /// Votes before and after a change must be there.
+    /// A healthy quorum must exist before and after a membership change.
     Votes,
-    /// A member without evidence against it is not replaced.
+    /// A member is replaced only with evidence that it is lost or corrupt.
     Evidence,
-    /// A volume goes only when its member is out of the configuration.
+    /// A volume is deleted only after its member has left the configuration.
     MemberGone,
-    /// No cluster is recovered that may still get a quorum.
+    /// A cluster that may still regain its quorum is not recovered.
     Loss,
-    /// A member that serves is made anew only while all others serve.
+    /// A serving member is restarted only while all other members serve.
     OneAtATime,
     /// After an upgrade is finalized, no pod gets an earlier version.
     Readable,
@@ -30,12 +30,12 @@ pub enum Guard {
     TerminatingVolume,
 }
 
-/// `holds`, unless a test took the guard away.
+/// Returns `holds`, or true if a test has disabled the guard.
 pub fn guard(which: Guard, holds: bool) -> bool {
     holds || is_removed(which)
 }
 
-/// Whether a test took the guard away. What happens then is the mistake that the guard prevents.
+/// Whether a test has disabled the guard, to provoke the failure that it prevents.
 #[cfg(not(test))]
 pub(super) fn is_removed(_: Guard) -> bool {
     false
@@ -57,24 +57,24 @@ pub(super) mod planted {
     }
 }
 
-/// Votes that decide among `voters`.
+/// The quorum size for this number of voters.
 pub fn quorum(voters: usize) -> usize {
     voters / 2 + 1
 }
 
-/// Why a change of the voters is refused.
+/// Why a change of the voters is rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
-    #[error(
-        "{healthy} of {voters} voters are healthy and {needed} are needed for any change: bring a member back first"
-    )]
+    #[error("{healthy} of {voters} voters are healthy, and any change needs {needed}: bring a member back first")]
     Before { healthy: usize, voters: usize, needed: usize },
     #[error(
-        "{healthy} of the {voters} voters after the change would be healthy and {needed} are needed: bring a member back first"
+        "only {healthy} of {voters} voters would be healthy after the change, and a quorum needs {needed}: bring \
+         a member back first"
     )]
     After { healthy: usize, voters: usize, needed: usize },
     #[error(
-        "after the change no further member could fail, while now one can: bring the unhealthy member back or let it be replaced first"
+        "the cluster tolerates another failure now, but would not after the change: bring the unhealthy member \
+         back or let it be replaced first"
     )]
     Margin,
 }
@@ -92,8 +92,8 @@ impl Votes {
     }
 }
 
-/// Refuses a change of the voters unless the healthy ones decide before and after it, and as many may fail afterwards as before, as far as the new
-/// size allows that.
+/// Rejects a change of the voters unless the healthy ones form a quorum before and after it. A cluster that tolerates
+/// another failure must still do so afterwards, if its new size allows that.
 pub fn votes(before: Votes, after: Votes) -> Result<(), Refusal> {
     assert!(before.healthy <= before.voters);
     assert!(after.healthy <= after.voters);
@@ -105,7 +105,7 @@ pub fn votes(before: Votes, after: Votes) -> Result<(), Refusal> {
     let Some(margin_after) = after.margin() else {
         return Err(Refusal::After { healthy: after.healthy, voters: after.voters, needed });
     };
-    // A set of two has no margin even when it is whole, and one of three after losing one has none either.
+    // Two voters tolerate no failure even if both are healthy, and neither do three of which one is down.
     let inherent = after.voters - needed;
     if margin_after < margin_before.min(1).min(inherent) {
         return Err(Refusal::Margin);
@@ -118,14 +118,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn votes_are_there_before_and_after_every_change() {
+    fn every_change_needs_a_quorum_before_and_after() {
         let votes_of = |voters, healthy| Votes { voters, healthy };
         for (before, after, expected) in [
             ((1, 1), (2, 2), Ok(())),
             ((2, 2), (3, 3), Ok(())),
             ((3, 3), (2, 2), Ok(())),
             ((2, 2), (1, 1), Ok(())),
-            // The dead one of three may go, a live one beside it may not.
+            // With one of three voters down, that voter may be removed, but a healthy one may not.
             ((3, 2), (2, 2), Ok(())),
             ((3, 2), (2, 1), Err(Refusal::After { healthy: 1, voters: 2, needed: 2 })),
             ((3, 1), (2, 1), Err(Refusal::Before { healthy: 1, voters: 3, needed: 2 })),

@@ -1,12 +1,12 @@
-//! A hibernated cluster has no pods. Its volumes, its record and its certificates stay, so that its members go on where they were when
-//! `spec.hibernated` is false again.
+//! Hibernation. A hibernated cluster has no pods, but keeps its volumes, record and certificates, so that its members
+//! resume when `spec.hibernated` is false again.
 
 use crate::desired::Desired;
 use crate::observed::{Observed, RecordSeen};
 
 use super::{Action, Context, Step, backup_first, children, identity, operation, order, resize, terminating};
 
-/// Whether no pod shall run now. Until then a cluster that shall be hibernated is looked after like any other.
+/// Whether the pods must be stopped now. Until then, a cluster with `spec.hibernated` is reconciled like any other.
 pub fn sleeps(desired: &Desired, observed: &Observed) -> bool {
     let would_lose_data =
         || terminating::any(observed) && observed.statefulset.as_ref().is_some_and(|set| set.replicas > 0);
@@ -14,30 +14,30 @@ pub fn sleeps(desired: &Desired, observed: &Observed) -> bool {
 }
 
 pub(super) fn next(context: Context<'_>) -> Step {
-    // Who was never founded has no StatefulSet, and needs none now.
+    // A cluster that was never bootstrapped has no StatefulSet, and needs none now.
     let set = || context.observed.statefulset.as_ref().and_then(|_| children::pods(context));
     let next = children::renewal(context).or_else(|| identity::owner(context));
-    let next = next.or_else(|| without_turn(context)).or_else(set).or_else(|| await_end(context));
+    let next = next.or_else(|| end_replacement(context)).or_else(set).or_else(|| await_termination(context));
     let next = next.or_else(|| operation::without_deadline(context, "the cluster is hibernated"));
     let next = next.or_else(|| order::ended(context));
-    // Some volumes can only grow while nobody uses them.
+    // Some volumes support only offline expansion.
     next.or_else(|| resize::next(context)).unwrap_or(Step::Hibernated)
 }
 
-/// During the turn of a pod the StatefulSet makes pods of what only this one shall try. All pods of the woken cluster would be made of that, so
-/// the turn ends before they go. The update goes on afterwards.
-fn without_turn(context: Context<'_>) -> Option<Step> {
+/// Ends a pod replacement before the pods stop. During a replacement the StatefulSet has the untested template, which
+/// all pods would get when the cluster wakes up. The rolling update resumes afterwards.
+fn end_replacement(context: Context<'_>) -> Option<Step> {
     let RecordSeen::Present { record, resource_version } = &context.observed.record else { return None };
     record.editions.turn?;
     let mut record = record.clone();
     record.editions.turn = None;
-    let action = Action::write_record(record, resource_version, "the turn of a pod ends");
+    let action = Action::write_record(record, resource_version, "the pod replacement ends");
     Some(Step::act(action, "the cluster is hibernated"))
 }
 
-fn await_end(context: Context<'_>) -> Option<Step> {
+fn await_termination(context: Context<'_>) -> Option<Step> {
     let pods = context.observed.pods.len();
-    (pods > 0).then(|| Step::wait("AwaitPods", format!("{pods} pods are ending")))
+    (pods > 0).then(|| Step::wait("AwaitPods", format!("{pods} pods are terminating")))
 }
 
 #[cfg(test)]
@@ -54,7 +54,7 @@ mod tests {
     }
 
     #[test]
-    fn pods_go_before_volumes_grow_and_an_operation_under_way_waits_without_a_deadline() {
+    fn pods_stop_before_volumes_grow_and_a_running_operation_loses_its_deadline() {
         let mut desired = Desired { hibernated: true, ..fixture::desired(3) };
         let mut observed = fixture::running(&desired, 3);
         assert_eq!(statefulset_replicas(&desired, &observed), 0);
@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn woken_pods_are_not_all_made_of_what_only_one_was_to_try() {
+    fn pods_do_not_get_the_untested_template_after_hibernation() {
         let mut desired = fixture::desired(3);
         let mut observed = fixture::running(&desired, 3);
         desired.template.version = "0.2.0".to_owned();

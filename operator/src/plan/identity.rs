@@ -10,7 +10,7 @@ use super::facts::{answered, has_its_claims};
 use super::guard::{Guard, is_removed};
 use super::{Action, Context, Step, advice, copies, lost_record, version};
 
-/// Whether disks and pods are those of this very object.
+/// Checks that the volumes and pods belong to this `QuorateCluster`.
 pub(super) fn owner(context: Context<'_>) -> Option<Step> {
     let disks = match &context.observed.record {
         RecordSeen::Unusable { reason } => Some(Step::stall("LatchUnusable", reason.clone())),
@@ -22,7 +22,7 @@ pub(super) fn owner(context: Context<'_>) -> Option<Step> {
     disks.or_else(|| another_statefulset(context))
 }
 
-/// Whether every member is on the disk that it was admitted on, and of this cluster.
+/// Checks that every member belongs to this cluster and runs on the disk that it was admitted with.
 pub(super) fn members(context: Context<'_>) -> Option<Step> {
     let record = context.observed.record.record()?;
     if record.copied {
@@ -31,13 +31,13 @@ pub(super) fn members(context: Context<'_>) -> Option<Step> {
     copied_disk(context, record).or_else(|| foreign_member(context, record))
 }
 
-/// Its pods would be taken for ours.
+/// Stalls on a foreign StatefulSet with our name, whose pods would be mistaken for ours.
 fn another_statefulset(context: Context<'_>) -> Option<Step> {
     let mut drift = context.observed.drift.iter().filter(|drift| drift.child == Child::StatefulSet);
     drift.find_map(|drift| Some(Step::stall("NameConflict", drift.conflict.clone()?)))
 }
 
-/// Invariant: any trace of a cluster forbids founding one.
+/// Invariant: any evidence of an existing cluster forbids bootstrap.
 fn without_record(context: Context<'_>) -> Option<Step> {
     if let Some(record) = super::restoration::record(context) {
         let action = Action::CreateRecord(Box::new(record));
@@ -56,23 +56,24 @@ fn without_record(context: Context<'_>) -> Option<Step> {
     let name = context.desired.record_name();
     Some(match lost_record::record(context) {
         Ok(record) => {
-            let why = format!("ConfigMap {name} is gone, and {trace}");
+            let why = format!("ConfigMap {name} is missing, and {trace}");
             Step::act(Action::RestoreRecord(Box::new(record)), why)
         }
         Err(awaited) => Step::stall(
             "LatchMissing",
             format!(
-                "there is no ConfigMap {name}, but {trace}: a cluster exists and none is founded over it; {awaited}. To begin anew meanwhile, create a QuorateCluster of another name"
+                "ConfigMap {name} is missing, but {trace}, so a cluster exists and no new one is bootstrapped; \
+                 {awaited}. To start over instead, create a QuorateCluster with another name"
             ),
         ),
     })
 }
 
-/// What forbids founding.
+/// Evidence that forbids bootstrap.
 enum Trace<'a> {
-    /// A cluster, or what is left of one; says where it shows.
+    /// A cluster or its remains exist. The text describes the evidence.
     Cluster(String),
-    /// A disk that is not empty and that its server refuses: nobody knows whose it is.
+    /// A non-empty data directory that the server rejects, so its owner is unknown.
     Refused { ordinal: u32, refusal: &'a str },
 }
 
@@ -81,7 +82,7 @@ fn trace_of_a_cluster(observed: &Observed) -> Option<Trace<'_>> {
         volume
             .marked
             .as_ref()
-            .map(|mark| format!("the volume claim of ordinal {ordinal} belongs to cluster {}", mark.cluster_id))
+            .map(|mark| format!("the PVC of ordinal {ordinal} belongs to cluster {}", mark.cluster_id))
     });
     let shown = observed.status_cluster_id.map(|id| format!("the status names cluster {id}"));
     marked.or(shown).map(Trace::Cluster).or_else(|| {
@@ -102,7 +103,7 @@ fn another_owner(context: Context<'_>, record: &Record, resource_version: &str) 
     if desired.adopt != Some(cluster) {
         return Some(Step::stall("DisksOfAnotherCluster", retained(context, cluster)));
     }
-    // While the record is still that of the object before, another object can take over its certificate authorities.
+    // Checked before adoption: while the record still names the previous owner, another object can take over its CAs.
     if let Some(step) = other_volumes(context, record) {
         return Some(step);
     }
@@ -110,14 +111,15 @@ fn another_owner(context: Context<'_>, record: &Record, resource_version: &str) 
     if left.is_some_and(|seen| !seen.owned && !seen.deleting) {
         let (namespace, name) = (&desired.namespace, &desired.name);
         let message = format!(
-            "the StatefulSet {name} belongs to nobody, as after `kubectl delete --cascade=orphan`: `kubectl delete -n {namespace} statefulset/{name}`. Its pods end, and are made anew on their disks"
+            "StatefulSet {name} has no owner, as after `kubectl delete --cascade=orphan`: run `kubectl delete -n \
+             {namespace} statefulset/{name}`. Its pods are then recreated on their existing volumes"
         );
         return Some(Step::stall("NameConflict", message));
     }
     if left.is_some() {
         return Some(Step::wait(
             "AwaitPredecessor",
-            "the StatefulSet of the earlier QuorateCluster is still going away",
+            "the StatefulSet of the earlier QuorateCluster is still being deleted",
         ));
     }
     if let Some(refused) = version::refused(context, record) {
@@ -126,50 +128,55 @@ fn another_owner(context: Context<'_>, record: &Record, resource_version: &str) 
     let mut adopted = record.clone();
     adopted.adopted_from = Some(std::mem::replace(&mut adopted.owner_uid, desired.uid.clone()));
     adopted.copied = copies::are_there(context, record);
-    // No pod is left, so that all are made of what the new object asks for.
+    // No pod is left, so all pods are created from the new object's spec.
     adopted.editions.passed_over = None;
     let edition = adopted.edition(&desired.template).unwrap_or_else(|| adopted.add_edition(desired.template.clone()));
     adopted.prove(edition);
     adopted.editions.turn = None;
-    let action = Action::write_record(adopted, resource_version, "the disks are adopted");
+    let action = Action::write_record(adopted, resource_version, "the volumes are adopted");
     Some(Step::act(action, "the annotation quorate.io/adopt names the retained cluster"))
 }
 
-/// What an earlier object of this name has left, and what to do about it.
+/// Describes what an earlier object of this name left behind, and the remedy.
 fn retained(context: Context<'_>, cluster: Id) -> String {
     let Context { desired, observed, .. } = context;
     if observed.claims().next().is_some() {
         return format!(
-            "disks of cluster {cluster} are retained from an earlier QuorateCluster of this name: to take them over set the annotation quorate.io/adopt: \"{cluster}\"; to begin anew give the QuorateCluster another name"
+            "the volumes of cluster {cluster} are retained from an earlier QuorateCluster of this name. To adopt \
+             them, set the annotation quorate.io/adopt: \"{cluster}\"; to start over, give the QuorateCluster \
+             another name"
         );
     }
     let authorities = observed.authorities.iter().map(|authority| format!(" secret/{}", authority.name));
     format!(
-        "an earlier QuorateCluster of this name left the record of cluster {cluster}, and none of its volume claims is there any more: put them back, or begin anew after `kubectl delete -n {} configmap/{}{}`",
+        "an earlier QuorateCluster of this name left the record of cluster {cluster}, but none of its PVCs \
+         exists any more. Restore them, or start over with `kubectl delete -n {} configmap/{}{}`",
         desired.namespace,
         desired.record_name(),
         authorities.collect::<String>()
     )
 }
 
-/// An object created anew over disks whose logs lie elsewhere than its spec says: members would find no log, and refuse their disks.
+/// Stalls if the WAL layout of retained volumes differs from the spec. The members would find no WAL and reject their
+/// data directories.
 fn other_volumes(context: Context<'_>, record: &Record) -> Option<Step> {
     let (has, remedy) = match (record.founder.wal_pvc_uid.is_some(), context.desired.storage.wal.is_some()) {
-        (true, false) => ("their log on volumes of its own", "with spec.storage.walStorage"),
-        (false, true) => ("their log on the volume of the data", "without spec.storage.walStorage"),
+        (true, false) => ("their WAL on separate volumes", "with spec.storage.walStorage"),
+        (false, true) => ("their WAL on the data volume", "without spec.storage.walStorage"),
         _ => return None,
     };
     Some(Step::stall(
         "WalStorageDiffers",
         format!(
-            "the members of cluster {} have {has}, and that cannot be changed: delete this QuorateCluster (storage.retention.whenDeleted: Retain) and create it {remedy}",
+            "the members of cluster {} have {has}, which cannot be changed: delete this QuorateCluster \
+             (storage.retention.whenDeleted: Retain) and create it {remedy}",
             record.cluster_id
         ),
     ))
 }
 
-/// A disk that was admitted, on another claim than it was admitted on: a copy, which may be older than what the member has acknowledged
-/// and voted for. Nobody can tell, so it is never counted on.
+/// Stalls on an admitted disk that appears on a different PVC. Such a copy may predate the member's acknowledgements
+/// and votes. That cannot be detected, so a copy is never trusted.
 fn copied_disk(context: Context<'_>, record: &Record) -> Option<Step> {
     answered(context.observed).find_map(|(ordinal, state)| {
         let (claim, volume, admitted) = copied_claim(context, record, ordinal, state)?;
@@ -178,39 +185,42 @@ fn copied_disk(context: Context<'_>, record: &Record) -> Option<Step> {
         Some(Step::stall(
             "CopiedDisk",
             format!(
-                "{pod} runs on a copy of its disk: the volume claim {claim} has UID {}, and the member was admitted on {admitted}; it may lack what it has acknowledged since. Put the right claim back{remedy}",
+                "{pod} runs on a copy of its volume: PVC {claim} has UID {}, but the member was admitted on \
+                 {admitted}. The copy may lack acknowledged writes. Restore the original PVC{remedy}",
                 volume.uid
             ),
         ))
     })
 }
 
-/// What helps if a copy is all that is left of the disk of this member.
+/// The remedy if only a copy of this member's disk is left.
 fn without_original(context: Context<'_>, record: &Record, ordinal: u32) -> String {
     let Context { desired, observed, facts, .. } = context;
     let others = facts.healthy.iter().filter(|other| **other != ordinal).count();
     if observed.configuration.is_some() && others >= facts.quorum() {
         let claims = desired.claims(ordinal).join(" ");
         return format!(
-            ", or delete {claims} and the pod: the member is then replaced from the others, which have all data"
+            ", or delete {claims} and the pod: the member is then replaced, and the other members have all data"
         );
     }
     if copies::are_there(context, record) {
         return format!(
-            ". If all originals are lost, delete this QuorateCluster (storage.retention.whenDeleted: Retain) and create it again with the annotation quorate.io/adopt: \"{}\": it goes on with the newest copy",
+            ". If all originals are lost, delete this QuorateCluster (storage.retention.whenDeleted: Retain) and \
+             create it again with the annotation quorate.io/adopt: \"{}\": it then continues from the newest \
+             copy",
             record.cluster_id
         );
     }
-    ". Keep the copy until then: the other members are no quorum without this one".to_owned()
+    ". Keep the copy until then: the other members have no quorum without this one".to_owned()
 }
 
-/// Whether a member answers from a disk that was admitted, on another claim than it was admitted on.
+/// Whether a member reports an admitted disk on a different PVC than it was admitted on.
 pub(super) fn is_copy(context: Context<'_>, record: &Record, ordinal: u32, state: &MemberState) -> bool {
     copied_claim(context, record, ordinal, state).is_some()
 }
 
-/// The claim that is a copy, and the UID of the one that the member was admitted on. Of a log only what runs is called a copy: a log
-/// that is missing is refused by the server, and is a disk that is lost.
+/// The PVC that is a copy, and the UID of the original. A WAL PVC counts as a copy only while the member runs: if the
+/// WAL is missing, the server rejects the data directory and the disk counts as lost.
 fn copied_claim<'a>(
     context: Context<'a>,
     record: &'a Record,
@@ -226,13 +236,13 @@ fn copied_claim<'a>(
     })
 }
 
-/// A member of another cluster, or one that nobody added, is never worked around.
+/// Stalls on a member of another cluster, or on one that the operator did not add. Neither is repaired automatically.
 fn foreign_member(context: Context<'_>, record: &Record) -> Option<Step> {
     for (ordinal, state) in answered(context.observed) {
-        // The founder's disk may be a member's before the record says so.
+        // The bootstrap disk may hold a member before the record lists it.
         let founder = Some(&record.founder).filter(|founder| founder.disk_id == state.disk_id);
         let recorded = record.member(ordinal).map(|member| &member.disk).or(founder);
-        // A log on another claim may be a copy, and nobody reads it before the adoption: the disk is lost.
+        // A WAL on a different PVC may be a copy, and is not read before adoption, so the disk counts as lost.
         let is_whole = |disk| has_its_claims(context.observed, ordinal, disk);
         if state.phase == MemberPhase::AwaitingAdoption && recorded.is_some_and(is_whole) {
             let action = Action::Adopt { ordinal, cluster_id: record.cluster_id };
@@ -243,7 +253,8 @@ fn foreign_member(context: Context<'_>, record: &Record) -> Option<Step> {
             return Some(Step::stall(
                 "ForeignMember",
                 format!(
-                    "{} serves cluster {cluster} and this is cluster {}: its volume claim comes from elsewhere. Put the right one back; or have an empty one made: {}",
+                    "{} serves cluster {cluster}, but this is cluster {}: its PVC belongs to another cluster. \
+                     Restore the original PVC or, to get an empty one, {}",
                     context.desired.pod(ordinal),
                     record.cluster_id,
                     advice::set_aside(context.desired, ordinal)
@@ -256,7 +267,7 @@ fn foreign_member(context: Context<'_>, record: &Record) -> Option<Step> {
     Some(Step::stall(
         "UnknownMember",
         format!(
-            "member {} ({:?}) was added by something else than the operator: remove it with `quoratectl member remove {}`",
+            "member {} ({:?}) was not added by the operator: remove it with `quoratectl member remove {}`",
             unknown.id, unknown.name, unknown.id
         ),
     ))
@@ -271,7 +282,7 @@ mod tests {
     use crate::plan::{fixture, plan};
 
     #[test]
-    fn name_of_a_cluster_whose_disks_are_gone_can_be_used_again_as_the_status_says() {
+    fn name_of_a_cluster_without_volumes_can_be_reused_as_the_stall_message_advises() {
         let mut desired = fixture::desired(1);
         let authority = AuthoritySeen {
             name: "main-peer-ca".to_owned(),
@@ -291,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn statefulset_that_belongs_to_nobody_is_not_waited_for() {
+    fn orphaned_statefulset_stalls_instead_of_being_awaited() {
         let mut desired = fixture::desired(1);
         let mut observed = fixture::running(&desired, 1);
         (desired.uid, desired.adopt) = ("uid-2".to_owned(), Some(fixture::CLUSTER));

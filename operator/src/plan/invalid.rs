@@ -1,13 +1,13 @@
-//! A spec that cannot be acted on, as after a wrong annotation. A person is told, and the cluster is kept as it is until then: certificates are
-//! renewed, pods that are lost come back as they ran, clients are led to those who serve, and full disks grow. Its size and what it is made of do
-//! not change, and nobody joins or leaves.
+//! Planning while the spec is invalid, for example because of a wrong annotation. The problem is reported, and the
+//! cluster is kept running: certificates are renewed, lost pods are recreated unchanged, clients are routed to serving
+//! members, and full volumes grow. The size, the template and the membership do not change.
 
 use crate::record::Phase;
 
 use super::lanes::{self, Concern};
 use super::{Answer, Context, Lane, Step, pause, serving, sleeps};
 
-/// What needs no spec: `Desired::kept` has put what there is in its place.
+/// The concerns that need no valid spec. `Desired::kept` substitutes the current state for it.
 const KEPT: [Concern; 13] = [
     Concern::Renewal,
     Concern::Service,
@@ -24,7 +24,7 @@ const KEPT: [Concern; 13] = [
     Concern::Space,
 ];
 
-/// What the lanes say that go on, behind what is wrong with the spec.
+/// The `InvalidSpec` stall, followed by the steps of the lanes that continue.
 pub(super) fn ask(context: Context<'_>, why: &str) -> Vec<Answer> {
     let Context { desired, observed, .. } = context;
     let mut answers = vec![Answer { lane: Lane::Settings, step: Step::stall("InvalidSpec", why) }];
@@ -35,11 +35,12 @@ pub(super) fn ask(context: Context<'_>, why: &str) -> Vec<Answer> {
         return answers;
     }
     let record = observed.record.record();
-    let is_founded = record.is_some_and(|record| record.owner_uid == desired.uid && record.phase == Phase::Founded);
-    let serves = is_founded && !sleeps(desired, observed);
+    let is_bootstrapped =
+        record.is_some_and(|record| record.owner_uid == desired.uid && record.phase == Phase::Founded);
+    let serves = is_bootstrapped && !sleeps(desired, observed);
     answers.extend(lanes::ask_some(context, |one| one == Concern::Renewal || serves && KEPT.contains(&one)));
     if serves && !answers.iter().any(|answer| is_act(&answer.step)) {
-        // Also those that were about to leave.
+        // This includes members that were about to leave.
         answers.extend(serving::bring_back(context).map(|step| Answer { lane: Lane::Identity, step }));
     }
     answers
@@ -58,7 +59,7 @@ mod tests {
     use crate::render::{Child, Drift};
     use crate::tls::{LeafKind, SecretKind};
 
-    /// What is decided of a cluster whose object asks for one member of a version that does not exist.
+    /// The decision for a cluster whose spec requests one member of a nonexistent version.
     fn decide(observed: &Observed) -> (Desired, Decision) {
         let mut desired = Desired { invalid: Some("spec.replicas is 4".to_owned()), ..fixture::desired(1) };
         desired.template.version = "0.0.0".to_owned();
@@ -88,7 +89,7 @@ mod tests {
         let leaf = Child::Secret(SecretKind::Leaf(LeafKind::Peer));
         observed.drift = vec![Drift { child: leaf.clone(), reason: "it ends".to_owned(), conflict: None }];
         assert_eq!(action(&observed), Some(Action::Apply(leaf.clone())));
-        // While it sleeps, too.
+        // Also during hibernation.
         (observed.pods, observed.members, observed.configuration) = Default::default();
         observed.statefulset.as_mut().unwrap().replicas = 0;
         assert_eq!(action(&observed), Some(Action::Apply(leaf)));
@@ -97,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn turn_of_a_pod_ends_and_pods_that_are_lost_come_back_as_they_ran() {
+    fn pod_replacement_ends_and_lost_pods_are_recreated_unchanged() {
         let before = fixture::desired(3);
         let mut observed = fixture::running(&before, 3);
         let mut template = before.template.clone();
@@ -127,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn clients_are_led_to_those_who_serve_and_nobody_leaves() {
+    fn clients_are_routed_to_serving_members_and_no_member_is_removed() {
         let mut observed = fixture::running(&fixture::desired(3), 3);
         let removal = Work::Remove { disk: fixture::disk(2), reason: RemovalReason::ScaleIn };
         record(&mut observed).operation = Some(fixture::operation(2, removal));
@@ -140,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn lost_quorum_is_said_beside_the_wrong_spec() {
+    fn lost_quorum_is_reported_along_with_the_invalid_spec() {
         let mut observed = fixture::running(&fixture::desired(3), 3);
         observed.configuration = None;
         observed.volumes.retain(|ordinal, _| *ordinal == 0);

@@ -1,5 +1,5 @@
-//! A pod becomes a member: it waits on an empty disk, its disk is recorded and marked, it is added as a learner with
-//! that disk, admitted, caught up and promoted, one learner at a time.
+//! Adds a member, one learner at a time. The pod starts on an empty disk, which is recorded and annotated. The member
+//! is then added as a learner with that disk, admitted, and promoted once it has caught up.
 
 use crate::crd::VolumePolicy;
 use crate::id;
@@ -12,14 +12,14 @@ use super::guard::{self, Guard, Votes, guard, is_removed};
 use super::{Action, Context, MembershipChange, Step, advice};
 use super::{disruption, operation, pending, remove, replace, terminating, update};
 
-/// Reason of the one wait in which a learner gets on by itself.
+/// Reason of the only wait during which a learner makes progress without intervention.
 const AWAIT_CATCH_UP: &str = "AwaitCatchUp";
 
 pub(super) fn next(context: Context<'_>) -> Option<Step> {
     go_on(context).filter(|step| !pending::gives_way(context, step))
 }
 
-/// The next step of the present operation if it is one that joins a member, also if others come first.
+/// The next step of the current operation if it is a join, even if other work takes precedence.
 pub(super) fn go_on(context: Context<'_>) -> Option<Step> {
     let RecordSeen::Present { record, resource_version } = &context.observed.record else { return None };
     let operation = record.operation.as_ref()?;
@@ -47,14 +47,14 @@ impl<'a> Join<'a> {
         match (learner, self.disk) {
             (Some(learner), Some(disk)) if learner.id == disk.member_id => {
                 if !is_wanted {
-                    return self.turn_back(disk, "the spec no longer asks for this member");
+                    return self.roll_back(disk, "the spec no longer requests this member");
                 }
                 match self.bring_up(learner, disk) {
                     step if must_yield && self.hangs(&step) => {
-                        self.turn_back(disk, "a voter has to be replaced, and this member does not get on")
+                        self.roll_back(disk, "a voter must be replaced, and this learner makes no progress")
                     }
-                    Step::Wait { .. } if self.holds_up_an_update() => {
-                        self.turn_back(disk, "members have to be updated, and this one does not get on")
+                    Step::Wait { .. } if self.blocks_an_update() => {
+                        self.roll_back(disk, "a rolling update is due, and this learner makes no progress")
                     }
                     step => step,
                 }
@@ -62,7 +62,8 @@ impl<'a> Join<'a> {
             (Some(learner), _) => Step::stall(
                 "UnknownMember",
                 format!(
-                    "learner {} is not the one that is being added: remove it with `quoratectl member remove {}`",
+                    "learner {} is not the member that the operator is adding: remove it with `quoratectl member \
+                     remove {}`",
                     learner.id, learner.id
                 ),
             ),
@@ -71,7 +72,7 @@ impl<'a> Join<'a> {
         }
     }
 
-    /// Whether the learner would keep others waiting: only one that receives data gets on by itself, for as long as that may take.
+    /// Whether the learner is stuck. Only a learner that is catching up within its deadline counts as making progress.
     fn hangs(&self, step: &Step) -> bool {
         let is_late = self.operation.deadline.is_some_and(|deadline| deadline <= self.context.now);
         match step {
@@ -81,12 +82,12 @@ impl<'a> Join<'a> {
         }
     }
 
-    /// Whether members would be updated now, and nobody knows when the pod of this learner runs.
-    fn holds_up_an_update(&self) -> bool {
+    /// Whether a rolling update is due while the learner's pod is pending indefinitely.
+    fn blocks_an_update(&self) -> bool {
         pending::hangs(self.context, self.operation) && update::is_under_way(self.context)
     }
 
-    /// Before the learner exists: the pod first.
+    /// The steps up to adding the learner, starting with its pod.
     fn add(&self, disk: Option<&Disk>) -> Step {
         if self.context.observed.claims().any(|(_, of, volume)| of == self.ordinal && volume.deleting) {
             return remove::release_volumes(self.context, self.ordinal);
@@ -98,17 +99,19 @@ impl<'a> Join<'a> {
         match state.phase {
             MemberPhase::AwaitingAdmission => {}
             MemberPhase::Removed => {
-                // `identity` let only disks of this very cluster through; whose member was removed keeps its owner at adoption.
+                // `identity` has checked that the disk belongs to this cluster. A removed member's disk keeps its old
+                // owner after adoption.
                 let action = Action::SetAside { ordinal: self.ordinal, owner_uid: state.owner_uid.clone() };
-                return Step::act(action, "the disk is that of a member that was removed");
+                return Step::act(action, "the disk belongs to a removed member");
             }
             MemberPhase::Refused => return Step::stall("DirectoryRefused", format!("{pod}: {}", state.refusal)),
-            MemberPhase::Starting => return Step::wait("AwaitPod", format!("{pod} is opening its directory")),
+            MemberPhase::Starting => return Step::wait("AwaitPod", format!("{pod} is opening its data directory")),
             MemberPhase::Running | MemberPhase::AwaitingAdoption | MemberPhase::Fenced => {
                 return Step::stall(
                     "DiskInUse",
                     format!(
-                        "{pod} shall join on an empty disk, but its disk belongs to a member that is not in the configuration: {}",
+                        "{pod} must join on an empty disk, but its disk belongs to a member that is not in the \
+                         configuration: {}",
                         advice::set_aside(self.context.desired, self.ordinal)
                     ),
                 );
@@ -120,7 +123,7 @@ impl<'a> Join<'a> {
             Ok(found) => found,
             Err(step) => return *step,
         };
-        // The id that it was recorded with is that of an earlier index.
+        // Ignore the member id, which was derived from an earlier configuration index.
         match disk.filter(|disk| **disk == Disk { member_id: disk.member_id, ..found.clone() }) {
             None => self.record_disk(found),
             Some(disk) => {
@@ -153,10 +156,10 @@ impl<'a> Join<'a> {
         self.change(MembershipChange::AddLearner(learner), "its pod waits for admission")
     }
 
-    /// From learner to voter.
+    /// Takes the learner through admission and promotion.
     fn bring_up(&self, learner: &ConfiguredMember, disk: &Disk) -> Step {
         if terminating::has_claim(self.context.observed, self.ordinal, disk) {
-            return self.turn_back(disk, "the learner's PVC is terminating");
+            return self.roll_back(disk, "the learner's PVC is terminating");
         }
         let Some(state) = state(self.context.observed, self.ordinal) else {
             return await_pod(self.context, self.ordinal);
@@ -171,14 +174,14 @@ impl<'a> Join<'a> {
                     disk_id: state.disk_id.clone(),
                     configuration: self.configuration.clone(),
                 },
-                "the configuration holds its disk",
+                "the configuration names its disk",
             ),
             MemberPhase::AwaitingAdmission => {
-                self.turn_back(disk, "the learner's disk is gone; its pod has another one")
+                self.roll_back(disk, "the learner's disk is lost, and its pod has a new one")
             }
             MemberPhase::Running if state.member_id == Some(learner.id) => self.promote(learner, state),
-            MemberPhase::Removed => self.turn_back(disk, "the learner's disk says that it was removed"),
-            MemberPhase::Refused if !has_its_claims => self.turn_back(disk, "the learner's log is gone"),
+            MemberPhase::Removed => self.roll_back(disk, "the learner's data directory is marked as removed"),
+            MemberPhase::Refused if !has_its_claims => self.roll_back(disk, "the learner's WAL is lost"),
             MemberPhase::Refused => Step::stall("DirectoryRefused", format!("{}: {}", learner.name, state.refusal)),
             _ => Step::wait("AwaitPod", format!("{} is starting", learner.name)),
         }
@@ -213,32 +216,33 @@ impl<'a> Join<'a> {
         }
     }
 
-    /// The learner is in the configuration and has to leave it again.
-    fn turn_back(&self, disk: &Disk, why: &'static str) -> Step {
+    /// Aborts the join by removing the learner from the configuration.
+    fn roll_back(&self, disk: &Disk, why: &'static str) -> Step {
         let reason =
             if self.ordinal < self.context.desired.replicas { RemovalReason::DiskLost } else { RemovalReason::ScaleIn };
         let work = Work::Remove { disk: disk.clone(), reason };
         self.write(Some(operation::begin(self.context, self.ordinal, work)), why)
     }
 
-    /// The learner was never added: nothing to undo but the volume, when no member shall be there at all. One on which the server found data was
-    /// not made for this member, and stays.
+    /// Aborts the join before the learner was added. Only the volume needs cleanup, and only if the ordinal is no
+    /// longer desired. A volume on which the server found data was not created for this member, and is kept.
     fn give_up(&self, disk: Option<&Disk>) -> Step {
         let Context { desired, observed, .. } = self.context;
         let holds_data =
             |state: &MemberState| !matches!(state.phase, MemberPhase::AwaitingAdmission | MemberPhase::Starting);
         let is_foreign = disk.is_none() && state(observed, self.ordinal).is_some_and(holds_data);
         let operation = (self.ordinal >= desired.replicas && !is_foreign).then(|| {
-            // What the policy keeps is what a member lived on, and that says so.
+            // The retention policy protects only volumes that held a member, and their annotations show that.
             let disk = disk.filter(|_| desired.storage.when_scaled == VolumePolicy::Delete);
-            let disk = disk.cloned().unwrap_or_else(|| self.unseen());
+            let disk = disk.cloned().unwrap_or_else(|| self.placeholder_disk());
             operation::begin(self.context, self.ordinal, Work::Retire { disk, reason: RemovalReason::ScaleIn })
         });
-        self.write(operation, "joining is given up before the member was added")
+        self.write(operation, "the join is aborted before the member was added")
     }
 
-    /// Stands for a disk that nobody has looked at, and that may be made only now. No member has this id, and no volume claim this UID.
-    fn unseen(&self) -> Disk {
+    /// A placeholder for a disk that was never observed and may not exist yet. Its id matches no member, and its UID no
+    /// PVC.
+    fn placeholder_disk(&self) -> Disk {
         let member_id = id::joining_member(&self.context.desired.peer_url(self.ordinal), "", self.configuration.index);
         Disk { member_id, disk_id: String::new(), pvc_uid: String::new(), wal_pvc_uid: None }
     }
@@ -266,7 +270,7 @@ mod tests {
         plan(desired, observed, Timestamp::UNIX_EPOCH, 7).step
     }
 
-    /// What is under way after this round, which has to write the record.
+    /// The operation after this reconcile, which must write the record.
     fn written(desired: &Desired, observed: &mut Observed) -> Option<Work> {
         let Step::Act { action: Action::WriteRecord { record, resource_version, .. }, .. } = step(desired, observed)
         else {
@@ -277,7 +281,7 @@ mod tests {
         work
     }
 
-    /// Three members of a spec that asked for five for a moment, so that a fourth pod was about to join.
+    /// Three members whose spec briefly requested five, so that a fourth pod was about to join.
     fn reverted(policy: VolumePolicy, disk: Option<Disk>) -> (Desired, Observed) {
         let mut desired = fixture::desired_with_wal(3);
         desired.storage.when_scaled = policy;
@@ -288,13 +292,13 @@ mod tests {
     }
 
     #[test]
-    fn volumes_of_a_pod_that_was_no_longer_wanted_before_it_joined_go_whatever_the_policy_says() {
+    fn volumes_of_an_aborted_join_are_deleted_regardless_of_the_retention_policy() {
         use VolumePolicy::{Delete, Retain};
         for (policy, is_recorded) in [(Retain, false), (Retain, true), (Delete, false), (Delete, true)] {
             let disk = is_recorded.then(|| fixture::disk_of(&fixture::desired_with_wal(3), 3));
             let (desired, mut observed) = reverted(policy, disk);
             assert!(matches!(written(&desired, &mut observed), Some(Work::Retire { .. })), "{policy:?}");
-            // Its controller makes them only now, and has not yet seen that nobody wants the pod.
+            // The StatefulSet controller has not seen the scale-in yet, and creates the PVCs only now.
             observed.statefulset.as_mut().unwrap().settled = false;
             let waits = step(&desired, &observed);
             assert!(matches!(waits, Step::Wait { reason: "AwaitPod", .. }), "{waits:?}");
@@ -320,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn volume_that_somebody_brought_with_data_is_kept_when_its_pod_is_no_longer_wanted() {
+    fn preexisting_volume_with_data_is_kept_when_its_join_is_aborted() {
         for phase in [MemberPhase::AwaitingAdoption, MemberPhase::Refused, MemberPhase::Removed] {
             let (desired, mut observed) = reverted(VolumePolicy::Delete, None);
             observed.volumes.insert(3, VolumeSeen { marked: None, ..fixture::volume(3) });
@@ -332,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn volumes_that_an_earlier_member_has_left_are_kept_when_the_next_one_does_not_come() {
+    fn volumes_of_an_earlier_member_are_kept_when_the_next_join_is_aborted() {
         let (desired, mut observed) = reverted(VolumePolicy::Retain, None);
         observed.volumes.insert(3, fixture::volume(3));
         observed.wal_volumes.insert(3, VolumeSeen { uid: "wal-3".to_owned(), ..fixture::volume(3) });

@@ -1,5 +1,5 @@
-//! What goes on beside each other, and what gives way to what: the one table of all concerns. A lane that waits, or in which a person has
-//! to decide, holds up no other lane but where the table says so.
+//! The table of all concerns: which run concurrently, and which yield to which. A lane that waits or is stalled blocks
+//! another lane only where the table says so.
 
 use super::{Context, Step};
 use super::{
@@ -7,14 +7,14 @@ use super::{
     rebalance, record, remove, replace, resize, restoration, scale, serving, space, template, tune, update,
 };
 
-/// What goes on beside the rest.
+/// A group of concerns that runs concurrently with the other groups.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lane {
     Identity,
     Certificates,
     Children,
     Membership,
-    /// The operation on a member while it waits for Kubernetes alone, and others go on.
+    /// An operation that waits only for Kubernetes, while other operations continue.
     Pending,
     Settings,
     Storage,
@@ -22,14 +22,14 @@ pub enum Lane {
     Backups,
 }
 
-/// What one lane says: what it does next, waits for, or is stalled by.
+/// The next step of one lane: an action, a wait or a stall.
 #[derive(Clone, Debug)]
 pub struct Answer {
     pub lane: Lane,
     pub step: Step,
 }
 
-/// One thing that the operator looks after; each is one function, mostly of a file of its own.
+/// One responsibility of the operator. Each is one function, usually in a separate file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Concern {
     Renewal,
@@ -67,20 +67,20 @@ pub(super) enum Concern {
     LastBackup,
 }
 
-/// A concern and its place.
+/// A row of the table.
 pub(super) struct Row {
     pub concern: Concern,
     pub lane: Lane,
-    /// What it sees to, for people.
+    /// Description for the architecture page.
     #[cfg_attr(not(test), allow(dead_code, reason = "the architecture page prints it, and a test compares them"))]
     pub what: &'static str,
     pub next: fn(Context<'_>) -> Option<Step>,
-    /// Concerns of other lanes: while one of them acts, waits or is stalled, this one is not asked. To those above it in its own lane it
-    /// gives way always.
+    /// Concerns in other lanes that take precedence: this one is skipped while any of them acts, waits or is stalled.
+    /// It always yields to the concerns above it in its own lane.
     pub gives_way_to: &'static [Concern],
 }
 
-/// All concerns, the more urgent first: of those that may act the first does.
+/// All concerns in order of priority. The first one that can act does so.
 pub(super) static TABLE: [Row; 33] = {
     use Concern as C;
     use Lane::{Backups, Certificates, Children, Identity, Maintenance, Membership, Pending, Settings, Storage};
@@ -214,23 +214,24 @@ pub(super) static TABLE: [Row; 33] = {
     ]
 };
 
-/// What each lane says that is not through, the more urgent first.
+/// The step of each lane that has unfinished work, in order of priority.
 pub(super) fn ask(context: Context<'_>) -> Vec<Answer> {
     ask_some(context, |_| true)
 }
 
-/// The same of some concerns, as if there were no others.
+/// Like `ask`, but for a subset of the concerns, ignoring all others.
 pub(super) fn ask_some(context: Context<'_>, is_asked: impl Fn(Concern) -> bool) -> Vec<Answer> {
-    let mut spoke: Vec<(&Row, Step)> = Vec::new();
+    let mut active: Vec<(&Row, Step)> = Vec::new();
     for row in TABLE.iter().filter(|row| is_asked(row.concern)) {
-        let is_held = |(other, _): &(&Row, Step)| other.lane == row.lane || row.gives_way_to.contains(&other.concern);
-        if !spoke.iter().any(is_held)
+        let is_blocker =
+            |(other, _): &(&Row, Step)| other.lane == row.lane || row.gives_way_to.contains(&other.concern);
+        if !active.iter().any(is_blocker)
             && let Some(step) = (row.next)(context)
         {
-            spoke.push((row, step));
+            active.push((row, step));
         }
     }
-    spoke.into_iter().map(|(row, step)| Answer { lane: row.lane, step }).collect()
+    active.into_iter().map(|(row, step)| Answer { lane: row.lane, step }).collect()
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use crate::record::{Homeless, Record};
 
 use super::{Action, Context, Step};
 
-/// Notes in the record which members have lost their node.
+/// Records which members have lost their node.
 pub(super) fn next(context: Context<'_>) -> Option<Step> {
     let RecordSeen::Present { record, resource_version } = &context.observed.record else { return None };
     let homeless = homeless(context, record);
@@ -15,8 +15,8 @@ pub(super) fn next(context: Context<'_>) -> Option<Step> {
         return None;
     }
     let record = Record { homeless, ..(**record).clone() };
-    let why = "a member's volume is bound to a node that was deleted, or to one that is back";
-    Some(Step::act(Action::write_record(record, resource_version, "whose node is gone is recorded"), why))
+    let why = "the node that a member's volume is bound to was deleted or has returned";
+    Some(Step::act(Action::write_record(record, resource_version, "the members with deleted nodes are recorded"), why))
 }
 
 fn homeless(context: Context<'_>, record: &Record) -> Vec<Homeless> {
@@ -32,7 +32,7 @@ fn homeless(context: Context<'_>, record: &Record) -> Vec<Homeless> {
     voters.filter_map(of).collect()
 }
 
-/// The members whose time has passed.
+/// The members whose node has been missing for longer than the limit.
 pub(super) fn due(context: Context<'_>) -> impl Iterator<Item = u32> {
     let Context { desired, observed, now, .. } = context;
     let is_over = move |one: &&Homeless| desired.lost_node.is_some_and(|limit| now.duration_since(one.since) >= limit);
@@ -50,7 +50,7 @@ mod tests {
     use crate::plan::{fixture, plan};
     use crate::record::{RemovalReason, Work};
 
-    /// A cluster of this size whose member 1 finds no node, because its node was deleted.
+    /// A cluster of this size whose member 1 is unschedulable because its node was deleted.
     fn without_a_node(replicas: u32) -> (Desired, Observed) {
         let desired = Desired { lost_node: Some(SignedDuration::from_mins(5)), ..fixture::desired(replicas) };
         let mut observed = fixture::running(&desired, replicas);
@@ -64,7 +64,7 @@ mod tests {
     }
 
     /// Whether the record changes, and which member is then being replaced.
-    fn round(desired: &Desired, observed: &mut Observed, minutes: i64) -> (bool, Option<u32>) {
+    fn reconcile(desired: &Desired, observed: &mut Observed, minutes: i64) -> (bool, Option<u32>) {
         let now = Timestamp::UNIX_EPOCH + SignedDuration::from_mins(minutes);
         let step = plan(desired, observed, now, 7).step;
         let Step::Act { action: Action::WriteRecord { record, resource_version, .. }, .. } = step else {
@@ -81,53 +81,53 @@ mod tests {
     #[test]
     fn member_whose_node_was_deleted_is_replaced_after_the_stated_time() {
         let (desired, mut observed) = without_a_node(3);
-        assert_eq!(round(&desired, &mut observed, 0), (true, None), "since when is written first");
-        assert_eq!(round(&desired, &mut observed, 4), (false, None));
-        // Its pod is re-created meanwhile.
+        assert_eq!(reconcile(&desired, &mut observed, 0), (true, None), "since when is written first");
+        assert_eq!(reconcile(&desired, &mut observed, 4), (false, None));
+        // Its pod is recreated during the wait.
         let (pod, node) = (observed.pods.remove(&1).unwrap(), observed.deleted_nodes.remove(&1).unwrap());
-        assert_eq!(round(&desired, &mut observed, 4), (false, None), "it is remembered");
+        assert_eq!(reconcile(&desired, &mut observed, 4), (false, None), "it is remembered");
         observed.pods.insert(1, pod);
         observed.deleted_nodes.insert(1, node);
-        assert_eq!(round(&desired, &mut observed, 5), (true, Some(1)));
+        assert_eq!(reconcile(&desired, &mut observed, 5), (true, Some(1)));
     }
 
     #[test]
-    fn node_that_comes_back_in_time_begins_anew() {
+    fn node_that_returns_in_time_resets_the_timer() {
         let (desired, mut observed) = without_a_node(3);
-        assert_eq!(round(&desired, &mut observed, 0), (true, None));
+        assert_eq!(reconcile(&desired, &mut observed, 0), (true, None));
         let node = observed.deleted_nodes.remove(&1).unwrap();
-        assert_eq!(round(&desired, &mut observed, 4), (true, None), "it is forgotten");
+        assert_eq!(reconcile(&desired, &mut observed, 4), (true, None), "it is forgotten");
         observed.deleted_nodes.insert(1, node);
-        assert_eq!(round(&desired, &mut observed, 5), (true, None));
-        assert_eq!(round(&desired, &mut observed, 9), (false, None));
-        assert_eq!(round(&desired, &mut observed, 10), (true, Some(1)));
+        assert_eq!(reconcile(&desired, &mut observed, 5), (true, None));
+        assert_eq!(reconcile(&desired, &mut observed, 9), (false, None));
+        assert_eq!(reconcile(&desired, &mut observed, 10), (true, Some(1)));
     }
 
     #[test]
     fn member_whose_node_is_back_before_it_has_left_stays() {
         let (desired, mut observed) = without_a_node(3);
-        assert_eq!(round(&desired, &mut observed, 0), (true, None));
-        assert_eq!(round(&desired, &mut observed, 5), (true, Some(1)));
+        assert_eq!(reconcile(&desired, &mut observed, 0), (true, None));
+        assert_eq!(reconcile(&desired, &mut observed, 5), (true, Some(1)));
         let whole = fixture::running(&desired, 3);
         (observed.pods, observed.members) = (whole.pods, whole.members);
         observed.deleted_nodes.clear();
-        assert_eq!(round(&desired, &mut observed, 6), (true, Some(1)), "its node is no longer said to be gone");
-        assert_eq!(round(&desired, &mut observed, 6), (true, None), "the removal is called off");
-        assert_eq!(round(&desired, &mut observed, 60), (false, None));
+        assert_eq!(reconcile(&desired, &mut observed, 6), (true, Some(1)), "its node is no longer said to be gone");
+        assert_eq!(reconcile(&desired, &mut observed, 6), (true, None), "the removal is called off");
+        assert_eq!(reconcile(&desired, &mut observed, 60), (false, None));
     }
 
     #[test]
-    fn nobody_is_replaced_unasked_or_where_that_could_cost_data() {
+    fn member_is_not_replaced_without_opt_in_or_if_data_could_be_lost() {
         let (desired, mut observed) = without_a_node(3);
-        round(&desired, &mut observed, 0);
+        reconcile(&desired, &mut observed, 0);
         let mut behind = observed.clone();
         let mut state = fixture::state(&desired, 2, 3);
         state.lag_entries = 5_000;
         behind.members.insert(2, fixture::answered(state));
-        assert_eq!(round(&desired, &mut behind, 60), (false, None), "another one lacks data");
+        assert_eq!(reconcile(&desired, &mut behind, 60), (false, None), "another one lacks data");
         let unasked = Desired { lost_node: None, ..desired };
         observed.deleted_nodes.clear();
-        assert_eq!(round(&unasked, &mut observed, 60), (true, None), "it is forgotten");
-        assert_eq!(round(&unasked, &mut observed, 120), (false, None));
+        assert_eq!(reconcile(&unasked, &mut observed, 60), (true, None), "it is forgotten");
+        assert_eq!(reconcile(&unasked, &mut observed, 120), (false, None));
     }
 }

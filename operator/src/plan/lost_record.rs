@@ -1,4 +1,5 @@
-//! The record made anew when it is lost: each volume claim says which member lives on it, and the members say who votes.
+//! Rebuilds a lost record from the PVC annotations, which identify each member, and from the members' configuration,
+//! which lists the voters.
 
 use std::ops::Range;
 
@@ -11,73 +12,75 @@ use crate::record::{Disk, Editions, FORMAT, FORMAT_WITH_EDITIONS, Phase, Record,
 use super::facts::{answered, state};
 use super::{Context, advice, copies, tune, version};
 
-/// The record, or what has to happen before it can be made.
+/// The rebuilt record, or a message that says what prevents rebuilding it.
 pub(super) fn record(context: Context<'_>) -> Result<Record, String> {
     let observed = context.observed;
     let record = match (&observed.configuration, &observed.statefulset) {
-        (Some(configuration), _) => of_members(context, configuration),
-        // Nobody runs while the cluster is hibernated.
-        (None, Some(set)) if set.replicas == 0 => of_claims(context, 0..u32::MAX),
-        // Without the record their pods are not helped, so that a quorum may never come.
-        (None, Some(set)) if (0..set.replicas).all(|ordinal| is_whole(context, ordinal)) => {
-            of_claims(context, 0..set.replicas)
+        (Some(configuration), _) => from_members(context, configuration),
+        // No member runs while the cluster is hibernated.
+        (None, Some(set)) if set.replicas == 0 => from_pvcs(context, 0..u32::MAX),
+        // Without a record the operator cannot repair pods, so a quorum might never return.
+        (None, Some(set)) if (0..set.replicas).all(|ordinal| is_annotated(context, ordinal)) => {
+            from_pvcs(context, 0..set.replicas)
         }
-        (None, Some(_)) => Err("it is made anew as soon as a quorum of the members answers".to_owned()),
-        (None, None) => of_claims(context, 0..u32::MAX),
+        (None, Some(_)) => Err("the ConfigMap is rebuilt as soon as a quorum of members responds".to_owned()),
+        (None, None) => from_pvcs(context, 0..u32::MAX),
     }?;
-    of_one_cluster(context, record.cluster_id)?;
-    // The version in the spec is what new pods get from then on.
+    check_single_cluster(context, record.cluster_id)?;
+    // New pods will get the version in the spec.
     if let Some(why) = version::unreadable(context, &record, &record.template.version) {
         return Err(why);
     }
-    // Those of another owner are looked at when they are adopted.
+    // The volumes of another owner are checked during adoption.
     let copied = record.owner_uid == context.desired.uid && copies::are_there(context, &record);
     Ok(Record { copied, ..record })
 }
 
-/// Whether the claims of an ordinal say which member lives on them.
-fn is_whole(context: Context<'_>, ordinal: u32) -> bool {
+/// Whether the PVCs of an ordinal are annotated with their member.
+fn is_annotated(context: Context<'_>, ordinal: u32) -> bool {
     let Context { desired, observed, .. } = context;
     let marked = |claim| observed.claim(claim, ordinal).and_then(|volume| volume.marked.as_ref());
     let Some(mark) = marked(Claim::Data) else { return false };
-    // The log's claim is marked last, and an empty disk has begun no log.
+    // The WAL PVC is annotated last, and an empty disk has no WAL yet.
     let is_empty = |state: &MemberState| state.phase == MemberPhase::AwaitingAdmission && state.disk_id == mark.disk_id;
     desired.storage.wal.is_none() || marked(Claim::Wal).is_some() || state(observed, ordinal).is_some_and(is_empty)
 }
 
-/// Disks of two clusters are for a person to tell apart: whichever was recorded, the other would be taken for lost.
-fn of_one_cluster(context: Context<'_>, cluster: Id) -> Result<(), String> {
+/// Fails if the disks belong to two clusters. An administrator must decide, because recording one cluster would mark
+/// the other's disks as lost.
+fn check_single_cluster(context: Context<'_>, cluster: Id) -> Result<(), String> {
     let Context { desired, observed, .. } = context;
-    // Right after a recovery the survivor's claim still has the mark of the cluster that is gone. The member that serves on it knows better.
+    // Right after a recovery, the survivor's PVC still has the old cluster id. The running member takes precedence.
     let is_outdated = |ordinal| {
         let state = state(observed, ordinal).filter(|state| state.phase == MemberPhase::Running);
         observed.configuration.is_some() && state.is_some_and(|state| state.cluster_id == Some(cluster))
     };
     let claims = observed.claims().filter(|(_, ordinal, _)| !is_outdated(*ordinal));
     let claims = claims.filter_map(|(claim, ordinal, volume)| {
-        let what = format!("the volume claim {}", desired.claim(claim, ordinal));
+        let what = format!("PVC {}", desired.claim(claim, ordinal));
         Some((volume.marked.as_ref()?.cluster_id, ordinal, what))
     });
     let members = answered(observed);
     let members = members.filter_map(|(ordinal, state)| Some((state.cluster_id?, ordinal, desired.pod(ordinal))));
     match claims.chain(members).find(|(other, ..)| *other != cluster) {
         Some((other, ordinal, what)) => Err(format!(
-            "{what} belongs to cluster {other} and others to cluster {cluster}: put back the claims that belong here. If {what} does not, {}",
+            "{what} belongs to cluster {other}, but others belong to cluster {cluster}: restore the original \
+             PVCs. If {what} does not belong here, {}",
             advice::set_aside(desired, ordinal)
         )),
         None => Ok(()),
     }
 }
 
-/// Of a cluster that serves.
-fn of_members(context: Context<'_>, configuration: &Configuration) -> Result<Record, String> {
+/// Rebuilds the record from a cluster that has a quorum.
+fn from_members(context: Context<'_>, configuration: &Configuration) -> Result<Record, String> {
     let cluster_id = configuration.cluster_id;
     let is_running = |state: &&MemberState| state.phase == MemberPhase::Running && state.cluster_id == Some(cluster_id);
     let running: Vec<&MemberState> = answered(context.observed).map(|(_, state)| state).filter(is_running).collect();
     let leader = running.iter().find(|state| state.leads());
-    let witness = leader.or_else(|| running.first()).ok_or("no member answers")?;
+    let source = leader.or_else(|| running.first()).ok_or("no member responds")?;
     let member = |member: &ConfiguredMember| -> Result<RecordedMember, String> {
-        let unknown = || format!("member {} was added by something else than the operator", member.id);
+        let unknown = || format!("member {} was not added by the operator", member.id);
         let ordinal = context.desired.ordinal(&member.name).ok_or_else(unknown)?;
         let disk = disk(context, cluster_id, ordinal, member)?;
         Ok(RecordedMember { ordinal, disk, voter: !member.learner })
@@ -90,19 +93,19 @@ fn of_members(context: Context<'_>, configuration: &Configuration) -> Result<Rec
     let tuning = Tuning {
         generation: generation(context).max(timers_generation),
         timers_generation,
-        timers: witness.timers,
+        timers: source.timers,
         timers_changed_at: None,
-        limits: witness.limits,
+        limits: source.limits,
     };
-    let owner_uid = witness.owner_uid.clone();
+    let owner_uid = source.owner_uid.clone();
     Ok(composed(context, cluster_id, owner_uid, Phase::Founded, founder, members, tuning))
 }
 
-/// The disk of a member with the claims that it lies on. For a claim that is gone, or whose pod waits on another disk, nothing is
-/// recorded: no claim has that UID, which is the evidence that the disk is lost. Where it may be there nothing is guessed.
+/// The disk of a member, with the UIDs of its PVCs. If a PVC is missing or the pod waits on another disk, the UID is
+/// left empty. It then matches no PVC, which is the evidence that the disk is lost. An ambiguous case is an error.
 fn disk(context: Context<'_>, cluster_id: Id, ordinal: u32, member: &ConfiguredMember) -> Result<Disk, String> {
     let observed = context.observed;
-    // A pod runs on the claims of its own name.
+    // A pod always mounts the PVCs of its own ordinal.
     let seen = state(observed, ordinal);
     let is_its_disk = seen.is_some_and(|state| {
         state.member_id == Some(member.id) || !state.disk_id.is_empty() && state.disk_id == member.disk_id
@@ -115,33 +118,34 @@ fn disk(context: Context<'_>, cluster_id: Id, ordinal: u32, member: &ConfiguredM
     let uid = |claim| match observed.claim(claim, ordinal) {
         None => Ok(String::new()),
         Some(_) if waits_on_another => Ok(String::new()),
-        // Of a log only what runs shows whose it is.
+        // Only a running member proves that a WAL PVC is its own.
         Some(volume) if is_marked(volume) || is_its_disk && (claim == Claim::Data || runs) => Ok(volume.uid.clone()),
         Some(_) => {
             let (pod, remedy) = (&member.name, advice::set_aside(context.desired, ordinal));
             Err(format!(
-                "{pod} does not run, and its volume claim {} does not say whose it is: bring {pod} back; or have it replaced: {remedy}",
+                "{pod} is not running, and its PVC {} is not annotated with its member: bring {pod} back or, to \
+                 have it replaced, {remedy}",
                 context.desired.claim(claim, ordinal)
             ))
         }
     };
     let wal_pvc_uid = context.desired.storage.wal.is_some().then(|| uid(Claim::Wal)).transpose()?;
     let pvc_uid = uid(Claim::Data)?;
-    // An early configuration names no disks; the claim does.
+    // An early configuration has no disk ids, but the PVC annotation does.
     let mark =
         observed.claim(Claim::Data, ordinal).filter(|volume| is_marked(volume)).and_then(|one| one.marked.as_ref());
     let disk_id = if member.disk_id.is_empty() { mark.map(|mark| &mark.disk_id) } else { Some(&member.disk_id) };
     Ok(Disk { member_id: member.id, disk_id: disk_id.cloned().unwrap_or_default(), pvc_uid, wal_pvc_uid })
 }
 
-/// Of the disks of these ordinals alone, as they are left by an object that was deleted, or while no quorum answers. A removed member whose
-/// volume was retained is among them until one says who votes.
-fn of_claims(context: Context<'_>, ordinals: Range<u32>) -> Result<Record, String> {
+/// Rebuilds the record from the PVCs of these ordinals alone, after the object was deleted or while there is no quorum.
+/// A removed member whose volume was retained is included until a member reports the configuration.
+fn from_pvcs(context: Context<'_>, ordinals: Range<u32>) -> Result<Record, String> {
     let observed = context.observed;
     let has_wal = !observed.wal_volumes.is_empty();
     let member = |(ordinal, volume): (&u32, &VolumeSeen)| {
         let mark = volume.marked.clone()?;
-        // Of a copy the original is recorded, which shows that it is one.
+        // For a copy, the original's UID is recorded, so that the copy is detected.
         let uid = |volume: &VolumeSeen| volume.copy_of.clone().unwrap_or_else(|| volume.uid.clone());
         let wal = observed.wal_volumes.get(ordinal).map(uid);
         let wal_pvc_uid = has_wal.then(|| wal.unwrap_or_default());
@@ -150,12 +154,13 @@ fn of_claims(context: Context<'_>, ordinals: Range<u32>) -> Result<Record, Strin
     };
     let marked: Vec<(Id, RecordedMember)> = observed.volumes.range(ordinals).filter_map(member).collect();
     let Some((cluster_id, first)) = marked.first().cloned() else {
-        return Err("no volume claim says which member lived on it".to_owned());
+        return Err("no PVC is annotated with a member".to_owned());
     };
     let authorities = observed.authorities.iter().find_map(|authority| authority.owner_uid.clone());
     let is_ours = observed.status_cluster_id == Some(cluster_id);
     let owner_uid = if is_ours { context.desired.uid.clone() } else { authorities.unwrap_or_default() };
-    // The claim is marked before its disk is founded on, so that alone it proves no cluster; the disk tells.
+    // The PVC is annotated before bootstrap, so the annotation alone does not prove that a cluster exists. The disk
+    // decides.
     let is_founder = first.ordinal == 0 && id::founding_cluster(first.disk.member_id) == cluster_id;
     let is_copy = observed.volumes.get(&first.ordinal).is_some_and(|volume| volume.copy_of.is_some());
     let (phase, members) = if marked.len() == 1 && is_founder && !is_copy {
@@ -165,12 +170,12 @@ fn of_claims(context: Context<'_>, ordinals: Range<u32>) -> Result<Record, Strin
     };
     let generation = generation(context);
     let (timers, limits) = (context.desired.timers, context.desired.limits);
-    // Nobody knows which timers the members keep: all are given the same.
+    // The members' timers are unknown, so the same ones are pushed to all of them.
     let tuning = Tuning { generation, timers_generation: generation, ..Tuning::of_founding(timers, limits) };
     Ok(composed(context, cluster_id, owner_uid, phase, first.disk, members, tuning))
 }
 
-/// Above every generation that was ever pushed, because a cluster is never tuned once a second.
+/// A generation above all that were ever pushed, because a cluster is tuned less than once a second.
 fn generation(context: Context<'_>) -> u64 {
     u64::try_from(context.now.as_second()).unwrap_or(0)
 }
@@ -184,7 +189,7 @@ fn composed(
     members: Vec<RecordedMember>,
     tuning: Tuning,
 ) -> Record {
-    // Authorities of another owner were adopted with the disks.
+    // CAs of another owner were adopted together with the disks.
     let mut owners = context.observed.authorities.iter().filter_map(|authority| authority.owner_uid.clone());
     let adopted_from = owners.find(|owner| *owner != owner_uid);
     let editions = editions(context);
@@ -208,17 +213,18 @@ fn composed(
     }
 }
 
-/// What pods were made of nobody knows any more but by number. What the spec asks for has the number at rest if the StatefulSet's fingerprint
-/// says so; else it gets a new one, and every pod is made anew.
+/// The template revisions, of which only the numbers survive. The spec's template keeps the StatefulSet's revision
+/// number if the fingerprints match. Otherwise it gets a new number, and every pod is recreated.
 fn editions(context: Context<'_>) -> Editions {
     let Context { desired, observed, .. } = context;
-    let at_rest = observed.statefulset.as_ref().and_then(|set| set.made_of.as_ref());
-    let numbers = observed.pods.values().map(|pod| pod.edition).chain(at_rest.map(|(number, _)| *number));
+    let current = observed.statefulset.as_ref().and_then(|set| set.made_of.as_ref());
+    let numbers = observed.pods.values().map(|pod| pod.edition).chain(current.map(|(number, _)| *number));
     let newest = numbers.max().unwrap_or(0);
-    let (proven, last) = match at_rest {
+    let (proven, last) = match current {
         Some((number, fingerprint)) if *fingerprint == desired.template.fingerprint() => (*number, newest),
         Some(_) => (newest + 1, newest + 1),
-        // An earlier operator made it, under which the spec could not change; or there is none, and no pod.
+        // Either an earlier operator version, which allowed no template changes, wrote the StatefulSet, or there is no
+        // StatefulSet and no pod.
         None => (newest, newest),
     };
     Editions { proven, last, ..Editions::default() }
@@ -248,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn lost_record_of_a_cluster_that_serves_is_what_it_was() {
+    fn lost_record_of_a_serving_cluster_is_rebuilt_unchanged() {
         let desired = fixture::desired(3);
         let mut observed = fixture::running(&desired, 3);
         let RecordSeen::Present { record: lost, .. } = std::mem::replace(&mut observed.record, RecordSeen::Absent)
@@ -258,18 +264,18 @@ mod tests {
         let made = restored(&observed);
         let tuning = Tuning { generation: 1_000, ..lost.tuning.clone() };
         assert_eq!(made, Record { template_epoch: TEMPLATE_EPOCH, tuning, ..(*lost).clone() });
-        // One that is silent, and whose claim lost its mark, may be on another disk.
+        // An unresponsive member whose PVC lost its annotations may be on another disk.
         observed.members.insert(1, MemberSeen::Silent { reason: "refused".to_owned() });
         observed.volumes.get_mut(&1).unwrap().marked = None;
         let Step::Stall(stall) = step(&observed) else { panic!("nobody knows") };
         assert_eq!(stall.reason, "LatchMissing");
-        assert!(stall.message.contains("data-main-1 does not say whose it is"), "{}", stall.message);
-        // It waits on an empty one.
+        assert!(stall.message.contains("data-main-1 is not annotated with its member"), "{}", stall.message);
+        // The pod waits on an empty disk.
         observed.members.insert(1, fixture::awaiting(&desired, 1, "disk-new"));
         assert_eq!(restored(&observed).members[1].disk.pvc_uid, "");
         observed.configuration = None;
         assert!(matches!(step(&observed), Step::Stall(_)), "without a quorum nobody knows who votes");
-        // Unless every claim says it: what keeps the pods from running may need the record.
+        // Unless every PVC is annotated: repairing the pods may need the record.
         observed.volumes.insert(1, fixture::volume(1));
         observed.members.clear();
         let members = |record: &Record| record.members.clone();
@@ -277,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn members_of_a_lost_record_are_updated_unless_they_were_made_of_what_the_spec_asks_for() {
+    fn members_of_a_lost_record_are_updated_unless_their_template_matches_the_spec() {
         let desired = fixture::desired(3);
         let mut observed = Observed { record: RecordSeen::Absent, ..fixture::running(&desired, 3) };
         observed.pods.get_mut(&2).unwrap().edition = 5;
@@ -313,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn record_that_is_lost_right_after_a_recovery_is_made_anew_before_the_survivors_claim_is_marked() {
+    fn record_lost_right_after_a_recovery_is_rebuilt_before_the_survivors_pvc_is_annotated() {
         let mut observed = Observed { record: RecordSeen::Absent, ..fixture::running(&fixture::desired(3), 1) };
         observed.volumes.get_mut(&0).unwrap().marked.as_mut().unwrap().cluster_id = Id(0xc0);
         let made = restored(&observed);
@@ -322,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn retained_disks_without_a_record_wait_for_the_consent_of_their_new_owner_all_the_same() {
+    fn retained_volumes_without_a_record_still_require_adoption() {
         let mut desired = fixture::desired(3);
         let whole = fixture::running(&desired, 3);
         let mut observed = Observed { volumes: whole.volumes, ..fixture::nothing() };
@@ -345,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn claim_that_was_marked_for_a_founding_alone_proves_no_cluster() {
+    fn pvc_annotated_for_bootstrap_does_not_prove_that_a_cluster_exists() {
         let desired = fixture::desired(1);
         let member_id = id::founding_member(&desired.peer_url(0), &desired.uid);
         let mut observed = fixture::nothing();

@@ -1,5 +1,6 @@
-//! Defragments members that can free much space, as `spec.maintenance` asks: one at a time, the leader last, within its windows, and only
-//! while all members serve and have free disk space. Clients are served meanwhile, but the member's disk is busier.
+//! Defragments members with much reclaimable space, as configured in `spec.maintenance`: one at a time, the leader
+//! last, within the maintenance windows, and only while all members serve and have free disk space. A member keeps
+//! serving during defragmentation, but its disk is busier.
 
 use jiff::Timestamp;
 
@@ -10,27 +11,27 @@ use super::facts::{defragmenting, is_full, state};
 use super::update::{self, is_whole};
 use super::{Action, Context, Facts, Step, pending};
 
-/// Pause in seconds after a defragmentation of the same member. Without it, space that is written and compacted all the time would be freed
-/// and used again, and a failure would repeat. The pause also applies to all members after the process of one has ended with an error,
-/// because a defragmentation may have been the cause, and the new process does not know about it.
-const PAUSE_SECONDS: u64 = 3_600;
+/// Cooldown in seconds between defragmentations of a member. Without it, space under constant churn would be freed and
+/// reused in a loop, and a failure would repeat. The cooldown also applies to all members after any member has crashed,
+/// because a defragmentation may have been the cause and the new process has no record of it.
+const COOLDOWN_SECONDS: u64 = 3_600;
 
-/// The state of the maintenance of a cluster.
+/// The maintenance state of a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MaintenanceState {
-    /// The spec asks for no defragmentation.
+    /// The spec does not enable defragmentation.
     NotAskedFor,
-    /// The spec of the maintenance is invalid, for this reason. Nothing is defragmented, and everything else continues.
+    /// `spec.maintenance` is invalid, for this reason. Nothing is defragmented, and everything else continues.
     Invalid(String),
     /// No member can free much space.
     Done,
     /// This member is being defragmented.
     Defragmenting(u32),
-    /// This member is next, and can free so many bytes.
+    /// This member is next, and can free this many bytes.
     Due(u32, i64),
-    /// The defragmentation of this member failed, for this reason. It is tried again after the pause.
+    /// The defragmentation of this member failed, for this reason. It is retried after the cooldown.
     Failed(u32, String),
-    /// The operator cannot ask the release of this member to defragment.
+    /// This member's release does not let the operator defragment it.
     NotSupported(u32),
     /// Some members can free much space, but no window is open.
     AwaitWindow,
@@ -40,11 +41,11 @@ pub enum MaintenanceState {
     AwaitOperation(u32),
     /// This member must serve and have free disk space before any member is defragmented.
     AwaitMember(u32),
-    /// The process of this member ended with an error not long ago.
+    /// This member's process recently exited with an error.
     AwaitCrashed(u32),
 }
 
-/// The next step. What it waits for is shown only by the condition `Maintained`, because the cluster works normally meanwhile.
+/// The next step. Waits appear only in the `Maintained` condition, because they do not affect the cluster's operation.
 pub(super) fn next(context: Context<'_>) -> Option<Step> {
     let Context { desired, observed, facts, now, .. } = context;
     match maintenance_state(desired, observed, facts, now) {
@@ -56,7 +57,7 @@ pub(super) fn next(context: Context<'_>) -> Option<Step> {
     }
 }
 
-/// Computes the state of the maintenance.
+/// Computes the maintenance state.
 pub fn maintenance_state(desired: &Desired, observed: &Observed, facts: &Facts, now: Timestamp) -> MaintenanceState {
     if let Some(trouble) = &desired.maintenance.trouble {
         return MaintenanceState::Invalid(trouble.clone());
@@ -72,7 +73,8 @@ pub fn maintenance_state(desired: &Desired, observed: &Observed, facts: &Facts, 
     if let Some((ordinal, _)) = wasteful().find(|(_, member)| member.lacks_maintenance()) {
         return MaintenanceState::NotSupported(*ordinal);
     }
-    let due = wasteful().filter(|(_, member)| !rests(member)).min_by_key(|(ordinal, _)| facts.leads(*ordinal));
+    let due =
+        wasteful().filter(|(_, member)| !is_cooling_down(member)).min_by_key(|(ordinal, _)| facts.leads(*ordinal));
     let Some((ordinal, member)) = due else {
         let failed =
             wasteful().find_map(|(ordinal, member)| Some(MaintenanceState::Failed(*ordinal, failure(member)?)));
@@ -91,7 +93,7 @@ pub fn maintenance_state(desired: &Desired, observed: &Observed, facts: &Facts, 
     }
     let has_crashed = |other: &&u32| {
         let crashed_at = observed.pods.get(*other).and_then(|pod| pod.crashed_at);
-        crashed_at.is_some_and(|at| now.duration_since(at).unsigned_abs().as_secs() < PAUSE_SECONDS)
+        crashed_at.is_some_and(|at| now.duration_since(at).unsigned_abs().as_secs() < COOLDOWN_SECONDS)
     };
     if let Some(other) = facts.voters.keys().find(has_crashed) {
         return MaintenanceState::AwaitCrashed(*other);
@@ -102,9 +104,9 @@ pub fn maintenance_state(desired: &Desired, observed: &Observed, facts: &Facts, 
     }
 }
 
-/// Whether its last defragmentation ended less than a pause ago.
-fn rests(member: &MemberState) -> bool {
-    member.defragmentation.last.as_ref().is_some_and(|last| last.seconds_ago < PAUSE_SECONDS)
+/// Whether the member is within the cooldown after its last defragmentation.
+fn is_cooling_down(member: &MemberState) -> bool {
+    member.defragmentation.last.as_ref().is_some_and(|last| last.seconds_ago < COOLDOWN_SECONDS)
 }
 
 fn failure(member: &MemberState) -> Option<String> {
@@ -133,7 +135,7 @@ mod tests {
         (desired, observed)
     }
 
-    /// The member whose defragmentation begins in this round.
+    /// The member whose defragmentation starts in this reconcile.
     fn begins(desired: &Desired, observed: &Observed, now: &str) -> Option<u32> {
         match plan(desired, observed, now.parse().unwrap(), 7).step {
             Step::Act { action: Action::Defragment { ordinal }, .. } => Some(ordinal),
@@ -164,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_is_defragmented_unasked_for_little_or_outside_of_the_windows() {
+    fn defragmentation_needs_opt_in_enough_reclaimable_space_and_an_open_window() {
         let night = json!([{"schedule": "0 2 * * *"}]);
         for (maintenance, now, expected) in [
             (json!({"windows": night}), NOW, None),
@@ -178,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_is_defragmented_while_a_member_is_missing_or_has_no_room() {
+    fn defragmentation_waits_while_a_member_is_down_or_its_disk_is_full() {
         let (desired, whole) = wasteful(json!({"defragmentation": {"minReclaimable": "5Mi"}}));
         let state = |observed: &Observed| {
             let facts = Facts::new(&desired, observed);
@@ -195,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_is_defragmented_between_two_updates_unless_a_person_holds_them() {
+    fn defragmentation_waits_for_a_rolling_update_unless_it_is_paused() {
         let (mut desired, mut observed) = wasteful(json!({"defragmentation": {"minReclaimable": "5Mi"}}));
         let state = |desired: &Desired, observed: &Observed| {
             let facts = Facts::new(desired, observed);
@@ -213,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_done_is_said_and_keeps_nothing_else() {
+    fn unsupported_or_invalid_maintenance_is_reported_and_blocks_nothing_else() {
         let (mut desired, mut observed) = wasteful(json!({"defragmentation": {"minReclaimable": "5Mi"}}));
         state_of(&mut observed, 1).supports_maintenance = false;
         assert_eq!(begins(&desired, &observed, NOW), None);
@@ -228,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_is_defragmented_within_an_hour_of_the_crash_of_a_member() {
+    fn defragmentation_waits_for_an_hour_after_a_member_crashed() {
         let (desired, mut observed) = wasteful(json!({"defragmentation": {"minReclaimable": "5Mi"}}));
         observed.pods.get_mut(&2).unwrap().crashed_at = Some("2026-07-01T01:30:01Z".parse().unwrap());
         assert_eq!(begins(&desired, &observed, NOW), None);
@@ -241,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn what_failed_is_said_and_begun_again_after_an_hour() {
+    fn failed_defragmentation_is_reported_and_retried_after_an_hour() {
         let (desired, mut observed) = wasteful(json!({"defragmentation": {"minReclaimable": "5Mi"}}));
         for ordinal in [0, 1] {
             state_of(&mut observed, ordinal).db_size_bytes = 1;

@@ -1,12 +1,12 @@
-//! What outlives its `QuorateCluster` says whose it is, and nothing else: a label by which a GitOps tool takes it for its own would have
-//! it pruned with the first sync, because it stands in no repository.
+//! Maintains the metadata of objects that outlive their `QuorateCluster`. PVCs are annotated with their member. GitOps
+//! tracking labels are removed, because the objects are in no repository and the next sync would prune them.
 
 use crate::record::Record;
 
 use super::facts::has_its_claims;
 use super::{Action, Context, Step, founding};
 
-/// `identity` has let only a record through that is ours.
+/// Precondition: `identity` has checked that the record is ours.
 pub(super) fn next(context: Context<'_>) -> Option<Step> {
     let record = context.observed.record.record()?;
     tracked(context).or_else(|| unmarked(context, record))
@@ -14,10 +14,10 @@ pub(super) fn next(context: Context<'_>) -> Option<Step> {
 
 fn tracked(context: Context<'_>) -> Option<Step> {
     let tracked = context.observed.tracked.first()?;
-    Some(Step::act(Action::Untrack(tracked.clone()), "a GitOps tool would take it for its own, and prune it"))
+    Some(Step::act(Action::Untrack(tracked.clone()), "a GitOps tool would otherwise prune it"))
 }
 
-/// The record is made anew from the marks when it is lost.
+/// Restores missing PVC annotations, from which a lost record is rebuilt.
 fn unmarked(context: Context<'_>, record: &Record) -> Option<Step> {
     let mut recorded = record.members.iter().filter(|one| has_its_claims(context.observed, one.ordinal, &one.disk));
     recorded.find_map(|member| founding::mark(context, record.cluster_id, member.ordinal, &member.disk))
@@ -32,7 +32,7 @@ mod tests {
     use crate::plan::{fixture, plan};
 
     #[test]
-    fn what_must_survive_loses_foreign_labels_and_gets_its_mark_back() {
+    fn retained_objects_lose_gitops_labels_and_get_their_annotations_back() {
         let desired = fixture::desired(3);
         let mut observed = fixture::running(&desired, 3);
         let step = |observed: &Observed| plan(&desired, observed, Timestamp::UNIX_EPOCH, 7).step;
@@ -47,7 +47,7 @@ mod tests {
             matches!(marks, Step::Act { action: Action::MarkVolume { ordinal: 2, .. }, .. }),
             "by an earlier release"
         );
-        // Another claim than the recorded one is nobody's.
+        // A PVC other than the recorded one is not annotated.
         observed.volumes.get_mut(&2).unwrap().uid = "pvc-new".to_owned();
         observed.members.insert(2, fixture::awaiting(&desired, 2, "disk-new"));
         assert!(!matches!(step(&observed), Step::Act { action: Action::MarkVolume { .. }, .. }));

@@ -1,7 +1,8 @@
-//! Decides the single next step of a cluster. Pure: `observe` gathers facts, `act` performs the one action, and the
-//! next round observes afresh, so that a crash in between costs one repetition and no more.
+//! The planner: a pure function that decides a cluster's next step. `observe` gathers the state, `act` performs the one
+//! action, and the next reconcile observes again, so a crash at any point only repeats a step.
 //!
-//! Each file is one concern. They are in lanes that go on beside each other (`lanes`), and of those that may act the first does.
+//! Each file is one concern. Concerns are grouped into concurrent lanes (`lanes`), and the first concern that can act
+//! does so.
 
 mod action;
 mod advice;
@@ -70,18 +71,18 @@ pub use template::in_force;
 pub(crate) use terminating::warning as terminating_volumes;
 pub use version::{allowed as allowed_versions, misnamed};
 
-/// All that a concern may look at.
+/// The input of a concern.
 #[derive(Clone, Copy)]
 pub(crate) struct Context<'a> {
     pub desired: &'a Desired,
     pub observed: &'a Observed,
     pub facts: &'a Facts,
     pub now: Timestamp,
-    /// Randomness for the id of an operation that begins; drawn by the caller.
+    /// Randomness for the id of a new operation, supplied by the caller.
     pub entropy: u128,
 }
 
-/// The next step and the facts it rests on. `entropy` becomes part of the id of an operation that begins now.
+/// The next step and the facts that it is based on. `entropy` becomes part of the id of a new operation.
 pub fn plan(desired: &Desired, observed: &Observed, now: Timestamp, entropy: u128) -> Decision {
     let scaled_out = terminating::scaled_out(desired, observed);
     let desired = scaled_out.as_ref().unwrap_or(desired);
@@ -105,8 +106,8 @@ fn overdue(context: Context<'_>, answers: &[Answer]) -> Option<Stall> {
     all.into_iter().flatten().reduce(join)
 }
 
-/// Whether nothing of the spec is left to be carried out for a paused cluster. What an earlier release of the operator made in another way
-/// is put right later, and is no edit.
+/// Whether a paused cluster has no pending spec changes. Differences that stem from an earlier operator release do not
+/// count; they are corrected later.
 pub fn is_at_rest(desired: &Desired, observed: &Observed, now: Timestamp) -> bool {
     let (desired, mut observed) = (Desired { paused: false, ..desired.clone() }, observed.clone());
     observed.drift.retain(|drift| drift.conflict.is_some());
@@ -116,7 +117,7 @@ pub fn is_at_rest(desired: &Desired, observed: &Observed, now: Timestamp) -> boo
     matches!(plan(&desired, &observed, now, 0).step, Step::Steady | Step::Hibernated)
 }
 
-/// What this round comes to, and what each lane says: the first that may act does.
+/// The step of this reconcile, and the step of each lane.
 fn decide(context: Context<'_>) -> (Step, Vec<Answer>) {
     let Context { desired, observed, .. } = context;
     let alone = |step| (step, Vec::new());
@@ -124,7 +125,7 @@ fn decide(context: Context<'_>) -> (Step, Vec<Answer>) {
         return alone(delete::next(context));
     }
     if let Some(why) = &desired.invalid {
-        return among(invalid::ask(context, why));
+        return select(invalid::ask(context, why));
     }
     if desired.paused {
         return alone(pause::next(context));
@@ -135,11 +136,11 @@ fn decide(context: Context<'_>) -> (Step, Vec<Answer>) {
     if sleeps(desired, observed) {
         return alone(hibernate::next(context));
     }
-    among(lanes::ask(context))
+    select(lanes::ask(context))
 }
 
-/// What comes of all that is said: the first act, or else what a person has to decide, or else what is waited for.
-fn among(answers: Vec<Answer>) -> (Step, Vec<Answer>) {
+/// Selects the first action, else the first stall, else the first wait.
+fn select(answers: Vec<Answer>) -> (Step, Vec<Answer>) {
     let first = |is: fn(&Step) -> bool| answers.iter().map(|answer| &answer.step).find(|step| is(step)).cloned();
     let step = first(|step| matches!(step, Step::Act { .. })).or_else(|| first(|step| matches!(step, Step::Stall(_))));
     (step.or_else(|| first(|_| true)).unwrap_or(Step::Steady), answers)

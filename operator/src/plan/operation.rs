@@ -1,5 +1,5 @@
-//! How an operation begins and comes to its next stage, and what is said when it does not get there in time. A deadline gives nothing
-//! up: the operation goes on being tried, and it is no longer overdue once it has come to its next stage.
+//! Starts operations, advances them to their next stage, and reports those that miss their deadline. A missed deadline
+//! aborts nothing: the operator keeps retrying, and the operation is no longer overdue once it reaches its next stage.
 
 use jiff::{SignedDuration, Timestamp};
 use ulid::Ulid;
@@ -13,18 +13,20 @@ use super::facts::answered;
 use super::founding::FOUNDER;
 use super::{Action, Answer, Context, Lane, Stall, Step};
 
-/// For a pod to be scheduled, given a volume, its image pulled and its server started: what Kubernetes gives the rollout of a Deployment.
+/// Time to schedule a pod, attach its volume, pull its image and start its server. Kubernetes allows the same for a
+/// Deployment rollout.
 const POD_MAX: SignedDuration = SignedDuration::from_mins(10);
-/// For adding a learner and its promotion, beside the time that the data takes.
+/// Time to add and promote a learner, excluding the data transfer.
 const CATCH_UP_MAX: SignedDuration = SignedDuration::from_mins(10);
-/// What a snapshot is sent and installed at, in bytes a second: a tenth of a slow network or disk, so that a slower one is worth a look.
+/// Minimum expected rate of a snapshot transfer, in bytes per second. It is a tenth of a slow network or disk, so
+/// anything slower needs attention.
 const CATCH_UP_RATE_MIN: u64 = 8 << 20;
-/// For leaving the configuration: clients are waited for 10 s, the rest is two elections and one entry of the log.
+/// Time to remove a member: up to 10 s of draining, two elections and one log entry.
 const REMOVE_MAX: SignedDuration = SignedDuration::from_mins(5);
-/// For a volume to be unmounted and deleted, beside the time that its pod takes to end.
+/// Time to unmount and delete a volume, excluding the pod's grace period.
 const RETIRE_MAX: SignedDuration = SignedDuration::from_mins(10);
 
-/// A new operation. Its id is made of the moment and of randomness that the caller drew, so that planning itself stays pure.
+/// A new operation. Its id consists of the current time and the caller's randomness, so that planning stays pure.
 pub(super) fn begin(context: Context<'_>, ordinal: u32, work: Work) -> Operation {
     let deadline = Some(deadline(context, &work));
     Operation { id: Some(id(context)), ordinal, started_at: context.now, deadline, attempt: 1, work }
@@ -35,12 +37,13 @@ pub(super) fn advance(context: Context<'_>, operation: &Operation, work: Work) -
     Operation { deadline: Some(deadline(context, &work)), work, ..operation.clone() }
 }
 
-/// The same joining, on another disk than it began on: that is no progress, so its deadline stays.
+/// The same join on a different disk. That is not progress, so the deadline is unchanged.
 pub(super) fn try_again(operation: &Operation, work: Work) -> Operation {
     Operation { attempt: operation.attempt.saturating_add(1), work, ..operation.clone() }
 }
 
-/// An operation with id and deadline, also when an operator began it that knew neither.
+/// Adds the id and the deadline if they are missing, for example because an earlier operator version started the
+/// operation.
 pub(super) fn complete(context: Context<'_>, operation: &Operation) -> Operation {
     Operation {
         id: operation.id.or_else(|| Some(id(context))),
@@ -49,21 +52,21 @@ pub(super) fn complete(context: Context<'_>, operation: &Operation) -> Operation
     }
 }
 
-/// Takes the deadline from the present operation while nobody goes on with it, for this reason. Afterwards it has its time anew (`complete`), and
-/// is not overdue at once.
+/// Clears the current operation's deadline while the operation is suspended. `complete` later sets a new deadline, so
+/// that the operation is not overdue as soon as it resumes.
 pub(super) fn without_deadline(context: Context<'_>, why: &'static str) -> Option<Step> {
     let RecordSeen::Present { record, resource_version } = &context.observed.record else { return None };
     let operation = record.operation.as_ref().filter(|operation| operation.deadline.is_some())?;
     let waiting = Operation { deadline: None, ..operation.clone() };
-    Some(Step::act(write(record, resource_version, Some(waiting), "an operation waits"), why))
+    Some(Step::act(write(record, resource_version, Some(waiting), "an operation is suspended"), why))
 }
 
-/// The same operation, which had given way to a more urgent one, where it was.
+/// Resumes an operation that yielded to a more urgent one, at the same stage.
 pub(super) fn resume(context: Context<'_>, operation: &Operation) -> Operation {
     advance(context, operation, operation.work.clone())
 }
 
-/// Has the record hold this operation and no other; `None` ends the one that it holds.
+/// Sets the record's current operation; `None` ends it.
 pub(super) fn write(
     record: &Record,
     resource_version: &str,
@@ -88,21 +91,22 @@ fn deadline(context: Context<'_>, work: &Work) -> Timestamp {
     context.now.saturating_add(limit).unwrap_or(Timestamp::MAX)
 }
 
-/// How long the data takes at the slowest rate.
+/// Time to transfer the data at the minimum rate.
 fn data(context: Context<'_>) -> SignedDuration {
     let bytes = answered(context.observed).map(|(_, state)| state.db_size_bytes).max().unwrap_or(0);
     let seconds = u64::try_from(bytes).unwrap_or(0) / CATCH_UP_RATE_MIN;
     SignedDuration::from_secs(i64::try_from(seconds).unwrap_or(i64::MAX))
 }
 
-/// How long a pod may take to end.
+/// The pods' termination grace period.
 pub(super) fn grace(desired: &Desired) -> SignedDuration {
     SignedDuration::from_secs(desired.template.pods.termination_grace_period_seconds)
 }
 
-/// What is said of an operation that did not get on in time. A stall has its own reason, and says more.
+/// The stall for an operation that missed its deadline. A step that is itself a stall takes precedence, because it is
+/// more specific.
 pub(super) fn overdue(context: Context<'_>, answers: &[Answer]) -> Option<Stall> {
-    // While a pod is made anew its own lane says what is waited for.
+    // While a pod is recreated, the wait is in the `Children` lane.
     let step = |lane| answers.iter().find(|answer| answer.lane == lane).map(|answer| &answer.step);
     let step = [Lane::Pending, Lane::Membership, Lane::Children].into_iter().find_map(step)?;
     if matches!(context.observed.record, RecordSeen::Absent) {
@@ -119,13 +123,12 @@ pub(super) fn overdue(context: Context<'_>, answers: &[Answer]) -> Option<Stall>
     };
     let (kind, id) = (operation.kind(), operation.id.map(|id| format!(" ({id})")).unwrap_or_default());
     let deadline = whole_seconds(deadline).0;
-    let message = format!(
-        "{kind} of {pod}{id} should have got on by {deadline} and waits for this: {awaited}; {remedy}. It goes on as soon as it can"
-    );
+    let message =
+        format!("{kind} of {pod}{id} missed its deadline {deadline}: {awaited}; {remedy}. The operator keeps retrying");
     Some(Stall { reason: "OperationOverdue", message })
 }
 
-/// The same of the first pod, for which there is no operation yet.
+/// Like `overdue`, for the first pod, which has no operation.
 fn first_pod_overdue(context: Context<'_>, step: &Step) -> Option<Stall> {
     let Context { desired, observed, now, .. } = context;
     let Step::Wait { reason: reason @ "AwaitPod", message } = step else { return None };
@@ -136,31 +139,31 @@ fn first_pod_overdue(context: Context<'_>, step: &Step) -> Option<Stall> {
     let deadline = since?.saturating_add(POD_MAX).ok().filter(|deadline| *deadline <= now)?;
     let (pod, remedy) = (desired.pod(FOUNDER), remedy_of_wait(reason, context, FOUNDER));
     let deadline = whole_seconds(deadline).0;
-    let message =
-        format!("{pod} should have started by {deadline} and waits for this: {message}; {remedy}, or correct the spec");
+    let message = format!("{pod} missed its startup deadline {deadline}: {message}; {remedy}, or correct the spec");
     Some(Stall { reason: "OperationOverdue", message })
 }
 
 fn remedy_of_action(action: &Action, pod: &str) -> String {
     match action {
         Action::Apply(_) | Action::WriteRecord { .. } | Action::DeleteVolume { .. } | Action::DeletePod { .. } => {
-            "see the operator's log for what the API server answers".to_owned()
+            "see the operator's log for the API server's response".to_owned()
         }
-        _ => format!("see the operator's log for what the members answer, and that of {pod}"),
+        _ => format!("see the operator's log for the members' responses, and the log of {pod}"),
     }
 }
 
 fn remedy_of_wait(reason: &str, context: Context<'_>, ordinal: u32) -> String {
     let (pod, claims) = (context.desired.pod(ordinal), context.desired.claims(ordinal).join(" "));
     match reason {
-        "AwaitPod" => format!("see `kubectl describe pod {pod}` and its log for what keeps it"),
+        "AwaitPod" => format!("see `kubectl describe pod {pod}` and the pod's log for the cause"),
         "AwaitVolume" => format!("see `kubectl describe pvc {claims}` for its finalizers and its provisioner"),
         "AwaitCatchUp" => format!(
-            "see the logs of {pod} and of the leader: its volume may be too small for a snapshot, or the network or a disk slow"
+            "see the logs of {pod} and of the leader: the volume may be too small for a snapshot, or the network \
+             or a disk may be slow"
         ),
         "AwaitBudget" => format!("see `kubectl describe pdb {}` and kube-controller-manager", context.desired.name),
-        "AwaitMember" => "its pod and its log say what keeps it".to_owned(),
-        "AwaitQuorum" | "AwaitVoters" | "AwaitMembers" => "bring the members back that do not answer".to_owned(),
+        "AwaitMember" => "see the member's pod and its log for the cause".to_owned(),
+        "AwaitQuorum" | "AwaitVoters" | "AwaitMembers" => "bring back the members that do not respond".to_owned(),
         _ => format!("see the logs of {pod} and of the operator"),
     }
 }
@@ -177,7 +180,7 @@ mod tests {
         Timestamp::UNIX_EPOCH + SignedDuration::from_mins(minutes)
     }
 
-    /// What the record holds after this round, which has to write it.
+    /// The operation after this reconcile, which must write the record.
     fn written(desired: &Desired, observed: &mut Observed, now: Timestamp) -> Option<Operation> {
         let Step::Act { action: Action::WriteRecord { record, resource_version, .. }, .. } =
             plan(desired, observed, now, 7).step
@@ -195,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn first_pod_that_does_not_start_in_time_is_said_with_what_keeps_it() {
+    fn first_pod_that_misses_its_deadline_is_reported_with_the_cause() {
         let desired = desired(1);
         let volumes = [(0, VolumeSeen { marked: None, ..volume(0) })].into();
         let mut observed = Observed {
@@ -258,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn catching_up_has_as_much_longer_as_there_is_data() {
+    fn catch_up_deadline_grows_with_the_database_size() {
         let desired = desired(3);
         let mut observed = joining(&desired, "disk-2");
         written(&desired, &mut observed, at(0));
@@ -269,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn removing_keeps_its_id_when_the_volume_is_dealt_with() {
+    fn removal_keeps_its_id_during_volume_cleanup() {
         let desired = desired(1);
         let mut observed = running(&desired, 2);
         let removal = written(&desired, &mut observed, at(1)).unwrap();
@@ -282,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn operation_of_an_operator_that_knew_no_ids_gets_one_before_anything_is_done() {
+    fn operation_without_an_id_gets_one_before_any_other_step() {
         let desired = desired(1);
         let mut observed = running(&desired, 2);
         let disk: Disk = disk(1);
@@ -295,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn pause_takes_no_time_from_an_operation() {
+    fn pause_does_not_count_against_an_operations_deadline() {
         let mut desired = desired(3);
         let mut observed = running(&desired, 2);
         with(&mut observed, fixture::operation(2, Work::Join { disk: None }));
@@ -309,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn what_takes_too_long_is_said_and_goes_on_being_tried() {
+    fn overdue_operation_is_reported_and_still_retried() {
         let desired = desired(3);
         let mut observed = running(&desired, 2);
         with(&mut observed, fixture::operation(2, Work::Join { disk: None }));
@@ -321,16 +324,18 @@ mod tests {
             panic!("it is overdue")
         };
         assert_eq!(stall.reason, "OperationOverdue");
-        for said in ["main-2 does not exist yet", "by 1970-01-01T01:00:00Z", "kubectl describe pod main-2"] {
+        for said in
+            ["main-2 does not exist yet", "missed its deadline 1970-01-01T01:00:00Z", "kubectl describe pod main-2"]
+        {
             assert!(stall.message.contains(said), "{}", stall.message);
         }
-        // The pod is there: the next stage has its own time.
+        // The pod exists, and the next stage has a new deadline.
         let pod = joining(&desired, "disk-2");
         observed = Observed { record: observed.record, ..pod };
         assert!(decide(&observed, 90).overdue.is_some(), "it acts, and has not yet got on");
         written(&desired, &mut observed, at(90));
         assert_eq!(decide(&observed, 99).overdue, None);
-        // What has a reason of its own says that.
+        // A stall with a more specific reason takes precedence.
         let refused = fixture::state(&desired, 2, 3);
         let refused = MemberState { phase: MemberPhase::Refused, refusal: "damaged".to_owned(), ..refused };
         observed.members.insert(2, fixture::answered(refused));

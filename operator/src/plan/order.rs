@@ -1,6 +1,6 @@
-//! Carries out the orders of people (`QuorateOperation`s), one after the other. An order that would cost the quorum is refused with a
-//! reason. The status of the object is the only record: it contains what was there when the order began, which shows when it is finished.
-//! So an operator that takes over repeats nothing.
+//! Runs requests (`QuorateOperation`s) one at a time. A request that would cost the quorum fails with a reason. The
+//! object's status is the only persistent state: it stores the state at the start, from which completion is detected,
+//! so an operator that takes over repeats nothing.
 
 pub(super) mod fence;
 pub(super) mod recovery;
@@ -20,39 +20,39 @@ use super::replace::{Needed, dispensable};
 use super::update::{AWAY_MAX, Hindrance, is_ready, is_whole, may_go};
 use super::{Action, Context, Step, awaited_feature_level, backup_first, depart, finalize, operation, pending};
 
-/// A change of the leader and a compaction take moments. If one takes longer than this, a person has to look at it.
-const ANSWER_MAX: SignedDuration = SignedDuration::from_mins(5);
-/// Time for a pod to end and to be re-created, to get its image and its volume, and for its member to catch up. After it, the order does
-/// not delay others any more.
+/// Timeout for a leadership transfer or a compaction, which normally take moments.
+const QUICK_TASK_TIMEOUT: SignedDuration = SignedDuration::from_mins(5);
+/// Time for a pod to terminate, be recreated, get its image and volume, and catch up. After that, the request no longer
+/// blocks others.
 const RETURN_MAX: SignedDuration = SignedDuration::from_mins(15);
 
-/// Reason in the status of an order that waits.
+/// Status reason of a waiting request.
 const WAITING: &str = "Waiting";
 
-/// The progress of an order.
+/// The progress of a request.
 enum Progress {
-    /// It waits for this, and delays no other order meanwhile.
+    /// It waits for this, without blocking other requests.
     Waits(String),
-    /// It begins; this is what was there before.
+    /// It starts. The value is the state at the start.
     Begins(String),
     Does(Step),
-    /// Its action is taking effect, and nothing else is done to the members meanwhile.
+    /// Its action is taking effect, which blocks other work on the members.
     Goes(String),
-    /// The member stays fenced, which delays nothing.
+    /// The member stays fenced, which blocks nothing.
     Holds(String),
     Complete(String),
 }
 
-/// Why an order is refused: a reason in one word, and a message.
+/// Why a request fails: a one-word reason and a message.
 struct Refused(&'static str, String);
 
-/// Orders that have begun come first, then the oldest. If one has to wait, the next one continues, because the first may wait for exactly
-/// that.
+/// Running requests come first, then the oldest. A waiting request is skipped, because it may be waiting for a later
+/// one.
 pub(super) fn next(context: Context<'_>) -> Option<Step> {
     open(context, |task| !matches!(task, Task::RecoverQuorum { .. }))
 }
 
-/// The next step of the open orders with such a task.
+/// The next step of the unfinished requests whose task matches.
 fn open(context: Context<'_>, is: fn(&Task) -> bool) -> Option<Step> {
     let RecordSeen::Present { record, resource_version } = &context.observed.record else { return None };
     let phase = |seen: &OrderSeen| seen.status.as_ref().map_or(OperationPhase::Waiting, |status| status.phase);
@@ -63,22 +63,22 @@ fn open(context: Context<'_>, is: fn(&Task) -> bool) -> Option<Step> {
     open.find_map(|seen| Order { context, record, resource_version, seen }.next())
 }
 
-/// Deletes finished orders when their time is over.
+/// Deletes finished requests whose TTL has expired.
 pub(super) fn ended(context: Context<'_>) -> Option<Step> {
     let is_old = |seen: &&OrderSeen| {
         let finished_at = seen.status.as_ref().and_then(|status| status.finished_at);
         finished_at.zip(seen.kept).is_some_and(|(at, kept)| context.now.duration_since(at) >= kept)
     };
     let (name, uid, resource_version) = context.observed.orders.iter().find(is_old)?.key();
-    Some(Step::act(Action::DeleteOrder { name, uid, resource_version }, "it has been over for long enough"))
+    Some(Step::act(Action::DeleteOrder { name, uid, resource_version }, "its ttlSecondsAfterFinished has expired"))
 }
 
-/// Whether an order has begun and is not over.
+/// Whether a request has started and not finished.
 fn is_running(seen: &OrderSeen) -> bool {
     seen.status.as_ref().is_some_and(|status| status.phase == OperationPhase::Running)
 }
 
-/// Whether a voter has not answered that is ready by the kubelet's account, so that it may answer in the next round.
+/// Whether a voter with a ready pod did not respond. It may respond in the next reconcile.
 fn misses_an_answer(context: Context<'_>) -> bool {
     let is_silent = |ordinal: &u32| is_ready(context, *ordinal) && state(context.observed, *ordinal).is_none();
     context.facts.voters.keys().any(is_silent)
@@ -105,7 +105,7 @@ pub(super) fn disrupts(desired: &Desired, observed: &Observed, ordinal: u32, pod
     })
 }
 
-/// Whether the clients of this pod were sent to other members because a person asked for its restart or its fence.
+/// Whether this pod is being drained for a requested restart or fence.
 pub(super) fn sends_away(context: Context<'_>, ordinal: u32, pod: &PodSeen) -> bool {
     // While an operation on another member is running, the restart waits, and the pod can serve clients.
     let is_free = context
@@ -136,7 +136,10 @@ impl Order<'_> {
     fn next(&self) -> Option<Step> {
         if !self.seen.is_owned {
             let (name, uid, resource_version) = self.seen.key();
-            return Some(Step::act(Action::OwnOrder { name, uid, resource_version }, "it goes with its cluster"));
+            return Some(Step::act(
+                Action::OwnOrder { name, uid, resource_version },
+                "it is to be deleted with its cluster",
+            ));
         }
         // Operations on joining and leaving members come first.
         let is_first = |operation: &&Operation| {
@@ -144,7 +147,7 @@ impl Order<'_> {
         };
         if let Some(operation) = self.record.operation.as_ref().filter(is_first) {
             let pod = self.context.desired.pod(operation.ordinal);
-            return self.answer(Progress::Waits(format!("{} of {pod} comes first", operation.kind())));
+            return self.answer(Progress::Waits(format!("waiting for {} of {pod}", operation.kind())));
         }
         match self.progress() {
             Ok(progress) => self.answer(progress),
@@ -152,13 +155,14 @@ impl Order<'_> {
         }
     }
 
-    /// Whether it need not wait for other operations: these do not end without a quorum, and a fence stands already.
+    /// Whether it skips the wait for other operations. These cannot finish without a quorum, and an active fence needs
+    /// no further action.
     fn is_beside(&self) -> bool {
         let reason = self.seen.status.as_ref().map(|status| status.reason.as_str());
         matches!(self.seen.task, Task::RecoverQuorum { .. }) || reason == Some(fence::FENCED)
     }
 
-    /// Whether it replaces the very member that is being updated: the pod may wait for a node that never comes back.
+    /// Whether it replaces the member that is being updated, whose pod may be waiting for a node that never returns.
     fn ends_update(&self, operation: &Operation) -> bool {
         let Task::Replace { member, .. } = &self.seen.task else { return false };
         let is_updated = matches!(operation.work, Work::Update { .. }) && self.record.editions.turn.is_none();
@@ -181,12 +185,15 @@ impl Order<'_> {
     fn answer(&self, progress: Progress) -> Option<Step> {
         let phase = if self.before().is_some() { OperationPhase::Running } else { OperationPhase::Waiting };
         match progress {
-            // What else it waits for shows when all have answered. Else the status would be written with every answer that is missing.
-            Progress::Waits(_) if self.is_said_to_wait() && misses_an_answer(self.context) => None,
+            // Keep the message until all members respond. Otherwise every missed response would cause a status write.
+            Progress::Waits(_) if self.is_reported_as_waiting() && misses_an_answer(self.context) => None,
             Progress::Waits(message) => self.write_status(phase, WAITING, message, None),
-            Progress::Begins(before) => {
-                self.write_status(OperationPhase::Running, "Begun", "it has begun".to_owned(), Some(before))
-            }
+            Progress::Begins(before) => self.write_status(
+                OperationPhase::Running,
+                "Begun",
+                "the operation has started".to_owned(),
+                Some(before),
+            ),
             Progress::Does(step) => Some(step),
             Progress::Goes(message) => {
                 let step = self.write_status(OperationPhase::Running, "Going", message.clone(), None);
@@ -197,7 +204,7 @@ impl Order<'_> {
         }
     }
 
-    fn is_said_to_wait(&self) -> bool {
+    fn is_reported_as_waiting(&self) -> bool {
         self.seen.status.as_ref().is_some_and(|status| status.reason == WAITING)
     }
 
@@ -227,43 +234,43 @@ impl Order<'_> {
         Some(Step::act(Action::WriteOrderStatus { name, uid, resource_version, status: Box::new(status) }, message))
     }
 
-    /// What was there when it began; `None` before that.
+    /// The state at the start; `None` if the request has not started.
     fn before(&self) -> Option<&str> {
         self.seen.status.as_ref()?.before.as_deref()
     }
 
-    /// The time since it began, or since it was created.
+    /// Time since the request started or, before that, since it was created.
     fn age(&self) -> SignedDuration {
         let started_at = self.seen.status.as_ref().and_then(|status| status.started_at);
         let since = started_at.or(self.seen.created_at);
         since.map_or(SignedDuration::ZERO, |since| self.context.now.duration_since(since))
     }
 
-    /// Waits for a hindrance that may pass in a moment, but not for long.
-    fn hindered(&self, why: String) -> Result<Progress, Refused> {
+    /// Waits briefly for a transient obstacle to clear, then fails with `QuorumAtRisk`.
+    fn wait_or_fail_for_quorum(&self, why: String) -> Result<Progress, Refused> {
         self.not_yet(Refused("QuorumAtRisk", why))
     }
 
-    /// Refuses the order for this, unless that may pass in a moment.
+    /// Waits while the request is younger than `AWAY_MAX`, then fails it.
     fn not_yet(&self, refused: Refused) -> Result<Progress, Refused> {
         if self.age() < AWAY_MAX { Ok(Progress::Waits(refused.1)) } else { Err(refused) }
     }
 
-    /// Lets it continue, but not for longer than `limit`.
+    /// Lets the request continue until it is older than `limit`.
     fn within(&self, limit: SignedDuration, progress: Progress, remedy: &str) -> Result<Progress, Refused> {
-        let message = || format!("it is given up after {} minutes: {remedy}", limit.as_mins());
+        let message = || format!("timed out after {} minutes: {remedy}", limit.as_mins());
         if self.age() < limit { Ok(progress) } else { Err(Refused("TimedOut", message())) }
     }
 
-    /// Refuses the order if the release of this member does not support it.
-    fn must_know(&self, ordinal: u32, remedy: &str) -> Result<(), Refused> {
+    /// Fails the request if this member's release does not support it.
+    fn require_support(&self, ordinal: u32, remedy: &str) -> Result<(), Refused> {
         let state = state(self.context.observed, ordinal).filter(|state| state.lacks_maintenance());
         state.map_or(Ok(()), |state| Err(self.not_supported(ordinal, state, remedy)))
     }
 
     fn not_supported(&self, ordinal: u32, state: &MemberState, remedy: &str) -> Refused {
         let (pod, version) = (self.context.desired.pod(ordinal), &state.version);
-        let message = format!("{pod} runs release {version}, which the operator cannot ask for that: {remedy}");
+        let message = format!("{pod} runs release {version}, which does not support this operation: {remedy}");
         Refused("NotSupported", message)
     }
 
@@ -277,26 +284,26 @@ impl Order<'_> {
 
     fn move_leader(&self, to: Option<&str>) -> Result<Progress, Refused> {
         let Context { desired, observed, facts, .. } = self.context;
-        let Some(leader) = facts.leader else { return Ok(Progress::Waits("nobody leads".to_owned())) };
+        let Some(leader) = facts.leader else { return Ok(Progress::Waits("the cluster has no leader".to_owned())) };
         let can_lead = |ordinal: u32| facts.healthy.contains(&ordinal) && !is_full(observed, ordinal);
         let Some(to) = self.before().or(to) else {
             let others = facts.voters.iter().filter(|(_, id)| **id != leader);
             let successor = others.map(|(ordinal, _)| *ordinal).find(|ordinal| can_lead(*ordinal));
-            let none = || Refused("QuorumAtRisk", "no other member serves and has room on its disk".to_owned());
+            let none = || Refused("QuorumAtRisk", "no other member is healthy and has free disk space".to_owned());
             return Ok(Progress::Begins(desired.pod(successor.ok_or_else(none)?)));
         };
         let (ordinal, id) = self.voter(to)?;
         if id == leader {
-            return Ok(Progress::Complete(format!("{to} leads")));
+            return Ok(Progress::Complete(format!("{to} is the leader")));
         }
         if !can_lead(ordinal) {
-            return self.hindered(format!("{to} does not serve, or has no room on its disk"));
+            return self.wait_or_fail_for_quorum(format!("{to} is not healthy, or its disk is full"));
         }
         match self.before() {
             None => Ok(Progress::Begins(to.to_owned())),
             Some(_) => {
-                let step = Step::act(Action::HandOver { to: id }, "a person asked for it");
-                self.within(ANSWER_MAX, Progress::Does(step), "see the logs of the members")
+                let step = Step::act(Action::HandOver { to: id }, "a QuorateOperation requested it");
+                self.within(QUICK_TASK_TIMEOUT, Progress::Does(step), "see the logs of the members")
             }
         }
     }
@@ -306,8 +313,8 @@ impl Order<'_> {
         let (ordinal, id) = self.voter(member)?;
         let pod = context.observed.pods.get(&ordinal).filter(|pod| !pod.deleting);
         let Some(before) = self.before() else {
-            let Some(pod) = pod else { return Ok(Progress::Waits(format!("{member} is being made anew already"))) };
-            if let Some(hindrance) = self.may_be_away(member, ordinal, pod)? {
+            let Some(pod) = pod else { return Ok(Progress::Waits(format!("{member} is already being recreated"))) };
+            if let Some(hindrance) = self.check_restart(member, ordinal, pod)? {
                 return Ok(hindrance);
             }
             return match self.backup_of(pod) {
@@ -318,32 +325,36 @@ impl Order<'_> {
             };
         };
         match pod {
-            Some(pod) if pod.uid == before => match (self.may_be_away(member, ordinal, pod)?, self.update_of(pod)) {
+            Some(pod) if pod.uid == before => match (self.check_restart(member, ordinal, pod)?, self.update_of(pod)) {
                 (Some(progress), _) => Ok(progress),
                 (None, Some(edition)) if self.backup_of(pod).is_none() => {
                     let action = self.begin(ordinal, Work::Update { edition }, "a member is being updated");
-                    Ok(Progress::Does(Step::act(action, "a person asked for its restart")))
+                    Ok(Progress::Does(Step::act(action, "a QuorateOperation requested its restart")))
                 }
-                (None, _) => {
-                    self.leave(ordinal, id, pod, Action::delete_pod(ordinal, pod), "a person asked for its restart")
-                }
+                (None, _) => self.leave(
+                    ordinal,
+                    id,
+                    pod,
+                    Action::delete_pod(ordinal, pod),
+                    "a QuorateOperation requested its restart",
+                ),
             },
             Some(_) if is_whole(context, ordinal) => Ok(Progress::Complete(format!("{member} serves again"))),
             _ => {
-                let remedy = format!("see `kubectl describe pod {member}` and its log for what keeps it");
-                self.within(RETURN_MAX, Progress::Goes(format!("{member} comes back on its disk")), &remedy)
+                let remedy = format!("see `kubectl describe pod {member}` and the pod's log for the cause");
+                self.within(RETURN_MAX, Progress::Goes(format!("{member} is restarting")), &remedy)
             }
         }
     }
 
-    /// Has the record hold an operation on a member.
+    /// Records a new operation on a member.
     fn begin(&self, ordinal: u32, work: Work, what: &'static str) -> Action {
         let mut record = self.record.clone();
         pending::postpone(self.context, &mut record);
         operation::write(&record, self.resource_version, Some(operation::begin(self.context, ordinal, work)), what)
     }
 
-    /// The edition that a restart gives to this pod, if members are updated only in this way.
+    /// The template revision that a restart applies to this pod under the `Manual` update strategy.
     fn update_of(&self, pod: &PodSeen) -> Option<u32> {
         let desired = self.context.desired;
         let is_manual = desired.strategy == UpdateStrategy::Manual && !desired.update_paused;
@@ -352,32 +363,33 @@ impl Order<'_> {
         (!has_failed).then_some(wanted)
     }
 
-    /// The backup that comes first where a restart gives another version to this pod.
+    /// The backup that must complete first if the restart changes this pod's version.
     fn backup_of(&self, pod: &PodSeen) -> Option<Step> {
         backup_first::of_update(self.context, self.record, self.update_of(pod)?)
     }
 
-    /// What has to happen before this pod may be deleted; an error if it may not.
-    fn may_be_away(&self, member: &str, ordinal: u32, pod: &PodSeen) -> Result<Option<Progress>, Refused> {
+    /// What must happen before this pod may be deleted; an error if it must not be deleted.
+    fn check_restart(&self, member: &str, ordinal: u32, pod: &PodSeen) -> Result<Option<Progress>, Refused> {
         let Context { desired, observed, facts, .. } = self.context;
-        // During the turn of another pod, or before Kubernetes has seen the present template, the pod would be re-created from another
-        // template.
-        let is_at_rest =
+        // During another pod's replacement, or before the StatefulSet controller has seen the current template, the pod
+        // would be recreated from the wrong template.
+        let is_settled =
             self.record.editions.turn.is_none() && observed.statefulset.as_ref().is_some_and(|set| set.settled);
         match may_go(self.context, ordinal, pod) {
-            Ok(()) if !is_at_rest => {
-                Ok(Some(Progress::Waits("Kubernetes has not yet seen what pods are made of".to_owned())))
-            }
-            Ok(()) => Ok(defragmenting(observed, facts)
-                .map(|other| Progress::Waits(format!("{member} stays until {} was defragmented", desired.pod(other))))),
-            Err(Hindrance::Passing(_)) => {
-                self.hindered(format!("{member} may not be away while another member does not answer")).map(Some)
-            }
-            Err(Hindrance::Lasting(why)) => Err(Refused("QuorumAtRisk", format!("{member} may not be away: {why}"))),
+            Ok(()) if !is_settled => Ok(Some(Progress::Waits(
+                "the StatefulSet controller has not yet seen the current pod template".to_owned(),
+            ))),
+            Ok(()) => Ok(defragmenting(observed, facts).map(|other| {
+                Progress::Waits(format!("{member} is not restarted until {} has been defragmented", desired.pod(other)))
+            })),
+            Err(Hindrance::Passing(_)) => self
+                .wait_or_fail_for_quorum(format!("cannot restart {member} while another member does not respond"))
+                .map(Some),
+            Err(Hindrance::Lasting(why)) => Err(Refused("QuorumAtRisk", format!("cannot restart {member}: {why}"))),
         }
     }
 
-    /// Moves clients and leadership to other members, if there are any, and then does this.
+    /// Moves clients and leadership to other members, if there are any, and then performs `last`.
     fn leave(&self, ordinal: u32, id: Id, pod: &PodSeen, last: Action, why: &'static str) -> Result<Progress, Refused> {
         let context = self.context;
         let started_at = self.seen.status.as_ref().and_then(|status| status.started_at).unwrap_or(context.now);
@@ -397,7 +409,7 @@ impl Order<'_> {
         if self.before().is_none() {
             let (ordinal, now) = self.voter(member)?;
             if now != id {
-                let message = format!("{member} is member {now} now, and not {id}: nobody is replaced");
+                let message = format!("{member} is now member {now}, not {id}: no member is replaced");
                 return Err(Refused("AnotherMember", message));
             }
             return Ok(self.spare(member, ordinal)?.unwrap_or_else(|| Progress::Begins(id.to_string())));
@@ -408,33 +420,38 @@ impl Order<'_> {
                 if let Some(progress) = self.spare(member, ordinal)? {
                     return Ok(progress);
                 }
-                let unknown = || Refused("NoSuchMember", format!("the record does not know the disk of {member}"));
+                let unknown = || Refused("NoSuchMember", format!("the record has no disk for {member}"));
                 let disk = self.record.member(ordinal).ok_or_else(unknown)?.disk.clone();
                 let work = Work::Remove { disk, reason: RemovalReason::Asked };
                 let action = self.begin(ordinal, work, "a member is being replaced");
-                Ok(Progress::Does(Step::act(action, "a person asked for it")))
+                Ok(Progress::Does(Step::act(action, "a QuorateOperation requested it")))
             }
-            // The new member votes, so it has all data. If its pod does not become ready, this order does not wait for that.
+            // The new member is a voter, so it has all data. The request does not wait indefinitely for its pod to
+            // become ready.
             Some(now) if is_whole(self.context, ordinal) || self.age() >= RETURN_MAX => {
-                Ok(Progress::Complete(format!("{member} is another member now, {now}")))
+                Ok(Progress::Complete(format!("{member} was replaced by member {now}")))
             }
             None if ordinal >= desired.replicas => {
-                Ok(Progress::Complete(format!("{member} left, and the spec asks for fewer members now")))
+                Ok(Progress::Complete(format!("{member} was removed, and the spec now requests fewer members")))
             }
             // The new pod may wait indefinitely for a node, which must not delay other repairs.
             None => Ok(Progress::Waits(format!("the replacement of {member} has not joined yet"))),
-            Some(_) => Ok(Progress::Goes(format!("another member takes the place of {member}"))),
+            Some(_) => Ok(Progress::Goes(format!("the replacement of {member} is starting to serve"))),
         }
     }
 
-    /// What has to happen before the disk of this member may be deleted: the other members must have all data, and be a quorum without it.
+    /// What must happen before this member may be removed or fenced: the other members must have all data, and form a
+    /// quorum without it.
     fn spare(&self, member: &str, ordinal: u32) -> Result<Option<Progress>, Refused> {
         match dispensable(self.context, ordinal) {
             Ok(()) => Ok(None),
-            Err(Needed::Because(why)) => Err(Refused("QuorumAtRisk", format!("{member} may not go: {why}"))),
+            Err(Needed::Because(why)) => {
+                Err(Refused("QuorumAtRisk", format!("the cluster still needs {member}: {why}")))
+            }
             Err(Needed::Until(other)) => {
                 let other = self.context.desired.pod(other);
-                self.hindered(format!("{member} may not go before {other} holds all data")).map(Some)
+                self.wait_or_fail_for_quorum(format!("the cluster needs {member} until {other} has caught up"))
+                    .map(Some)
             }
         }
     }
@@ -445,7 +462,7 @@ impl Order<'_> {
         let members: Vec<u32> =
             facts.voters.keys().rev().copied().filter(|ordinal| only.is_none_or(|only| only == *ordinal)).collect();
         let remedy = "raise spec.version, or use etcdctl defrag --command-timeout=10m";
-        members.iter().try_for_each(|ordinal| self.must_know(*ordinal, remedy))?;
+        members.iter().try_for_each(|ordinal| self.require_support(*ordinal, remedy))?;
         if self.before().is_none() {
             return Ok(Progress::Begins(String::new()));
         }
@@ -456,8 +473,7 @@ impl Order<'_> {
             crashed_at.zip(started_at).is_some_and(|(crashed_at, started_at)| crashed_at > started_at)
         };
         if let Some(ordinal) = members.iter().find(has_crashed) {
-            let message =
-                format!("the process of {} ended with an error meanwhile: see its log", desired.pod(*ordinal));
+            let message = format!("{} crashed during the operation: see its log", desired.pod(*ordinal));
             return Err(Refused("DefragmentationFailed", message));
         }
         let ended = |ordinal: u32| state(observed, ordinal).and_then(|state| self.ended_since(state));
@@ -470,22 +486,22 @@ impl Order<'_> {
         let all = members.len();
         let waits = |ordinal: u32, what: &str| {
             let (pod, done) = (desired.pod(ordinal), all - open.len());
-            Ok(Progress::Waits(format!("{done} of {all} members are through, and {pod} {what}")))
+            Ok(Progress::Waits(format!("{done} of {all} members are done, and {pod} {what}")))
         };
         if let Some(running) = defragmenting(observed, facts) {
-            return waits(running, "is at it");
+            return waits(running, "is being defragmented");
         }
         let Some(ordinal) = open.iter().copied().min_by_key(|ordinal| facts.leads(*ordinal)) else {
             return Ok(Progress::Complete(format!("{all} members were defragmented")));
         };
         let lacks = |other: u32| !is_whole(self.context, other) || is_full(observed, other);
         if let Some(other) = facts.voters.keys().find(|other| lacks(**other)) {
-            return waits(*other, "has to serve and to have room first");
+            return waits(*other, "must first serve and have free disk space");
         }
-        Ok(Progress::Does(Step::act(Action::Defragment { ordinal }, "a person asked for it")))
+        Ok(Progress::Does(Step::act(Action::Defragment { ordinal }, "a QuorateOperation requested it")))
     }
 
-    /// The member's last defragmentation, if it ended after this order had begun.
+    /// The member's last defragmentation, if it ended after this request started.
     fn ended_since<'a>(&self, state: &'a MemberState) -> Option<&'a EndedDefragmentation> {
         let last = state.defragmentation.last.as_ref()?;
         let seconds = i64::try_from(last.seconds_ago).ok()?;
@@ -497,23 +513,23 @@ impl Order<'_> {
         let leader = facts.voters.iter().find(|(_, id)| Some(**id) == facts.leader);
         let Some((ordinal, leader)) = leader.and_then(|(ordinal, _)| Some((*ordinal, state(observed, *ordinal)?)))
         else {
-            return Ok(Progress::Waits("nobody leads".to_owned()));
+            return Ok(Progress::Waits("the cluster has no leader".to_owned()));
         };
-        self.must_know(ordinal, "raise spec.version, or use etcdctl compact")?;
+        self.require_support(ordinal, "raise spec.version, or use etcdctl compact")?;
         let begun = self.before().and_then(|before| before.parse().ok());
         let revision = begun.or(revision).unwrap_or(leader.revision);
         if revision > leader.revision || revision < 1 {
-            let message = format!("there is no revision {revision}: 1 to {} can be asked for", leader.revision);
+            let message = format!("revision {revision} does not exist: the valid range is 1 to {}", leader.revision);
             return Err(Refused("NoSuchRevision", message));
         }
         if revision <= leader.compact_revision {
-            return Ok(Progress::Complete(format!("the history before revision {revision} is given up")));
+            return Ok(Progress::Complete(format!("the history before revision {revision} is compacted")));
         }
         match begun {
             None => Ok(Progress::Begins(revision.to_string())),
             Some(_) => {
-                let step = Step::act(Action::Compact { revision }, "a person asked for it");
-                self.within(ANSWER_MAX, Progress::Does(step), "see the logs of the members")
+                let step = Step::act(Action::Compact { revision }, "a QuorateOperation requested it");
+                self.within(QUICK_TASK_TIMEOUT, Progress::Does(step), "see the logs of the members")
             }
         }
     }
@@ -522,7 +538,7 @@ impl Order<'_> {
         let Context { desired, observed, facts, .. } = self.context;
         let now = &desired.template.version;
         if now != version {
-            let message = format!("spec.version is {now} now, and not {version}: nothing is finalized");
+            let message = format!("spec.version is now {now}, not {version}: nothing is finalized");
             return Err(Refused("AnotherVersion", message));
         }
         if let Some(ordinal) = finalize::unready(self.context, self.record) {
@@ -532,11 +548,14 @@ impl Order<'_> {
             None => Progress::Complete(format!("the members use all features of {version}")),
             // `finalize` does the rest.
             Some(level) if finalize::is_decided(self.record, level) => {
-                Progress::Waits(format!("the members are told to use the features of {version}"))
+                Progress::Waits(format!("the features of {version} are being enabled"))
             }
-            Some(level) => {
-                Progress::Does(finalize::decide(self.record, self.resource_version, level, "a person asked for it"))
-            }
+            Some(level) => Progress::Does(finalize::decide(
+                self.record,
+                self.resource_version,
+                level,
+                "a QuorateOperation requested it",
+            )),
         })
     }
 }

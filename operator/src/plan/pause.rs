@@ -1,5 +1,6 @@
-//! A paused cluster is left alone, for as long as a person wants. What was begun with a member is taken back first: a pod that is made anew
-//! meanwhile must run without help, and clients and evictions count on every member.
+//! Planning for a paused cluster and for operator shutdown. A member update in progress is reverted first, because a
+//! pod that is recreated later must run without the operator's help, and clients and evictions rely on every member.
+//! After that, the cluster is left alone.
 
 use jiff::Timestamp;
 
@@ -11,27 +12,28 @@ use crate::render::Child;
 use super::{Action, Context, Facts, Step, children, disruption, operation, serving};
 
 pub(super) fn next(context: Context<'_>) -> Step {
-    let next = children::renewal(context).or_else(|| without_update(context)).or_else(|| with_proven(context));
+    let next = children::renewal(context).or_else(|| cancel_update(context)).or_else(|| revert_template(context));
     let next = next.or_else(|| serving::bring_back(context)).or_else(|| disruption::while_paused(context));
     let waits = || own_record(context).and_then(|_| operation::without_deadline(context, "the cluster is paused"));
     next.or_else(waits).unwrap_or(Step::Paused)
 }
 
-/// What an operator that is told to end still does of a cluster, because nobody may come after it for long: it takes back what was begun with a
-/// member, too. Only a pod that is being made already is waited for, because it would have to be made once more.
+/// The next step while the operator shuts down. The next operator may not start for a long time, so a member update in
+/// progress is reverted. Only a pod that is already being recreated is awaited, because it would otherwise have to be
+/// recreated twice.
 pub fn shutdown(desired: &Desired, observed: &Observed, now: Timestamp) -> Step {
     let facts = Facts::new(desired, observed);
     let context = Context { desired, observed, facts: &facts, now, entropy: 0 };
     let Some((record, _)) = own_record(context).filter(|_| !desired.deleting) else { return Step::Paused };
-    let is_made_anew = |ordinal: u32| observed.pods.get(&ordinal).is_none_or(|pod| pod.deleting);
-    if let Some(turn) = record.editions.turn.filter(|turn| is_made_anew(turn.ordinal)) {
-        return Step::wait("AwaitPod", format!("{} is being made anew", desired.pod(turn.ordinal)));
+    let is_being_recreated = |ordinal: u32| observed.pods.get(&ordinal).is_none_or(|pod| pod.deleting);
+    if let Some(turn) = record.editions.turn.filter(|turn| is_being_recreated(turn.ordinal)) {
+        return Step::wait("AwaitPod", format!("{} is being recreated", desired.pod(turn.ordinal)));
     }
-    let next = without_update(context).or_else(|| with_proven(context));
+    let next = cancel_update(context).or_else(|| revert_template(context));
     next.or_else(|| serving::bring_back(context)).or_else(|| disruption::while_paused(context)).unwrap_or(Step::Paused)
 }
 
-/// The record of this very object.
+/// The record, if it belongs to this `QuorateCluster`.
 fn own_record(context: Context<'_>) -> Option<(&Record, &str)> {
     match &context.observed.record {
         RecordSeen::Present { record, resource_version } if record.owner_uid == context.desired.uid => {
@@ -41,24 +43,25 @@ fn own_record(context: Context<'_>) -> Option<(&Record, &str)> {
     }
 }
 
-/// The update begins anew afterwards.
-fn without_update(context: Context<'_>) -> Option<Step> {
+/// Cancels the current member's update. It starts again later.
+fn cancel_update(context: Context<'_>) -> Option<Step> {
     let (record, resource_version) = own_record(context)?;
     let mut changed = record.clone();
     changed.editions.turn = None;
     changed.operation.take_if(|operation| matches!(operation.work, Work::Update { .. }));
     (changed != *record).then(|| {
-        let action = Action::write_record(changed, resource_version, "the update of a member is called off");
-        Step::act(action, "nobody may look after it for long")
+        let action = Action::write_record(changed, resource_version, "the member update is cancelled");
+        Step::act(action, "the operator may not manage the cluster for a long time")
     })
 }
 
-/// During the turn of a pod the StatefulSet makes pods of what only this one shall try. Every pod that is lost would be made of that.
-fn with_proven(context: Context<'_>) -> Option<Step> {
+/// Reverts the StatefulSet to the last known good template. During a pod replacement it has the untested one, which
+/// every lost pod would get.
+fn revert_template(context: Context<'_>) -> Option<Step> {
     let (record, _) = own_record(context)?;
     let set = context.observed.statefulset.as_ref().filter(|set| set.ours && !set.deleting)?;
     let (edition, _) = set.made_of.as_ref()?;
-    let why = "pods that are lost meanwhile come back as they ran";
+    let why = "lost pods must be recreated from the last known good template";
     (*edition != record.editions.proven).then(|| Step::act(Action::Apply(Child::StatefulSet), why))
 }
 
@@ -69,8 +72,8 @@ mod tests {
     use crate::plan::{fixture, in_force, plan, statefulset_replicas};
     use crate::record::Turn;
 
-    /// Three members, the last of which is about to be made anew from another version.
-    fn in_turn() -> (Desired, Observed) {
+    /// Three members, the last of which is about to be recreated with another version.
+    fn in_replacement() -> (Desired, Observed) {
         let mut desired = fixture::desired(3);
         let mut observed = fixture::running(&desired, 3);
         desired.template.version = "0.2.0".to_owned();
@@ -87,8 +90,8 @@ mod tests {
     }
 
     #[test]
-    fn operator_that_ends_in_the_turn_of_a_pod_leaves_what_ran_once_that_pod_is_there() {
-        let (desired, mut observed) = in_turn();
+    fn shutdown_during_a_pod_replacement_reverts_the_template_once_the_pod_exists() {
+        let (desired, mut observed) = in_replacement();
         let mut done = Vec::new();
         let gone = observed.pods.remove(&2).unwrap();
         let step = |observed: &Observed| shutdown(&desired, observed, Timestamp::UNIX_EPOCH);
@@ -116,8 +119,8 @@ mod tests {
     }
 
     #[test]
-    fn pause_in_the_turn_of_a_pod_leaves_what_ran_and_every_member_in_service() {
-        let (mut desired, mut observed) = in_turn();
+    fn pause_during_a_pod_replacement_reverts_the_template_and_keeps_all_members_in_service() {
+        let (mut desired, mut observed) = in_replacement();
         desired.paused = true;
         let step = |desired: &Desired, observed: &Observed| plan(desired, observed, Timestamp::UNIX_EPOCH, 7).step;
         let Step::Act { action: Action::WriteRecord { record, resource_version, .. }, .. } = step(&desired, &observed)
@@ -140,13 +143,13 @@ mod tests {
         };
         observed.pods.get_mut(&2).unwrap().serving = true;
         assert!(matches!(step(&desired, &observed), Step::Paused));
-        // Nobody is taken out of service.
+        // No member is taken out of service.
         state_of(&mut observed, 1).cluster_id = Some(crate::id::Id(9));
         assert!(matches!(step(&desired, &observed), Step::Paused));
     }
 
     #[test]
-    fn paused_cluster_keeps_the_pods_that_it_has_whatever_is_asked_for() {
+    fn paused_cluster_keeps_its_pods_regardless_of_the_spec() {
         let mut desired = Desired { paused: true, hibernated: true, ..fixture::desired(3) };
         let mut observed = fixture::running(&desired, 3);
         assert_eq!(statefulset_replicas(&desired, &observed), 3);

@@ -1,5 +1,5 @@
-//! Operations that wait for Kubernetes, and nobody knows for how long: for a pod that no node takes, or for a volume that does not go. No voter
-//! depends on them. So everything else that is to be done with the members comes first, and they go on as soon as they can.
+//! Operations that wait indefinitely for Kubernetes, such as for an unschedulable pod or for a volume that is stuck
+//! terminating. No voter depends on them, so they yield to all other membership work and resume as soon as they can.
 
 use jiff::{SignedDuration, Timestamp};
 
@@ -8,17 +8,19 @@ use crate::record::{Operation, Record, Work};
 use super::facts::state;
 use super::{Context, Step, join, remove};
 
-/// By then a pod has its node, its volumes and its image, and what is left of a member is gone, unless something is in the way.
-const PATIENCE: SignedDuration = SignedDuration::from_mins(1);
+/// Normally a pod has its node, volumes and image by then, and a removed member's pod and volumes are gone.
+const STUCK_AFTER: SignedDuration = SignedDuration::from_mins(1);
 
-/// Says what the present operation waits for. What can be done for it is done in its own lane, where more urgent operations come first.
+/// Reports what the current operation waits for. Its actions run in its original lane, where more urgent operations
+/// come first.
 pub(super) fn next(context: Context<'_>) -> Option<Step> {
     let operation = context.observed.record.record()?.operation.as_ref()?;
     let step = hangs(context, operation).then(|| join::go_on(context).or_else(|| remove::go_on(context))).flatten();
     step.filter(|step| matches!(step, Step::Wait { .. }))
 }
 
-/// Whether this step of the present operation is a wait that holds up nobody else. A learner does, because there is never a second one.
+/// Whether this step of the current operation is a wait that blocks nothing. A learner does block, because there is
+/// never a second one.
 pub(super) fn gives_way(context: Context<'_>, step: &Step) -> bool {
     let observed = context.observed;
     let has_learner = observed.configuration.as_ref().is_some_and(|configuration| configuration.learner().is_some());
@@ -26,18 +28,18 @@ pub(super) fn gives_way(context: Context<'_>, step: &Step) -> bool {
     matches!(step, Step::Wait { .. }) && !has_learner && operation.is_some_and(|operation| hangs(context, operation))
 }
 
-/// Whether an operation waits for what may never come.
+/// Whether an operation waits for something that may never happen.
 pub(super) fn hangs(context: Context<'_>, operation: &Operation) -> bool {
     let Context { desired, observed, now, .. } = context;
     let ordinal = operation.ordinal;
-    let is_long_ago = |since: Timestamp| now.duration_since(since) >= PATIENCE;
+    let is_long_ago = |since: Timestamp| now.duration_since(since) >= STUCK_AFTER;
     match &operation.work {
-        // It is given up at once.
+        // The join is aborted immediately.
         Work::Join { .. } if ordinal >= desired.replicas => false,
         Work::Join { .. } => match observed.pods.get(&ordinal) {
             Some(pod) => {
-                let is_kept = pod.unschedulable || !pod.trouble.is_empty();
-                is_kept && state(observed, ordinal).is_none() && pod.readiness_since.is_some_and(is_long_ago)
+                let is_blocked = pod.unschedulable || !pod.trouble.is_empty();
+                is_blocked && state(observed, ordinal).is_none() && pod.readiness_since.is_some_and(is_long_ago)
             }
             None => observed.refused_pods.get(&ordinal).is_some_and(|refused| is_long_ago(refused.since)),
         },
@@ -51,7 +53,7 @@ pub(super) fn hangs(context: Context<'_>, operation: &Operation) -> bool {
     }
 }
 
-/// Makes room in the record for another operation, if the present one hangs. That goes on afterwards.
+/// Postpones the current operation if it is stuck, so that another one can run. It resumes afterwards.
 pub(super) fn postpone(context: Context<'_>, record: &mut Record) {
     let hanging = record.operation.take_if(|operation| hangs(context, operation));
     record.postponed.extend(hanging);
@@ -78,13 +80,13 @@ mod tests {
         record
     }
 
-    /// A pod that no node takes since the epoch.
-    fn unplaced(ordinal: u32) -> PodSeen {
+    /// A pod that has been unschedulable since the epoch.
+    fn unscheduled(ordinal: u32) -> PodSeen {
         let (pod, readiness_since) = (fixture::pod(ordinal), Some(at(0)));
         PodSeen { ready: false, unschedulable: true, node: None, address: None, readiness_since, ..pod }
     }
 
-    /// Three members of a spec that asks for five, while the fourth pod is to join.
+    /// Three members of a spec that requests five, while the fourth pod is joining.
     fn growing() -> (Desired, Observed) {
         let desired = fixture::desired(5);
         let mut observed = fixture::running(&desired, 3);
@@ -92,7 +94,7 @@ mod tests {
         (desired, observed)
     }
 
-    /// The same with another version, which is recorded already.
+    /// The same cluster with a new version, which is already recorded.
     fn edited() -> (Desired, Observed) {
         let (mut desired, mut observed) = growing();
         desired.template.version = "0.2.0".to_owned();
@@ -100,7 +102,7 @@ mod tests {
         (desired, observed)
     }
 
-    /// Whose update begins in this round.
+    /// The member whose update starts in this reconcile.
     fn updated(desired: &Desired, observed: &mut Observed, seconds: i64) -> Option<u32> {
         match step(desired, observed, seconds) {
             Step::Act { action: Action::WriteRecord { record, resource_version, .. }, .. } => {
@@ -113,10 +115,10 @@ mod tests {
     }
 
     #[test]
-    fn members_are_updated_while_a_pod_that_shall_join_finds_no_node_or_cannot_be_made() {
+    fn members_are_updated_while_a_joining_pod_is_unschedulable_or_rejected() {
         let (desired, observed) = edited();
         let mut placed = observed.clone();
-        placed.pods.insert(3, unplaced(3));
+        placed.pods.insert(3, unscheduled(3));
         let mut made = observed.clone();
         made.refused_pods.insert(3, RefusedPod { why: "exceeded quota".to_owned(), since: at(0), at: at(59) });
         for mut observed in [placed, made] {
@@ -130,11 +132,11 @@ mod tests {
     }
 
     #[test]
-    fn pod_that_shall_join_goes_on_when_it_has_a_node_or_when_nobody_wants_it_any_more() {
+    fn postponed_join_resumes_when_its_pod_is_scheduled_or_no_longer_wanted() {
         let (desired, mut observed) = edited();
-        observed.pods.insert(3, unplaced(3));
+        observed.pods.insert(3, unscheduled(3));
         assert_eq!(updated(&desired, &mut observed, 60), Some(2));
-        for (replicas, pod) in [(5, PodSeen { ready: false, ..fixture::pod(3) }), (3, unplaced(3))] {
+        for (replicas, pod) in [(5, PodSeen { ready: false, ..fixture::pod(3) }), (3, unscheduled(3))] {
             let (desired, mut observed) = (Desired { replicas, ..desired.clone() }, observed.clone());
             observed.pods.insert(3, pod);
             assert_eq!(updated(&desired, &mut observed, 61), None);
@@ -145,27 +147,27 @@ mod tests {
     }
 
     #[test]
-    fn members_are_updated_while_the_volume_of_one_that_has_left_does_not_go() {
+    fn members_are_updated_while_a_removed_members_volume_is_stuck_terminating() {
         let (mut desired, mut observed) = edited();
         desired.replicas = 3;
         let work = Work::Retire { disk: fixture::disk(3), reason: RemovalReason::ScaleIn };
         record(&mut observed).operation = Some(fixture::operation(3, work));
         observed.volumes.insert(3, VolumeSeen { deleting: true, ..fixture::volume(3) });
-        observed.pods.insert(3, PodSeen { deleting: true, ..unplaced(3) });
+        observed.pods.insert(3, PodSeen { deleting: true, ..unscheduled(3) });
         assert_eq!(updated(&desired, &mut observed, 59), None);
         assert_eq!(updated(&desired, &mut observed, 60), Some(2));
         assert_eq!(record(&mut observed).postponed.len(), 1);
     }
 
     #[test]
-    fn learner_whose_pod_finds_no_node_leaves_when_members_have_to_be_updated() {
+    fn unschedulable_learner_is_removed_when_an_update_is_due() {
         let mut desired = fixture::desired(5);
         let mut observed = fixture::running(&desired, 4);
         observed.configuration.as_mut().unwrap().members[3].learner = true;
         record(&mut observed).members[3].voter = false;
         let work = Work::Join { disk: Some(fixture::disk(3)) };
         record(&mut observed).operation = Some(fixture::operation(3, work));
-        observed.pods.insert(3, unplaced(3));
+        observed.pods.insert(3, unscheduled(3));
         observed.members.remove(&3);
         let waits = step(&desired, &observed, 60);
         assert!(matches!(waits, Step::Wait { reason: "AwaitPod", .. }), "{waits:?}");
@@ -181,9 +183,9 @@ mod tests {
     }
 
     #[test]
-    fn what_a_person_asks_for_is_done_while_a_pod_that_shall_join_finds_no_node() {
+    fn request_runs_while_a_joining_pod_is_unschedulable() {
         let (desired, mut observed) = growing();
-        observed.pods.insert(3, unplaced(3));
+        observed.pods.insert(3, unscheduled(3));
         observed.orders.push(OrderSeen {
             name: "restart".to_owned(),
             uid: "order".to_owned(),
@@ -210,9 +212,9 @@ mod tests {
     }
 
     #[test]
-    fn what_keeps_a_pod_from_joining_is_said_whatever_else_is_waited_for() {
+    fn cause_of_a_stuck_join_is_reported_despite_other_waits() {
         let (mut desired, mut observed) = growing();
-        observed.pods.insert(3, PodSeen { trouble: "not scheduled: 0/3 nodes".to_owned(), ..unplaced(3) });
+        observed.pods.insert(3, PodSeen { trouble: "not scheduled: 0/3 nodes".to_owned(), ..unscheduled(3) });
         let said = step(&desired, &observed, 3_600);
         assert!(matches!(&said, Step::Wait { reason: "AwaitPod", message } if message.contains("0/3")), "{said:?}");
         desired.update_paused = true;

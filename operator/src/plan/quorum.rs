@@ -1,5 +1,6 @@
-//! Without a linearizable configuration nothing about membership may be decided: the pods come back on their own disks by themselves. Where
-//! too many disks are gone for that, a person decides (`order::recovery`).
+//! Waits for a quorum. Membership decisions need a linearizable read of the configuration, and Kubernetes restarts the
+//! pods on their volumes without help. If too many disks are lost for that, an administrator must decide
+//! (`order::recovery`).
 
 use crate::observed::MemberPhase;
 
@@ -17,16 +18,16 @@ pub(super) fn next(context: Context<'_>) -> Option<Step> {
     let fenced = answered(observed).filter(|(_, state)| state.phase == MemberPhase::Fenced);
     let fenced: Vec<String> = fenced.map(|(ordinal, _)| desired.pod(ordinal)).collect();
     let remedy = match fenced.as_slice() {
-        [] => "waiting for their pods to come back on their disks".to_owned(),
-        pods => format!("{} would answer if the QuorateOperation that fences it were deleted", pods.join(", ")),
+        [] => "waiting for their pods to restart on their volumes".to_owned(),
+        pods => format!("{} would respond if the QuorateOperation that fences it were deleted", pods.join(", ")),
     };
     if facts.voters.is_empty() {
-        return Some(Step::wait("AwaitQuorum", "no member answers yet"));
+        return Some(Step::wait("AwaitQuorum", "no member responds yet"));
     }
     Some(Step::wait(
         "AwaitQuorum",
         format!(
-            "{} of {} voters answer, {} are needed; {remedy}",
+            "{} of {} voters are healthy, and a quorum needs {}; {remedy}",
             facts.healthy.len(),
             facts.voters.len(),
             facts.quorum()
@@ -34,10 +35,12 @@ pub(super) fn next(context: Context<'_>) -> Option<Step> {
     ))
 }
 
-/// Where no disk is left. With the object everything goes that forbids founding another cluster under its name.
-const ANEW: &str = ", or begin anew under this name: delete this QuorateCluster with storage.retention.whenDeleted: Delete, and create it again";
+/// The additional remedy when no disk is left. Deleting the object then removes everything that prevents a new
+/// bootstrap under its name.
+const START_OVER: &str = ", or start over under this name: delete this QuorateCluster with storage.retention.whenDeleted: Delete, and \
+    create it again";
 
-/// Says what is lost for ever, and what a recovery could keep.
+/// Describes what is permanently lost, and what a recovery could keep.
 fn disks_lost(context: Context<'_>) -> String {
     let Context { desired, observed, facts, .. } = context;
     let lost: Vec<String> =
@@ -47,15 +50,19 @@ fn disks_lost(context: Context<'_>) -> String {
     let left: Vec<String> =
         left.map(|(ordinal, state)| format!("{} up to revision {}", desired.pod(ordinal), state.revision)).collect();
     let remedy = match left.as_slice() {
-        [] if lost.len() == facts.voters.len() => format!("restore a backup into a new cluster{ANEW}"),
+        [] if lost.len() == facts.voters.len() => format!("restore a backup into a new cluster{START_OVER}"),
         [] => "restore a backup into a new cluster".to_owned(),
         left => format!(
-            "if they are lost for ever, create a QuorateOperation with recoverQuorum that names them: the cluster goes on with what is left ({}), and what only they acknowledged after that is gone; or restore a backup into a new cluster",
+            "if the disks are permanently lost, create a QuorateOperation with recoverQuorum that lists their \
+             members: the cluster continues with the remaining data ({}) and loses later writes that only those \
+             members acknowledged; or restore a backup into a new cluster",
             left.join(", ")
         ),
     };
     format!(
-        "the disks of {} of {} voters are gone ({}), and no quorum can come back by itself. A PersistentVolume in phase Released still has its data: see \"Rebinding a released volume\" in the manual. Otherwise, {remedy}",
+        "the disks of {} of {} voters are lost ({}), so the quorum cannot return automatically. A \
+         PersistentVolume in phase Released still has its data: see \"Rebinding a released volume\" in the \
+         manual. Otherwise, {remedy}",
         lost.len(),
         facts.voters.len(),
         lost.join(", ")

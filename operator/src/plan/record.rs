@@ -1,5 +1,5 @@
-//! Keeps the record's list of members equal to the configuration, and ends the operation that got there.
-//! The configuration is the truth; the record is what is left of it when no quorum answers.
+//! Keeps the record's member list equal to the Raft configuration, and advances or ends the operation that changed it.
+//! The configuration is authoritative; the record is the fallback when there is no quorum.
 
 use crate::observed::{Configuration, RecordSeen};
 use crate::record::{Disk, Operation, Record, RecordedMember, Work};
@@ -33,7 +33,7 @@ fn members(
 ) -> Result<Vec<RecordedMember>, Box<Step>> {
     let mut members = Vec::new();
     for member in &configuration.members {
-        // `identity` let only members with our names through.
+        // `identity` has already stalled on members with foreign names.
         let Some(ordinal) = context.desired.ordinal(&member.name) else { continue };
         let Some(disk) = disk_of(record, ordinal, member.id) else {
             return Err(Box::new(Step::stall(
@@ -61,7 +61,8 @@ fn disk_of(record: &Record, ordinal: u32, id: crate::id::Id) -> Option<Disk> {
         .map(|(_, disk)| disk.clone())
 }
 
-/// The operation after this configuration: joining ends with a vote, removing turns into retiring the volume.
+/// The operation under this configuration: a join ends with the promotion, and a removal continues with retiring the
+/// volume.
 fn operation(context: Context<'_>, record: &Record, configuration: &Configuration) -> Option<Operation> {
     let operation = record.operation.as_ref()?;
     let configured = |id| configuration.members.iter().find(|member| member.id == id);

@@ -1,5 +1,5 @@
-//! Removes a member: it hands leadership over and leaves the configuration. Its volume is deleted or kept only after a linearizable
-//! read has shown the configuration without it.
+//! Removes a member: it transfers leadership and leaves the configuration. Its volume is deleted or retained only after
+//! a linearizable read has confirmed the removal.
 
 use jiff::SignedDuration;
 
@@ -21,7 +21,7 @@ pub(super) fn next(context: Context<'_>) -> Option<Step> {
     go_on(context).filter(|step| !pending::gives_way(context, step))
 }
 
-/// The next step of the present operation if it is one that removes a member, also if others come first.
+/// The next step of the current operation if it is a removal, even if other work takes precedence.
 pub(super) fn go_on(context: Context<'_>) -> Option<Step> {
     let RecordSeen::Present { record, resource_version } = &context.observed.record else { return None };
     let configuration = context.observed.configuration.as_ref()?;
@@ -52,24 +52,24 @@ fn remove(
             return cancel(context, "the spec was reverted");
         }
         if reason == RemovalReason::ScaleIn && scale::are_needed(context) {
-            return cancel(context, "a member that stays has to join first");
+            return cancel(context, "a member below spec.replicas must join first");
         }
         if reason == RemovalReason::ScaleIn && replace::candidate(context).is_some_and(|(other, _)| other != ordinal) {
-            return cancel(context, "a member that stays has to be replaced first");
+            return cancel(context, "a member below spec.replicas must be replaced first");
         }
         if reason == RemovalReason::NodeLost && !context.observed.deleted_nodes.contains_key(&ordinal) {
-            return cancel(context, "its node is back, or the spec has nobody replaced for that any more");
+            return cancel(context, "its node is back, or spec.repair.lostNodeSeconds is no longer set");
         }
         let refusal = refusal(observed, facts, ordinal);
         let is_needed = || matches!(replace::dispensable(context, ordinal), Err(Needed::Because(_)));
         if matches!(reason, RemovalReason::Asked | RemovalReason::NodeLost) && (refusal.is_some() || is_needed()) {
-            return cancel(context, "it would cost the quorum or its margin now");
+            return cancel(context, "the removal would now cost the quorum or the fault tolerance");
         }
         if refusal.is_some() && reason == RemovalReason::ScaleIn && scale::leaves_next(context) != Some(ordinal) {
-            return cancel(context, "another member has to leave or to be replaced first");
+            return cancel(context, "another member must be removed or replaced first");
         }
         if let Some(refusal) = refusal {
-            return Step::stall("MembershipGuard", format!("{pod} is not removed: {refusal}"));
+            return Step::stall("MembershipGuard", format!("cannot remove {pod}: {refusal}"));
         }
         let operation = context.observed.record.record().and_then(|record| record.operation.as_ref());
         let leaving = "its member is about to leave the cluster";
@@ -79,9 +79,9 @@ fn remove(
     }
     let change = MembershipChange::Remove(disk.member_id);
     let why = match reason {
-        RemovalReason::ScaleIn => "the spec asks for fewer members",
-        RemovalReason::DiskLost => "its disk is gone",
-        RemovalReason::Corrupt => "it raised the alarm CORRUPT",
+        RemovalReason::ScaleIn => "the spec requests fewer members",
+        RemovalReason::DiskLost => "its disk is lost",
+        RemovalReason::Corrupt => "it raised a CORRUPT alarm",
         RemovalReason::Asked if terminating::includes(observed, ordinal) => "its PVC is terminating",
         RemovalReason::Asked => "a new member replaces it",
         RemovalReason::NodeLost => "the node of its volume was deleted",
@@ -90,7 +90,7 @@ fn remove(
     Step::act(Action::ChangeMembership { expected_index: configuration.index, change }, why)
 }
 
-/// Why a voter may not be removed now: that would cost the quorum or its margin.
+/// Why removing this voter now would cost the quorum or the fault tolerance, if it would.
 pub(super) fn refusal(observed: &Observed, facts: &Facts, ordinal: u32) -> Option<Refusal> {
     facts.voters.get(&ordinal)?;
     let others = staying(observed, facts).filter(|other| *other != ordinal).count();
@@ -99,8 +99,9 @@ pub(super) fn refusal(observed: &Observed, facts: &Facts, ordinal: u32) -> Optio
     guard::votes(before, after).err().filter(|_| !is_removed(Guard::Votes))
 }
 
-/// Whether the pod of a member that nobody wants any more stays until higher ones have left, too: a StatefulSet has the pods of all lower ordinals,
-/// and would make it anew on an empty volume. Not while there is a learner: that would have to wait for this one (`pending::gives_way`).
+/// Whether a removed member's pod must stay until the higher ordinals are gone. A StatefulSet keeps all lower ordinals,
+/// and would recreate the pod on an empty volume. This does not apply while there is a learner, which would have to
+/// wait for this operation (`pending::gives_way`).
 pub(super) fn stays_for_others(context: Context<'_>, ordinal: u32) -> bool {
     let Context { desired, observed, .. } = context;
     let has_learner = observed.configuration.as_ref().is_none_or(|configuration| configuration.learner().is_some());
@@ -111,11 +112,9 @@ pub(super) fn stays_for_others(context: Context<'_>, ordinal: u32) -> bool {
 /// Deletes the pod that keeps the terminating PVCs of this ordinal in use. The ordinal must have no member.
 pub(super) fn release_volumes(context: Context<'_>, ordinal: u32) -> Step {
     match context.observed.pods.get(&ordinal) {
-        Some(pod) if !pod.deleting => Step::act(Action::delete_pod(ordinal, pod), "its volume claim goes"),
+        Some(pod) if !pod.deleting => Step::act(Action::delete_pod(ordinal, pod), "its PVC is being deleted"),
         Some(_) => await_termination(context, ordinal),
-        None => {
-            Step::wait("AwaitVolume", format!("the volume claim of {} is going away", context.desired.pod(ordinal)))
-        }
+        None => Step::wait("AwaitVolume", format!("the PVC of {} is being deleted", context.desired.pod(ordinal))),
     }
 }
 
@@ -132,13 +131,13 @@ fn await_termination(context: Context<'_>, ordinal: u32) -> Step {
             Action::ForceDeletePod { ordinal, uid: pod.uid.clone() },
             "it is not a member, and its node did not confirm the deletion within the grace period",
         ),
-        None => Step::wait("AwaitPod", format!("{} is going away", context.desired.pod(ordinal))),
+        None => Step::wait("AwaitPod", format!("{} is terminating", context.desired.pod(ordinal))),
     }
 }
 
 fn cancel(context: Context<'_>, why: &'static str) -> Step {
     let RecordSeen::Present { record, resource_version } = &context.observed.record else { return Step::Steady };
-    Step::act(operation::write(record, resource_version, None, "the removal is called off"), why)
+    Step::act(operation::write(record, resource_version, None, "the removal is cancelled"), why)
 }
 
 fn retire(
@@ -152,18 +151,21 @@ fn retire(
 ) -> Step {
     let observed = context.observed;
     if stays_for_others(context, ordinal) {
-        let message = format!("{} goes when the members above it have left", context.desired.pod(ordinal));
+        let message = format!(
+            "{} is deleted after the members with higher ordinals have been removed",
+            context.desired.pod(ordinal)
+        );
         return Step::wait("AwaitMembers", message);
     }
     let pod = observed.pods.get(&ordinal);
     let deletes = reason != RemovalReason::ScaleIn || context.desired.storage.when_scaled == VolumePolicy::Delete;
     let gone = configuration.members.iter().all(|member| member.id != disk.member_id);
-    // A pod below the size of the StatefulSet does not go away; it waits on an empty disk.
+    // A pod within the StatefulSet's replica count is not deleted; it waits on an empty disk.
     let goes = ordinal >= super::statefulset_replicas(context.desired, observed);
     let is_unwanted = goes && ordinal >= context.desired.replicas;
     let is_to_go = |(claim, volume): &(Claim, &VolumeSeen)| {
         let is_own = disk.claims().any(|own| own == (*claim, volume.uid.as_str()));
-        // Nobody ever lived on a volume that does not say whose it is: its pod was no longer wanted before it joined.
+        // A PVC without annotations never held a member: its join was aborted.
         if is_own { deletes } else { is_unwanted && volume.marked.is_none() }
     };
     let left = Claim::ALL.into_iter().filter_map(|claim| Some((claim, observed.claim(claim, ordinal)?)));
@@ -177,18 +179,19 @@ fn retire(
             let (uid, resource_version) = (volume.uid.clone(), volume.resource_version.clone());
             let action = Action::DeleteVolume { claim, ordinal, uid, resource_version };
             let is_unused = volume.marked.is_none();
-            return Step::act(action, if is_unused { "no member lived on it" } else { "its member left the cluster" });
+            return Step::act(action, if is_unused { "it never held a member" } else { "its member left the cluster" });
         }
         return release_volumes(context, ordinal);
     }
     if pod.is_some() && goes {
         return await_termination(context, ordinal);
     }
-    // Until then the pod may still be made, with its volumes.
+    // Until the StatefulSet controller has seen the scale-in, it may still create the pod and its PVCs.
     if is_unwanted && observed.statefulset.as_ref().is_some_and(|set| !set.settled) {
-        let message = format!("Kubernetes has not yet seen that nobody wants {}", context.desired.pod(ordinal));
+        let message =
+            format!("the StatefulSet controller has not yet seen that {} is scaled in", context.desired.pod(ordinal));
         return Step::wait("AwaitPod", message);
     }
     let action = operation::write(record, resource_version, None, "the operation is done");
-    Step::act(action, "member, pod and volume are dealt with")
+    Step::act(action, "the member, its pod and its volumes are cleaned up")
 }

@@ -1,6 +1,7 @@
-//! A voter is removed if its disk is provably lost, if its PVC is terminating, or if it is corrupt. With `spec.repair.lostNodeSeconds` it is also removed some time
-//! after its node was deleted. `scale` then fills its place with a new member under a new id; the volume of a member that has left may wait
-//! meanwhile. An unhealthy voter without such evidence is left alone, because its pod returns by itself.
+//! Replaces failed voters. A voter is removed if its disk is provably lost, its PVC is terminating, or it is corrupt.
+//! With `spec.repair.lostNodeSeconds`, it is also removed some time after its node was deleted. `scale` then adds a new
+//! member with a new id; the cleanup of the old volume may be postponed. An unhealthy voter without such evidence is
+//! left alone, because Kubernetes restarts its pod.
 
 use crate::observed::RecordSeen;
 use crate::record::{Operation, RemovalReason, Work};
@@ -16,7 +17,7 @@ pub(super) const VOTERS_MIN: u32 = 3;
 
 /// Why the cluster cannot do without a voter.
 pub(super) enum Needed {
-    /// The member of this ordinal is ready, but lags or did not respond. That may pass in a moment.
+    /// The member with this ordinal is ready, but lags or did not respond. That may be transient.
     Until(u32),
     Because(String),
 }
@@ -27,7 +28,7 @@ pub(super) fn dispensable(context: Context<'_>, ordinal: u32) -> Result<(), Need
     let Context { desired, observed, facts, .. } = context;
     let (voters, is_healthy) = (facts.voters.len(), facts.healthy.contains(&ordinal));
     if voters < VOTERS_MIN as usize {
-        return Err(Needed::Because(format!("of {voters} voters none can be spared")));
+        return Err(Needed::Because(format!("a cluster of size {voters} cannot spare a voter")));
     }
     let is_safe_copy = is_ready(context, ordinal) && !terminating::includes(observed, ordinal);
     if let Some(why) = terminating::hindrance(context).filter(|_| is_safe_copy) {
@@ -37,7 +38,7 @@ pub(super) fn dispensable(context: Context<'_>, ordinal: u32) -> Result<(), Need
     let others = facts.voters.keys().copied().filter(|other| *other != ordinal);
     let (up, down): (Vec<u32>, Vec<u32>) = others.partition(|one| is_ready(context, *one) && !is_full(observed, *one));
     if let Some(other) = down.get(tolerated) {
-        return Err(Needed::Because(format!("{} is not ready, or has no room on its disk", desired.pod(*other))));
+        return Err(Needed::Because(format!("{} is not ready, or its disk is full", desired.pod(*other))));
     }
     let mut lagging = up.into_iter().filter(|other| !is_whole(context, *other));
     lagging.nth(tolerated - down.len()).map_or(Ok(()), |other| Err(Needed::Until(other)))
@@ -50,11 +51,11 @@ pub(super) fn next(context: Context<'_>) -> Option<Step> {
     match record.operation.take() {
         // A member that is being updated is a voter like any other.
         None | Some(Operation { work: Work::Update { .. }, .. }) => {}
-        // What is left of a member may take as long as its node is away.
+        // The cleanup of a removed member may take as long as its node is down.
         Some(other) if matches!(other.work, Work::Retire { .. }) && other.ordinal != ordinal => {
             record.postponed.push(other);
         }
-        // Whoever joins or leaves gives way by itself where that is safe.
+        // A join or a removal cancels itself when that is safe.
         Some(_) => return None,
     }
     let disk = record.member(ordinal)?.disk.clone();

@@ -1,8 +1,9 @@
-//! Volumes grow to the sizes of the spec, those of the data and those of the logs, one after the other. If the provisioner does not enlarge
-//! one, and the spec is put back, the request is taken back. The volumes of full disks may have grown beyond the spec (`space`).
-//! The StatefulSet's own templates of claims cannot change, so that claims it makes later are small at first and grow like the others; those of
-//! further pods are made before it where volumes have grown (`render::claims_to_come`). Those of a member that is being restored were made before,
-//! too, and may turn out to be too small for what comes back.
+//! Expands data and WAL volumes to the sizes in the spec, one at a time. If an expansion does not happen and the spec
+//! is reverted, the request is reverted too. Full volumes may have grown beyond the spec (`space`).
+//!
+//! The StatefulSet's volume claim templates are immutable, so the PVCs that it creates later start small and are then
+//! expanded. Where volumes have grown, the PVCs of additional pods are created in advance (`render::claims_to_come`).
+//! The PVCs for a restore are also created in advance, and may turn out to be too small for the restored data.
 
 use jiff::SignedDuration;
 
@@ -27,12 +28,13 @@ pub(super) fn next(context: Context<'_>) -> Option<Step> {
     let claims = ordinals.into_iter().flat_map(|ordinal| Claim::ALL.map(|claim| (claim, ordinal)));
     let volumes: Vec<(Claim, u32, &VolumeSeen)> =
         claims.filter_map(|(claim, ordinal)| Some((claim, ordinal, observed.claim(claim, ordinal)?))).collect();
-    // Of volumes that nobody uses it costs nobody anything if all grow at once, and some get their size only with the next pod.
+    // During hibernation all volumes expand concurrently: they are unused, and some finish only when the next pod
+    // starts.
     let is_awaited = |(claim, _, volume): &&(Claim, u32, &VolumeSeen)| {
         !sleeps(desired, observed)
             && !volume.deleting
             && volume.is_resizing()
-            && taken_back(context, *claim, volume).is_none()
+            && reverted_size(context, *claim, volume).is_none()
     };
     let wait =
         |(claim, ordinal, volume): &(Claim, u32, &VolumeSeen)| await_expansion(context, *claim, *ordinal, volume);
@@ -44,7 +46,8 @@ pub(super) fn next(context: Context<'_>) -> Option<Step> {
     if let Some(step) = first.or_else(|| urgent().filter(responds).find(is_awaited).map(wait)) {
         return Some(step);
     }
-    // That of a member that is away may get its size only with its next pod. Until then the disks of the others must not fill up.
+    // The volume of a member that is down may finish expanding only with its next pod. It must not block the other
+    // volumes, which could fill up.
     let is_in_use = |ordinal: u32| observed.pods.get(&ordinal).is_some_and(|pod| !pod.deleting && pod.node.is_some());
     if let Some(awaited) = volumes.iter().filter(is_awaited).find(|(_, ordinal, _)| is_in_use(*ordinal)) {
         return Some(wait(awaited));
@@ -56,7 +59,7 @@ pub(super) fn next(context: Context<'_>) -> Option<Step> {
 fn await_expansion(context: Context<'_>, claim: Claim, ordinal: u32, volume: &VolumeSeen) -> Step {
     let Context { desired, observed, now, .. } = context;
     let (claim, given) = (desired.claim(claim, ordinal), volume.capacity.as_deref().unwrap_or("nothing"));
-    let message = format!("{claim} shall have {} and has {given}: {}", volume.request, volume.growth);
+    let message = format!("PVC {claim} requests {} and has {given}: {}", volume.request, volume.growth);
     let is_urgent =
         is_joining(context, ordinal) || is_full(observed, ordinal) && !terminating::includes(observed, ordinal);
     if !is_urgent {
@@ -97,7 +100,7 @@ pub(super) fn is_expanding(context: Context<'_>, ordinal: u32) -> bool {
     Claim::ALL.iter().any(|claim| context.observed.claim(*claim, ordinal).is_some_and(VolumeSeen::is_resizing))
 }
 
-/// Requests another size for a volume that shall have one.
+/// Requests a new size for a volume, if it needs one.
 fn request(context: Context<'_>, claim: Claim, ordinal: u32, volume: &VolumeSeen) -> Option<Step> {
     if volume.deleting {
         return None;
@@ -105,8 +108,8 @@ fn request(context: Context<'_>, claim: Claim, ordinal: u32, volume: &VolumeSeen
     let grown =
         grown_size(context.desired, context.observed).filter(|_| claim == Claim::Data && is_joining(context, ordinal));
     let (field, size) = grown.map(|size| ("the largest member volume", size)).or_else(|| wanted(context, claim))?;
-    let (size, why) = if let Some(less) = taken_back(context, claim, volume) {
-        (less, format!("it was not enlarged to {}, and {field} is {size} again", volume.request))
+    let (size, why) = if let Some(less) = reverted_size(context, claim, volume) {
+        (less, format!("it was not expanded to {}, and {field} is {size} again", volume.request))
     } else if volume.request_bytes()? < quantity_bytes(size).ok()? {
         (size.to_owned(), format!("{field} is {size}"))
     } else {
@@ -116,7 +119,7 @@ fn request(context: Context<'_>, claim: Claim, ordinal: u32, volume: &VolumeSeen
     Some(Step::act(Action::ResizeVolume { claim, ordinal, uid, resource_version, size }, why))
 }
 
-/// The field of the spec with the size of such volumes, and the size.
+/// The spec field that sets the size of this kind of volume, and its value.
 fn wanted<'a>(context: Context<'a>, claim: Claim) -> Option<(&'static str, &'a str)> {
     let storage = &context.desired.storage;
     match claim {
@@ -125,10 +128,11 @@ fn wanted<'a>(context: Context<'a>, claim: Claim) -> Option<(&'static str, &'a s
     }
 }
 
-/// What is requested instead, if a larger size was requested than the spec now allows, and the volume did not get it: the size in the spec or, if
-/// the volume has that already, as little above what it has as the API server takes. Nobody waits for so little (`VolumeSeen::is_resizing`).
-fn taken_back(context: Context<'_>, claim: Claim, volume: &VolumeSeen) -> Option<String> {
-    // Only volumes of data grow by themselves.
+/// The size to revert to if a pending expansion exceeds what the spec now allows. It is the spec's size or, if the
+/// volume already has that, the smallest size above its capacity that the API server accepts. Such a small remainder is
+/// not awaited (`VolumeSeen::is_resizing`).
+fn reverted_size(context: Context<'_>, claim: Claim, volume: &VolumeSeen) -> Option<String> {
+    // Only data volumes grow automatically.
     let limit = context.desired.storage.max_bytes.filter(|_| claim == Claim::Data);
     let (_, size) = wanted(context, claim)?;
     let bytes = quantity_bytes(size).ok()?;
@@ -152,7 +156,7 @@ mod tests {
     use crate::plan::{fixture, plan};
     use crate::render::job;
 
-    /// The request of this round: of which claim, for which size, and why.
+    /// The resize of this reconcile: the PVC, the size and the reason.
     fn asked(desired: &Desired, observed: &Observed) -> Option<(Claim, String, String)> {
         match plan(desired, observed, Timestamp::UNIX_EPOCH, 7).step {
             Step::Act { action: Action::ResizeVolume { claim, ordinal: 0, size, .. }, why } => Some((claim, size, why)),
@@ -184,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn volumes_grow_while_that_of_a_member_that_is_away_waits_for_its_pod() {
+    fn volumes_expand_while_that_of_a_member_that_is_down_waits_for_its_pod() {
         let mut desired = fixture::desired(3);
         let mut observed = fixture::running(&desired, 3);
         desired.storage.size = "2Gi".to_owned();
@@ -206,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn volume_of_a_log_grows_like_that_of_the_data_and_a_size_that_was_not_given_is_taken_back() {
+    fn wal_volume_expands_like_the_data_volume_and_a_failed_expansion_is_reverted() {
         let mut desired = fixture::desired_with_wal(1);
         let mut observed = fixture::running(&desired, 1);
         assert_eq!(asked(&desired, &observed), None);
@@ -218,9 +222,9 @@ mod tests {
         assert_eq!(asks("2Gi", &observed), Some(grows));
         observed.wal_volumes.get_mut(&0).unwrap().request = "2Gi".to_owned();
         assert_eq!(asks("2Gi", &observed), None, "it is being given");
-        let why = "it was not enlarged to 2Gi, and spec.storage.walStorage.size is 1Gi again";
+        let why = "it was not expanded to  2Gi, and spec.storage.walStorage.size is 1Gi again";
         assert_eq!(asks("1Gi", &observed), Some((Claim::Wal, "1025Mi".to_owned(), why.to_owned())));
-        let why = "it was not enlarged to 2Gi, and spec.storage.walStorage.size is 1.5Gi again";
+        let why = "it was not expanded to  2Gi, and spec.storage.walStorage.size is 1.5Gi again";
         assert_eq!(asks("1.5Gi", &observed), Some((Claim::Wal, "1.5Gi".to_owned(), why.to_owned())));
         observed.wal_volumes.get_mut(&0).unwrap().request = "1025Mi".to_owned();
         assert_eq!(asks("1Gi", &observed), None, "as little is neither waited for nor taken back");

@@ -1,9 +1,11 @@
-//! `spec.bootstrap`: a Job restores the first member before there is any pod. The member's id is that of a founding, and the cluster's says
-//! what was restored. Until that is done there is no StatefulSet, so that no member starts on the volume. Then the record is created as
-//! that of a founded cluster, the member is adopted like one on a retained disk, and the others join it.
+//! `spec.bootstrap`: a Job restores the first member before any pod exists. The member id is derived as for a
+//! bootstrap, and the cluster id also depends on the restored state. The StatefulSet is created only afterwards, so
+//! that no member starts on the volume during the restore. The record is then created in phase `Founded`, the member is
+//! adopted like one on a retained volume, and the others join it.
 //!
-//! It counts only for a cluster that has no trace, and the program writes over no data. If volumes of an earlier cluster come meanwhile, such
-//! as copies that are adopted, these found the cluster (`lost_record`, `copies`), and the Job ends before there is a pod.
+//! The restore applies only if there is no evidence of an existing cluster, and never overwrites data. If volumes of an
+//! earlier cluster appear during the restore, such as adopted copies, they take precedence (`lost_record`, `copies`),
+//! and the Job is deleted before a pod is created.
 
 use crate::backup::{JobState, Restored, failure};
 use crate::id;
@@ -16,25 +18,26 @@ use super::{Action, Context, Step, founding};
 
 /// The ordinal of the member that is restored.
 pub(super) const FIRST: u32 = 0;
-/// How what the program and the disk say of a volume that is too small begins.
+/// Fragments of the errors by which the restore and the operating system report a volume that is too small.
 const NO_SPACE: [&str; 2] = ["no space for the restored state", "No space left on device"];
 
 pub(super) fn next(context: Context<'_>) -> Option<Step> {
     let Context { desired, observed, .. } = context;
     desired.bootstrap.as_ref().filter(|_| observed.statefulset.is_none())?;
     if !matches!(observed.record, RecordSeen::Absent) {
-        return given_up(context);
+        return abort(context);
     }
     if job::source(desired).is_none() {
-        let message = "spec.bootstrap names no destination, and there is no spec.backup whose destination could be meant: add one of them";
+        let message =
+            "spec.bootstrap has no destination, and there is no spec.backup to take one from: set one of them";
         return Some(Step::stall("RestoreFailed", message));
     }
     let name = job::restore_name(desired);
     let Some(seen) = &observed.restoration else {
-        return Some(Step::act(Action::Restore, "spec.bootstrap asks for it"));
+        return Some(Step::act(Action::Restore, "spec.bootstrap requests a restore"));
     };
     if seen.deleting || seen.owner_uid != desired.uid {
-        return Some(Step::wait("AwaitRestore", format!("an earlier Job {name} is going away")));
+        return Some(Step::wait("AwaitRestore", format!("an earlier Job {name} is being deleted")));
     }
     let is_outdated = seen.made_of != job::restore_made_of(desired);
     match &seen.state {
@@ -51,36 +54,38 @@ pub(super) fn next(context: Context<'_>) -> Option<Step> {
         JobState::Failed { said, why } => {
             let message = failure(said.as_deref(), why).message;
             let is_too_small = NO_SPACE.iter().any(|said| message.contains(said));
-            let first = if is_too_small { "raise spec.storage.size, and the volume grows; " } else { "" };
+            let first = if is_too_small { "raise spec.storage.size to expand the volume; " } else { "" };
             let remedy = format!(
-                "{first}it is tried again after ten minutes, or at once after a change of spec.bootstrap or `kubectl delete job {name}`"
+                "{first}the restore is retried after ten minutes, or immediately after a change of \
+                 spec.bootstrap or `kubectl delete job {name}`"
             );
-            Some(Step::stall("RestoreFailed", format!("nothing was restored: {message}; {remedy}")))
+            Some(Step::stall("RestoreFailed", format!("the restore failed: {message}; {remedy}")))
         }
     }
 }
 
-/// The cluster is another one. No pod may start on a volume while somebody writes to it.
-fn given_up(context: Context<'_>) -> Option<Step> {
+/// Aborts the restore because a cluster already exists. No pod may start on a volume while the Job writes to it.
+fn abort(context: Context<'_>) -> Option<Step> {
     let (seen, name) = (context.observed.restoration.as_ref()?, job::restore_name(context.desired));
     match seen.state {
-        _ if seen.deleting => Some(Step::wait("AwaitRestore", format!("Job {name} is going away"))),
+        _ if seen.deleting => Some(Step::wait("AwaitRestore", format!("Job {name} is being deleted"))),
         JobState::Running { .. } => {
             let action = Action::DeleteRestoration { name, uid: seen.uid.clone() };
-            Some(Step::act(action, "there are volumes of an earlier cluster, which goes on"))
+            Some(Step::act(action, "the volumes of an earlier cluster exist and take precedence"))
         }
         JobState::Complete { .. } | JobState::Failed { .. } => None,
     }
 }
 
-/// The record of a cluster whose first member was restored for this very object and has never run. No other trace of a cluster may be there.
+/// The record for a first member that was restored for this `QuorateCluster` and has never run. There must be no other
+/// evidence of a cluster.
 pub(super) fn record(context: Context<'_>) -> Option<Record> {
     let Context { desired, observed, .. } = context;
     let restored = state(observed, FIRST).filter(|state| state.phase == MemberPhase::AwaitingAdoption)?;
     let member_id = id::founding_member(&desired.peer_url(FIRST), &desired.uid);
     let is_its_own = restored.owner_uid.is_empty() && restored.member_id == Some(member_id);
     let is_marked = observed.claims().any(|(.., volume)| volume.marked.is_some());
-    // Only the disk knows it: it is made of the restored state, too.
+    // Only the member knows the cluster id, which depends on the restored state.
     let cluster_id = restored.cluster_id?;
     if !is_its_own || is_marked || observed.status_cluster_id.is_some_and(|shown| shown != cluster_id) {
         return None;
@@ -90,7 +95,7 @@ pub(super) fn record(context: Context<'_>) -> Option<Record> {
     Some(Record { cluster_id, phase: Phase::Founded, members, ..founding::record(context, founder) })
 }
 
-/// Why the record is created, with what the cluster begins with as far as the Job still says it.
+/// The reason for creating the record, including what was restored if the Job still reports it.
 pub(super) fn why(context: Context<'_>) -> String {
     let Context { desired, observed, .. } = context;
     let own = observed.restoration.as_ref().filter(|seen| seen.owner_uid == desired.uid);
@@ -101,13 +106,14 @@ pub(super) fn why(context: Context<'_>) -> String {
     }
 }
 
-/// Why a cluster does not begin empty whose first pod waits on an empty disk.
+/// Stalls if the first pod waits on an empty disk although the spec requests a restore.
 pub(super) fn forbids_founding(context: Context<'_>) -> Option<Step> {
     let desired = context.desired;
     desired.bootstrap.as_ref()?;
     let (pod, claims) = (desired.pod(FIRST), desired.claims(FIRST).join(" "));
     let message = format!(
-        "{pod} waits on an empty disk, and spec.bootstrap asks for a backup: delete this QuorateCluster and `kubectl delete pvc {claims}`, and create it again; or take spec.bootstrap out, and it begins empty"
+        "{pod} has an empty volume, but spec.bootstrap requests a restore. Delete this QuorateCluster, run \
+         `kubectl delete pvc {claims}`, and create it again; or remove spec.bootstrap to start empty"
     );
     Some(Step::stall("NotRestored", message))
 }
@@ -141,7 +147,7 @@ mod tests {
         Observed { restoration, ..fixture::nothing() }
     }
 
-    /// What the server makes of the member's id and of what was restored.
+    /// The cluster id that the server derives from the member id and the restored state.
     const RESTORED: id::Id = id::Id(0xc7);
 
     /// The first pod on a disk that was restored.
@@ -207,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn adopted_copies_found_the_cluster_and_the_restore_ends_before_there_is_a_pod() {
+    fn adopted_copies_take_precedence_and_abort_the_restore_before_a_pod_exists() {
         let desired = desired();
         let mut observed = with_job(&desired, JobState::Running { trouble: String::new() });
         let RecordSeen::Present { mut record, resource_version } = fixture::running(&desired, 3).record else {
@@ -234,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn cluster_that_shall_be_restored_never_begins_empty() {
+    fn cluster_that_requests_a_restore_never_starts_empty() {
         let desired = desired();
         let mut observed = restored(&desired);
         observed.members.insert(0, fixture::awaiting(&desired, 0, "disk-0"));

@@ -1,4 +1,4 @@
-//! Brings the number of voters to `spec.replicas`, one operation after the other.
+//! Scales the number of voters to `spec.replicas`, one operation at a time.
 
 use crate::observed::RecordSeen;
 use crate::record::{Operation, Record, RemovalReason, Work};
@@ -28,12 +28,13 @@ pub(super) fn next(context: Context<'_>) -> Option<Step> {
     let what = match &operation.work {
         Work::Join { .. } => "a member is being added",
         Work::Remove { .. } => "a member is being removed",
-        Work::Retire { .. } | Work::Update { .. } | Work::Recover { .. } => "what is left of a member is dealt with",
+        Work::Retire { .. } | Work::Update { .. } | Work::Recover { .. } => "a removed member is being cleaned up",
     };
     Some(Step::act(operation::write(&record, resource_version, Some(operation), what), what))
 }
 
-/// What had given way to a replacement goes on when nothing else is to be done, or before another member takes the place.
+/// The postponed operation to resume: any one if there is nothing else to do, otherwise the one for the ordinal that is
+/// needed next.
 fn postponed(record: &mut Record, wanted: Option<&Operation>) -> Option<Operation> {
     let index = match wanted {
         Some(wanted) => record.postponed.iter().position(|one| one.ordinal == wanted.ordinal),
@@ -42,7 +43,7 @@ fn postponed(record: &mut Record, wanted: Option<&Operation>) -> Option<Operatio
     Some(record.postponed.remove(index))
 }
 
-/// A learner without an operation is one whose operation was lost with an edited record: it is taken up again.
+/// Resumes the join of a learner that has no operation, which happens if the record was edited.
 fn stray_learner(context: Context<'_>, record: &Record) -> Option<Operation> {
     let learner = context.observed.configuration.as_ref()?.learner()?;
     let ordinal = context.desired.ordinal(&learner.name)?;
@@ -50,16 +51,16 @@ fn stray_learner(context: Context<'_>, record: &Record) -> Option<Operation> {
     Some(begin(context, ordinal, Work::Join { disk: Some(disk) }))
 }
 
-/// The next voter above the wanted size, but not while a member that stays has to come back first: `guard::votes` would
-/// refuse it later, and starting would only take the place of the repair.
+/// Starts removing the next voter above `spec.replicas`, unless a member below it must return first. `guard::votes`
+/// would reject the removal later, and starting it would only block the repair.
 fn surplus(context: Context<'_>, record: &Record) -> Option<Operation> {
     let ordinal = leaves_next(context).filter(|_| !are_needed(context))?;
     let disk = record.member(ordinal)?.disk.clone();
     Some(begin(context, ordinal, Work::Remove { disk, reason: RemovalReason::ScaleIn }))
 }
 
-/// The highest voter above the wanted size. While its removal would be refused, one that does not run goes before it, because it has to go as
-/// well; and none does while a member is being replaced, which may restore the margin.
+/// The highest voter above `spec.replicas`. If its removal would be rejected, a surplus voter that is down goes first.
+/// Otherwise none is chosen while a member is being replaced, which may restore the fault tolerance.
 pub(super) fn leaves_next(context: Context<'_>) -> Option<u32> {
     let Context { desired, observed, facts, .. } = context;
     let mut unwanted = facts.voters.keys().rev().copied().filter(|ordinal| *ordinal >= desired.replicas);
@@ -73,18 +74,20 @@ pub(super) fn leaves_next(context: Context<'_>) -> Option<u32> {
     away.or_else(|| (!is_repairing).then_some(highest))
 }
 
-/// Whether members above the wanted size have to stay until one that was replaced is back below it: else voters would be fewer than the spec
-/// asks for, and the last one could never go. They also stay while a PVC is terminating.
+/// Whether the surplus members must stay until a replaced member below `spec.replicas` has rejoined. Otherwise there
+/// would be fewer voters than the spec requests, and the last surplus one could never be removed. They also stay while
+/// a PVC is terminating.
 pub(super) fn are_needed(context: Context<'_>) -> bool {
     context.facts.voters.len() <= context.desired.replicas as usize || terminating::any(context.observed)
 }
 
-/// Ordinals below the wanted size that have no voter.
+/// Ordinals below `spec.replicas` that have no voter.
 pub(super) fn vacancies(context: Context<'_>) -> impl Iterator<Item = u32> {
     (0..context.desired.replicas).filter(move |ordinal| !context.facts.voters.contains_key(ordinal))
 }
 
-/// The lowest ordinal without a voter. After a recovery the old disks are the only other copies of the data: they go last.
+/// Starts a join for the lowest ordinal without a voter. After a recovery, ordinals that still have old disks come
+/// last, because these are the only other copies of the data.
 fn missing(context: Context<'_>, record: &Record) -> Option<Operation> {
     let is_copy = |ordinal: &u32| {
         let mut left = record.postponed.iter().filter(|one| one.ordinal == *ordinal);
@@ -110,7 +113,7 @@ mod tests {
         plan(desired, observed, Timestamp::UNIX_EPOCH, 7).step
     }
 
-    /// Five members, of which the spec asks for three, while this one does not run.
+    /// Five members of a spec that requests three, one of which is down.
     fn shrinking(away: u32) -> (Desired, Observed) {
         let desired = fixture::desired(3);
         let mut observed = fixture::running(&desired, 5);
@@ -119,7 +122,7 @@ mod tests {
         (desired, observed)
     }
 
-    /// Ordinal and work of what is under way after this round, which has to write the record.
+    /// Ordinal and work of the operation after this reconcile, which must write the record.
     fn written(desired: &Desired, observed: &mut Observed) -> Option<(u32, Work)> {
         let Step::Act { action: Action::WriteRecord { record, resource_version, .. }, .. } = step(desired, observed)
         else {
@@ -130,7 +133,7 @@ mod tests {
         operation
     }
 
-    /// Takes a member out of the configuration, and has that recorded.
+    /// Removes a member from the configuration, and lets the planner record that.
     fn leave(desired: &Desired, observed: &mut Observed, ordinal: u32) {
         let configuration = observed.configuration.as_mut().unwrap();
         configuration.members.retain(|member| member.id != fixture::member(ordinal));
@@ -138,11 +141,11 @@ mod tests {
     }
 
     #[test]
-    fn member_that_does_not_run_leaves_first_and_its_volume_goes_when_its_pod_does() {
+    fn member_that_is_down_is_removed_first_and_its_volume_is_deleted_with_its_pod() {
         let (desired, mut observed) = shrinking(3);
         assert!(matches!(written(&desired, &mut observed), Some((3, Work::Remove { .. }))));
         leave(&desired, &mut observed, 3);
-        // Its pod would be made anew while there is a higher one.
+        // Its pod would be recreated while a higher ordinal exists.
         assert!(matches!(written(&desired, &mut observed), Some((4, Work::Remove { .. }))));
         leave(&desired, &mut observed, 4);
         observed.pods.remove(&4);
@@ -155,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn removal_that_is_refused_gives_way_to_the_replacement_of_the_member_that_is_missing() {
+    fn rejected_removal_yields_to_the_replacement_of_the_member_that_is_down() {
         let (desired, mut observed) = shrinking(1);
         assert!(matches!(written(&desired, &mut observed), Some((4, Work::Remove { .. }))));
         let refused = step(&desired, &observed);

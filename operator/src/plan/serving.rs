@@ -1,6 +1,6 @@
-//! Which pods clients and evictions may count on. A pod is born with the label that the client Service and the disruption
-//! budget select, so that members come back into service while no operator runs; here it is taken from those that do not
-//! belong there, before anything else is decided about them, and given back when they do.
+//! Manages the serving label, which the client Service and the disruption budget select. Pods are created with the
+//! label, so that members return to service while no operator runs. This module removes it from pods that must not
+//! serve, before any other decision about them, and restores it when they may serve again.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,11 +12,12 @@ use super::identity::is_copy;
 use super::update::{Hindrance, may_go};
 use super::{Action, Context, Facts, Step, order, sleeps};
 
-/// Why a pod leaves by `unheard`.
-pub const UNHEARD: &str = "nothing is heard of its member, and the others decide without it";
+/// The reason for the actions of `unheard`.
+pub const UNHEARD: &str = "its member does not respond, and the other members have a quorum";
 
-/// Takes pods out of service between two rounds, by what was observed in the last, its pods as they are now, and by who is heard. A pod is
-/// `ready` until Kubernetes notices that its node is gone. Those who are heard must have a quorum: else it may be the operator who is cut off.
+/// Takes unresponsive pods out of service between reconciles, based on the last observation, the current pods, and the
+/// members that respond to probes. A pod stays `ready` until Kubernetes notices that its node is gone. The responding
+/// members must be a quorum; otherwise the operator itself may be partitioned.
 pub fn unheard(
     desired: &Desired,
     observed: &Observed,
@@ -30,14 +31,15 @@ pub fn unheard(
         return Vec::new();
     }
     let facts = Facts::new(desired, observed);
-    // A member that did not answer in the last round, for example after a restart, counts again as soon as it answers.
+    // A member that did not respond in the last reconcile, for example after a restart, counts again as soon as it
+    // responds.
     let decides = |ordinal: &&u32| {
         heard.contains(*ordinal) && !facts.lost_disks.contains(*ordinal) && !facts.corrupt.contains(*ordinal)
     };
     if facts.voters.keys().filter(decides).count() < facts.quorum() {
         return Vec::new();
     }
-    // One that was never heard, and answered the last round, is heard by others.
+    // A member that never responded to a probe, but did respond in the last reconcile, is reachable by others.
     let is_lost = |ordinal: &u32| {
         !heard.contains(ordinal)
             && (heard_before.contains(ordinal) || super::facts::state(observed, *ordinal).is_none())
@@ -57,20 +59,20 @@ pub(super) fn next(context: Context<'_>) -> Option<Step> {
     stranger(context).or_else(|| member(context, record))
 }
 
-/// A pod with our labels that the StatefulSet did not make.
+/// Takes a pod out of service that has our labels but does not belong to the StatefulSet.
 fn stranger(context: Context<'_>) -> Option<Step> {
     let stranger = context.observed.strangers.iter().find(|pod| pod.serving)?;
     let action = Action::SetServing { pod: stranger.name.clone(), uid: stranger.uid.clone(), serving: false };
     Some(Step::act(action, "it carries the labels of this cluster and is not a pod of its StatefulSet"))
 }
 
-/// While nobody looks after a cluster, as during a pause, its members come back into service, also those that were about to leave it: that may
-/// last. Nobody is taken out.
+/// Returns members to service while the cluster is not being managed, as during a pause. That may last long, so members
+/// that were about to leave are included. No member is taken out of service.
 pub(super) fn bring_back(context: Context<'_>) -> Option<Step> {
     let record = context.observed.record.record().filter(|record| record.owner_uid == context.desired.uid)?;
     let mut pods = context.observed.pods.iter().filter(|(_, pod)| !pod.deleting);
     pods.find_map(|(ordinal, pod)| {
-        let step = judge(context, record, *ordinal, pod)?;
+        let step = update_label(context, record, *ordinal, pod)?;
         let is_taken_out = matches!(step, Step::Act { action: Action::SetServing { serving: false, .. }, .. });
         (!is_taken_out).then_some(step)
     })
@@ -78,15 +80,13 @@ pub(super) fn bring_back(context: Context<'_>) -> Option<Step> {
 
 fn member(context: Context<'_>, record: &Record) -> Option<Step> {
     let mut pods = context.observed.pods.iter().filter(|(_, pod)| !pod.deleting);
-    pods.find_map(
-        |(ordinal, pod)| {
-            if leaves(context, record, *ordinal, pod) { None } else { judge(context, record, *ordinal, pod) }
-        },
-    )
+    pods.find_map(|(ordinal, pod)| {
+        if leaves(context, record, *ordinal, pod) { None } else { update_label(context, record, *ordinal, pod) }
+    })
 }
 
-/// Puts a pod into service or takes it out of it, as its member deserves.
-fn judge(context: Context<'_>, record: &Record, ordinal: u32, pod: &PodSeen) -> Option<Step> {
+/// Puts a pod into or out of service, according to its member's state.
+fn update_label(context: Context<'_>, record: &Record, ordinal: u32, pod: &PodSeen) -> Option<Step> {
     let state = super::facts::state(context.observed, ordinal)?;
     // Its pod stays ready for some seconds after the removal, and must not return to service.
     if state.phase == MemberPhase::Removed {
@@ -106,10 +106,10 @@ fn judge(context: Context<'_>, record: &Record, ordinal: u32, pod: &PodSeen) -> 
     })
 }
 
-/// Whether clients and evictions may count on a member that tells its state.
+/// Whether a responding member may serve clients and count for the disruption budget.
 enum Fitness {
     Fit,
-    /// And why not.
+    /// The value is the reason.
     Unfit(&'static str),
 }
 
@@ -127,13 +127,13 @@ fn fitness(context: Context<'_>, record: &Record, ordinal: u32, state: &MemberSt
     }
 }
 
-/// `depart` says when a member that leaves, or whose pod is made anew, shall have no clients any more.
+/// Whether this member is being removed or its pod recreated. `depart` then decides when it stops serving.
 fn leaves(context: Context<'_>, record: &Record, ordinal: u32, pod: &PodSeen) -> bool {
     let operation = record.operation.as_ref().filter(|operation| operation.ordinal == ordinal);
     let is_under_way = operation.is_some_and(|one| match one.work {
         // The server decides for itself whether a survivor can serve.
         Work::Remove { .. } | Work::Recover { .. } => true,
-        // While another member is missing this one is needed.
+        // While another member is down, this one must keep serving.
         Work::Update { edition } => {
             let is_asked_for = pod.edition != edition && record.edition(&context.desired.template) == Some(edition);
             is_asked_for && !matches!(may_go(context, ordinal, pod), Err(Hindrance::Lasting(_)))
@@ -144,7 +144,7 @@ fn leaves(context: Context<'_>, record: &Record, ordinal: u32, pod: &PodSeen) ->
 }
 
 fn is_configured(context: Context<'_>, state: &MemberState) -> bool {
-    // Without a configuration nobody is called unknown.
+    // Without a configuration, no member is treated as unknown.
     context
         .observed
         .configuration
@@ -159,7 +159,7 @@ mod tests {
     use crate::plan::fixture;
 
     #[test]
-    fn member_that_is_heard_no_more_leaves_the_service_while_the_others_have_a_quorum() {
+    fn unresponsive_member_is_taken_out_of_service_while_the_others_have_a_quorum() {
         let mut desired = fixture::desired(3);
         let mut observed = fixture::running(&desired, 3);
         let (all, two, one) = (BTreeSet::from([0, 1, 2]), BTreeSet::from([0, 1]), BTreeSet::from([0]));

@@ -1,4 +1,5 @@
-//! How many pods there are, and how many an eviction must leave: counted from membership, never from the spec alone.
+//! The StatefulSet's replicas and the disruption budget's `minAvailable`. Both derive from the membership, never from
+//! the spec alone.
 
 use crate::desired::Desired;
 use crate::observed::{MemberPhase, Observed};
@@ -6,8 +7,8 @@ use crate::record::Work;
 
 use super::{CLOSED_BUDGET, disruption, facts, guard, sleeps, terminating};
 
-/// Replicas of the StatefulSet: one more than the highest ordinal of configuration, record and operations, and none while hibernated. A paused
-/// cluster keeps those that it has.
+/// Replicas of the StatefulSet: one more than the highest ordinal in the configuration, the record and the operations,
+/// or 0 during hibernation. A paused cluster keeps its current replicas.
 pub fn statefulset_replicas(desired: &Desired, observed: &Observed) -> u32 {
     if let Some(set) = observed.statefulset.as_ref().filter(|_| desired.paused) {
         return set.replicas;
@@ -21,7 +22,7 @@ pub fn statefulset_replicas(desired: &Desired, observed: &Observed) -> u32 {
         Work::Join { .. } | Work::Remove { .. } => Some(operation.ordinal),
         Work::Retire { .. } | Work::Update { .. } | Work::Recover { .. } => None,
     });
-    // A pod that is to join waits for its node also while others come first.
+    // The pod of a postponed join keeps waiting for a node.
     let joins = record.postponed.iter().filter(|operation| matches!(operation.work, Work::Join { .. }));
     configured
         .filter_map(|member| desired.ordinal(&member.name))
@@ -33,8 +34,8 @@ pub fn statefulset_replicas(desired: &Desired, observed: &Observed) -> u32 {
         .map_or(1, |highest| highest + 1)
 }
 
-/// Pods that an eviction must leave: the votes needed now, or after the promotion that comes next. `None`: no budget,
-/// because the only member could then never be evicted. It exceeds the number of pods while all evictions are blocked.
+/// The budget's `minAvailable`: the quorum now, or after the upcoming promotion. It exceeds the number of pods while
+/// all evictions are blocked. `None` means no budget, because a single member could otherwise never be evicted.
 pub fn budget(desired: &Desired, observed: &Observed) -> Option<u32> {
     let record = observed.record.record()?;
     if terminating::any(observed) {

@@ -1,6 +1,7 @@
-//! What is done when space runs out. The volume of a full disk grows up to `spec.storage.maxSize`. If the data reaches its quota, the
-//! history is compacted, if `spec.maintenance.compactWhenFull` allows that, and the alarm NOSPACE is disarmed as soon as there is room
-//! again. No defragmentation is needed for that: the quota counts only what is in use, and on a full disk no database can be rewritten.
+//! Handles full volumes and the quota. A full volume is expanded up to `spec.storage.maxSize`. When the data reaches
+//! its quota, the history is compacted if `spec.maintenance.compactWhenFull` allows that, and the NOSPACE alarm is
+//! disarmed as soon as there is free space again. That needs no defragmentation: the quota counts only space in use,
+//! and a database cannot be rewritten on a full disk anyway.
 
 use jiff::{SignedDuration, Timestamp};
 
@@ -12,12 +13,12 @@ use crate::observed::{MEBIBYTE, MemberPhase, MemberState, Observed, VolumeSeen};
 use super::facts::answered;
 use super::{Action, Context, Facts, Step};
 
-/// The alarm is disarmed when one part in so many of the quota is free, and enough for the largest request. Otherwise the next writes would
-/// raise it again.
-const ROOM_PART: i64 = 20;
-/// Shortest time between two requests to enlarge a volume: the member first has to notice the new size. (Some clouds allow this only every
-/// few hours anyway.)
-const ENLARGED_MIN: SignedDuration = SignedDuration::from_mins(10);
+/// The alarm is disarmed once the quota divided by this is free, and enough for the largest request. Otherwise the next
+/// writes would raise it again.
+const HEADROOM_DIVISOR: i64 = 20;
+/// Minimum interval between two expansions of a volume, because the member must first notice the new size. (Some clouds
+/// allow an expansion only every few hours anyway.)
+const EXPANSION_INTERVAL_MIN: SignedDuration = SignedDuration::from_mins(10);
 
 /// A lack of space, and what is done about it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,15 +27,15 @@ pub enum Shortage {
     Enlarge { ordinal: u32, size: String },
     /// The disk is full, and its volume is growing or has just grown.
     Enlarging { ordinal: u32 },
-    /// The disk is full, and only a person can free space.
+    /// The disk is full, and only an administrator can free space.
     DiskFull { ordinal: u32 },
-    /// The separate volume of this member's log is full.
+    /// This member's separate WAL volume is full.
     LogDiskFull { ordinal: u32 },
     /// The data has reached its quota, and the history before this revision is compacted.
     Compact { revision: i64 },
-    /// This member's alarm NOSPACE is still raised, but there is room again.
+    /// This member's NOSPACE alarm is still raised, but there is free space again.
     Disarm { member: Id },
-    /// The data has reached the quota of this member, and only a person can free space.
+    /// The data has reached this member's quota, and only an administrator can free space.
     QuotaReached { member: Id },
     /// As `QuotaReached`, but the operator cannot disarm the alarm in the members' release, either.
     QuotaReachedEarlier { member: Id },
@@ -52,7 +53,7 @@ impl Shortage {
         }
     }
 
-    /// The member whose disk is full; `None` if it is about the quota.
+    /// The member whose disk is full; `None` for a quota shortage.
     pub(crate) fn full_disk(&self) -> Option<u32> {
         match self {
             Self::Enlarge { ordinal, .. }
@@ -84,16 +85,16 @@ impl Shortage {
     fn words(&self, desired: &Desired) -> String {
         let disk = |ordinal: &u32| format!("the disk of {} is full", desired.pod(*ordinal));
         match self {
-            Self::Enlarge { ordinal, size } => format!("{}, and its volume grows to {size}", disk(ordinal)),
-            Self::Enlarging { ordinal } => format!("{}, and its volume grows", disk(ordinal)),
-            Self::DiskFull { ordinal } => format!("{}: raise spec.storage.size, or make room on it", disk(ordinal)),
+            Self::Enlarge { ordinal, size } => format!("{}; the operator expands its volume to {size}", disk(ordinal)),
+            Self::Enlarging { ordinal } => format!("{}; its volume is being expanded", disk(ordinal)),
+            Self::DiskFull { ordinal } => format!("{}: raise spec.storage.size, or free up space on it", disk(ordinal)),
             Self::LogDiskFull { ordinal } => {
                 let pod = desired.pod(*ordinal);
-                format!("the disk of the log of {pod} is full: raise spec.storage.walStorage.size, or make room on it")
+                format!("the WAL disk of {pod} is full: raise spec.storage.walStorage.size, or free up space on it")
             }
-            Self::Compact { .. } => "the data has reached its quota, and its history is given up".to_owned(),
+            Self::Compact { .. } => "the database has reached its quota; the operator compacts the history".to_owned(),
             Self::Disarm { member } => {
-                format!("member {member} raised NOSPACE, and there is room again: the alarm is taken back")
+                format!("member {member} raised NOSPACE and has free space again; the operator disarms the alarm")
             }
             Self::QuotaReached { .. } => "the database has reached its quota (alarm NOSPACE): raise spec.limits.quotaBytes, or delete keys and compact the history; the operator then disarms the alarm".to_owned(),
             Self::QuotaReachedEarlier { .. } => {
@@ -125,7 +126,7 @@ pub(super) fn next(context: Context<'_>) -> Option<Step> {
     })
 }
 
-/// Everything that lacks space: full disks by their ordinals, then the quota.
+/// All shortages: full disks by ordinal, then the quota.
 pub fn shortages(desired: &Desired, observed: &Observed, facts: &Facts, now: Timestamp) -> Vec<Shortage> {
     let full = answered(observed).filter(|(_, state)| state.disk_full);
     let mut all: Vec<Shortage> = full.map(|(ordinal, state)| of_disk(desired, observed, now, ordinal, state)).collect();
@@ -134,7 +135,8 @@ pub fn shortages(desired: &Desired, observed: &Observed, facts: &Facts, now: Tim
 }
 
 fn of_disk(desired: &Desired, observed: &Observed, now: Timestamp, ordinal: u32, state: &MemberState) -> Shortage {
-    // A separate volume for the log grows only with the spec. Only a running member can tell which of its two disks is full.
+    // A separate WAL volume grows only through the spec. Only a running member can report which of its two disks is
+    // full.
     let log = observed.wal_volumes.get(&ordinal);
     if let Some(log) = log.filter(|_| state.log_disk_full) {
         return if log.is_resizing() { Shortage::Enlarging { ordinal } } else { Shortage::LogDiskFull { ordinal } };
@@ -144,7 +146,7 @@ fn of_disk(desired: &Desired, observed: &Observed, now: Timestamp, ordinal: u32,
     let Some(volume) = observed.volumes.get(&ordinal).filter(|one| is_of_data && is_member && !one.deleting) else {
         return Shortage::DiskFull { ordinal };
     };
-    let has_just_grown = volume.resized_at.is_some_and(|at| now.duration_since(at) < ENLARGED_MIN);
+    let has_just_grown = volume.resized_at.is_some_and(|at| now.duration_since(at) < EXPANSION_INTERVAL_MIN);
     if volume.is_resizing() || has_just_grown {
         return Shortage::Enlarging { ordinal };
     }
@@ -162,7 +164,8 @@ fn larger(volume: &VolumeSeen, max_bytes: Option<i64>) -> Option<String> {
     (wanted.saturating_mul(MEBIBYTE) > has).then(|| format!("{wanted}Mi"))
 }
 
-/// The alarm of a full disk is disarmed by its own member when it has space again.
+/// The quota shortage, if any. Alarms for a full disk are skipped: the member disarms these itself when it has space
+/// again.
 fn of_quota(desired: &Desired, observed: &Observed, facts: &Facts) -> Option<Shortage> {
     let states = || answered(observed).map(|(_, state)| state);
     let is_of_disk = |member: Id| states().any(|state| state.member_id == Some(member) && state.disk_full);
@@ -175,7 +178,7 @@ fn of_quota(desired: &Desired, observed: &Observed, facts: &Facts) -> Option<Sho
         return Some(Shortage::QuotaReachedEarlier { member });
     }
     let votes = |state: &&MemberState| facts.voters.values().any(|id| state.member_id == Some(*id));
-    if states().filter(votes).all(has_room) {
+    if states().filter(votes).all(has_headroom) {
         return Some(Shortage::Disarm { member });
     }
     let can_compact = desired.maintenance.compacts_when_full && leader.compact_revision < leader.revision;
@@ -185,11 +188,11 @@ fn of_quota(desired: &Desired, observed: &Observed, facts: &Facts) -> Option<Sho
     })
 }
 
-fn has_room(state: &MemberState) -> bool {
+fn has_headroom(state: &MemberState) -> bool {
     let Limits { quota_bytes: quota, request_bytes_max, .. } = state.limits;
     let largest = i64::try_from(request_bytes_max).unwrap_or(i64::MAX);
     // A request may be allowed although it is larger than the whole quota; it never fits.
-    let spare = (quota / ROOM_PART).max(largest).min(quota / 2);
+    let spare = (quota / HEADROOM_DIVISOR).max(largest).min(quota / 2);
     // The quota is not positive if there is none.
     quota <= 0 || state.db_in_use_bytes <= quota - spare
 }
@@ -204,7 +207,7 @@ mod tests {
         Timestamp::UNIX_EPOCH + SignedDuration::from_mins(minutes)
     }
 
-    /// The action of this round, and the reasons in the condition.
+    /// The action of this reconcile, and the reasons in the condition.
     fn answer(desired: &Desired, observed: &Observed, minutes: i64) -> (Option<Action>, Vec<&'static str>) {
         let decision = plan(desired, observed, at(minutes), 7);
         let said = shortages(desired, observed, &decision.facts, at(minutes));
@@ -216,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn quota_that_is_reached_costs_the_history_where_that_is_allowed_and_then_the_alarm_goes() {
+    fn reaching_the_quota_compacts_the_history_if_allowed_and_then_disarms_the_alarm() {
         let mut desired = fixture::desired(3);
         let mut observed = fixture::running(&desired, 3);
         for ordinal in 0..3 {
@@ -242,16 +245,16 @@ mod tests {
     }
 
     #[test]
-    fn alarm_stays_until_every_voter_has_room_to_spare() {
+    fn alarm_stays_until_every_voter_has_enough_headroom() {
         let desired = fixture::desired(3);
         let mut observed = fixture::running(&desired, 3);
         let quota = desired.limits.quota_bytes;
         state_of(&mut observed, 0).no_space = vec![fixture::member(0)];
-        state_of(&mut observed, 2).db_in_use_bytes = quota - quota / ROOM_PART + 1;
+        state_of(&mut observed, 2).db_in_use_bytes = quota - quota / HEADROOM_DIVISOR + 1;
         assert_eq!(answer(&desired, &observed, 0).1, ["QuotaReached"]);
         state_of(&mut observed, 2).db_in_use_bytes -= 1;
         assert_eq!(answer(&desired, &observed, 0).1, ["Disarming"]);
-        // Of a small quota a twentieth is less than one request.
+        // A twentieth of a small quota is less than one request.
         for ordinal in 0..3 {
             let state = state_of(&mut observed, ordinal);
             (state.limits.quota_bytes, state.limits.request_bytes_max) = (16 << 20, 2 << 20);
@@ -269,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn alarm_is_left_to_people_where_the_members_release_leaves_it_to_them() {
+    fn alarm_is_left_to_the_administrator_on_a_release_without_maintenance_support() {
         let desired = fixture::desired(3);
         let mut observed = fixture::running(&desired, 3);
         state_of(&mut observed, 0).no_space = vec![fixture::member(0)];
@@ -281,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn volume_of_a_full_disk_grows_by_half_until_it_may_not() {
+    fn full_volume_grows_by_half_until_it_reaches_the_maximum() {
         let mut desired = fixture::desired(3);
         let mut observed = fixture::running(&desired, 3);
         (state_of(&mut observed, 1).disk_full, state_of(&mut observed, 1).no_space) = (true, vec![fixture::member(1)]);
@@ -313,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn full_disk_of_a_log_is_not_mended_by_a_larger_one_for_the_data() {
+    fn full_wal_volume_does_not_expand_the_data_volume() {
         let mut desired = fixture::desired_with_wal(3);
         desired.storage.max_bytes = Some(2 << 30);
         let mut observed = fixture::running(&desired, 3);

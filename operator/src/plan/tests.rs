@@ -1,4 +1,4 @@
-//! One step at a time: what each concern decides in each situation.
+//! Single-step tests of the planner: what each concern decides in each situation.
 
 use jiff::Timestamp;
 
@@ -48,7 +48,7 @@ fn with_operation(observed: &mut Observed, operation: Operation) {
 }
 
 #[test]
-fn whole_cluster_is_left_alone() {
+fn healthy_cluster_is_left_alone() {
     for size in [1, 3, 5, 7] {
         let desired = desired(size);
         let observed = running(&desired, size);
@@ -57,7 +57,7 @@ fn whole_cluster_is_left_alone() {
 }
 
 #[test]
-fn record_is_created_before_founding_and_founding_needs_the_same_disk() {
+fn record_is_created_before_bootstrap_and_bootstrap_needs_the_same_disk() {
     let desired = desired(1);
     let mut observed = fixture::nothing();
     observed.pods.insert(0, fixture::pod(0));
@@ -72,7 +72,7 @@ fn record_is_created_before_founding_and_founding_needs_the_same_disk() {
 }
 
 #[test]
-fn marked_volume_without_a_record_forbids_founding() {
+fn annotated_pvc_without_a_record_forbids_bootstrap() {
     let desired = desired(1);
     let mut observed = fixture::nothing();
     observed.volumes.insert(2, fixture::volume(2));
@@ -83,7 +83,7 @@ fn marked_volume_without_a_record_forbids_founding() {
 }
 
 #[test]
-fn refused_directory_stalls_with_what_its_server_says_and_is_worked_around_by_nothing() {
+fn rejected_data_directory_stalls_with_the_servers_message_and_is_not_repaired() {
     let refuse = |observed: &mut Observed, ordinal: u32| {
         let mut state = fixture::state(&desired(3), ordinal, 3);
         state = crate::observed::MemberState {
@@ -100,7 +100,7 @@ fn refused_directory_stalls_with_what_its_server_says_and_is_worked_around_by_no
         Step::Stall(stall) => (stall.reason, stall.message),
         other => panic!("a stall was expected, not {other:?}"),
     };
-    // Before founding, whichever pod it is: its disk may be that of a cluster.
+    // Before bootstrap, on any pod: its disk may belong to an existing cluster.
     for ordinal in [0, 2] {
         let mut observed = fixture::nothing();
         observed.pods.insert(ordinal, fixture::pod(ordinal));
@@ -109,11 +109,11 @@ fn refused_directory_stalls_with_what_its_server_says_and_is_worked_around_by_no
         assert_eq!(reason, "DirectoryRefused");
         assert!(message.contains(&format!("main-{ordinal}: data/FORMAT was written by a later")), "{message}");
     }
-    // A voter's: its disk may be repaired, so it is no evidence of a loss, and it is reported by the status.
+    // On a voter: the disk may be repairable, so this is not evidence of a loss. The status reports it.
     let mut observed = running(&desired(3), 3);
     refuse(&mut observed, 1);
     assert!(matches!(step(&desired(3), &observed), Step::Steady));
-    // A joining member's.
+    // On a joining member.
     let mut observed = running(&desired(3), 2);
     observed.pods.insert(2, fixture::pod(2));
     with_operation(&mut observed, fixture::operation(2, Work::Join { disk: None }));
@@ -135,7 +135,7 @@ fn retained_disks_wait_for_the_annotation_and_are_then_taken_over() {
 }
 
 #[test]
-fn record_that_is_adopted_while_it_was_founded_goes_on_with_its_disk_or_is_founded_for_its_new_owner() {
+fn record_adopted_during_bootstrap_keeps_its_disk_or_bootstraps_for_the_new_owner() {
     let mut desired = desired(1);
     let mut observed = running(&desired, 1);
     let RecordSeen::Present { record, .. } = &mut observed.record else { panic!("no record") };
@@ -157,7 +157,7 @@ fn record_that_is_adopted_while_it_was_founded_goes_on_with_its_disk_or_is_found
 }
 
 #[test]
-fn copy_of_a_disk_is_not_counted_on_and_is_replaced_once_it_is_deleted() {
+fn copy_of_a_disk_is_not_trusted_and_is_replaced_once_it_is_deleted() {
     let desired = desired(3);
     let mut observed = running(&desired, 3);
     observed.volumes.get_mut(&1).unwrap().uid = "pvc-copy".to_owned();
@@ -201,7 +201,7 @@ fn pods_whose_member_does_not_belong_to_the_cluster_are_taken_out_of_service_fir
 }
 
 #[test]
-fn pod_goes_back_into_service_when_its_member_answers_and_belongs_and_silence_changes_nothing() {
+fn pod_returns_to_service_when_its_member_responds_and_belongs_to_the_cluster() {
     let desired = desired(3);
     let mut observed = running(&desired, 3);
     observed.pods.get_mut(&1).unwrap().serving = false;
@@ -265,7 +265,7 @@ fn lost_disk_of_one_of_three_is_replaced_and_a_silent_one_is_not() {
     assert_eq!(action(&desired, &observed), expected);
 }
 
-/// A member whose directory is there and whose log its server misses.
+/// A member that has its data directory but no WAL.
 fn without_log(desired: &Desired, ordinal: u32) -> MemberSeen {
     let state = fixture::state(desired, ordinal, 3);
     let refusal = "/var/lib/quorate-wal/wal holds no write-ahead log although one was begun".to_owned();
@@ -284,7 +284,7 @@ fn retire(desired: &Desired, observed: &mut Observed, ordinal: u32, reason: Remo
 }
 
 #[test]
-fn lost_log_is_a_lost_disk_and_the_data_go_with_their_member() {
+fn lost_wal_counts_as_a_lost_disk_and_the_data_volume_is_deleted_too() {
     let desired = fixture::desired_with_wal(3);
     let mut observed = running(&desired, 3);
     assert!(matches!(step(&desired, &observed), Step::Steady));
@@ -301,14 +301,14 @@ fn lost_log_is_a_lost_disk_and_the_data_go_with_their_member() {
     assert_eq!(deleted(&observed), Claim::Data);
     observed.volumes.get_mut(&1).unwrap().deleting = true;
     assert!(matches!(action(&desired, &observed), Action::DeletePod { ordinal: 1, .. }), "the new log is nobody's");
-    // The other way round: a new directory refuses what is left of the log.
+    // The reverse case: a new data directory rejects the leftover WAL.
     observed.volumes.get_mut(&1).unwrap().uid = "pvc-new".to_owned();
     observed.wal_volumes.insert(1, VolumeSeen { uid: "wal-1".to_owned(), ..fixture::volume(1) });
     assert_eq!(deleted(&observed), Claim::Wal);
 }
 
 #[test]
-fn both_volumes_of_a_member_that_was_scaled_away_go_or_stay() {
+fn both_volumes_of_a_scaled_in_member_are_deleted_or_retained() {
     let mut desired = fixture::desired_with_wal(1);
     let mut observed = running(&desired, 2);
     retire(&desired, &mut observed, 1, RemovalReason::ScaleIn);
@@ -334,15 +334,15 @@ fn both_volumes_of_a_member_that_was_scaled_away_go_or_stay() {
 }
 
 #[test]
-fn copy_of_a_log_is_not_counted_on_and_never_adopted() {
+fn copy_of_a_wal_is_not_trusted_and_never_adopted() {
     let desired = fixture::desired_with_wal(3);
     let mut observed = running(&desired, 3);
     observed.wal_volumes.get_mut(&1).unwrap().uid = "wal-copy".to_owned();
     observed.pods.get_mut(&1).unwrap().serving = false;
     let Step::Stall(stall) = step(&desired, &observed) else { panic!("a copy runs") };
     assert_eq!(stall.reason, "CopiedDisk");
-    assert!(stall.message.contains("the volume claim wal-main-1 has UID wal-copy"), "{}", stall.message);
-    // Nobody knows what a log holds that was not opened yet; the other members serve.
+    assert!(stall.message.contains("PVC wal-main-1 has UID wal-copy"), "{}", stall.message);
+    // The contents of an unopened WAL are unknown. The other members serve.
     let state = MemberState { phase: MemberPhase::AwaitingAdoption, ..fixture::state(&desired, 1, 3) };
     observed.members.insert(1, answered(state));
     observed.pods.get_mut(&1).unwrap().serving = true;
@@ -351,7 +351,7 @@ fn copy_of_a_log_is_not_counted_on_and_never_adopted() {
 }
 
 #[test]
-fn founder_is_recorded_and_marked_with_both_its_volumes() {
+fn first_member_is_recorded_and_annotated_with_both_its_volumes() {
     let desired = fixture::desired_with_wal(1);
     let mut observed = fixture::nothing();
     let unmarked = |uid: &str| VolumeSeen { uid: uid.to_owned(), marked: None, ..fixture::volume(0) };
@@ -376,7 +376,7 @@ fn founder_is_recorded_and_marked_with_both_its_volumes() {
     assert!(matches!(action(&desired, &observed), Action::Found { ordinal: 0, .. }));
     observed.wal_volumes.insert(0, unmarked("wal-new"));
     assert_eq!(stalled(&desired, &observed), "FoundingDiskLost");
-    // Without its record a mark on the log's volume shows the cluster.
+    // Without a record, the annotations of the WAL PVC prove that a cluster exists.
     observed.record = RecordSeen::Absent;
     observed.volumes.clear();
     observed.wal_volumes.insert(0, fixture::volume(0));
@@ -384,7 +384,7 @@ fn founder_is_recorded_and_marked_with_both_its_volumes() {
 }
 
 #[test]
-fn joining_member_is_recorded_with_its_log_and_turned_back_when_that_is_another() {
+fn joining_member_is_recorded_with_its_wal_and_removed_when_that_is_replaced() {
     let desired = fixture::desired_with_wal(3);
     let mut observed = running(&desired, 2);
     observed.pods.insert(2, fixture::pod(2));
@@ -396,7 +396,7 @@ fn joining_member_is_recorded_with_its_log_and_turned_back_when_that_is_another(
     let recorded = written_operation(&desired, &observed).unwrap();
     let disk = recorded.disk().unwrap().clone();
     assert_eq!(disk, Disk { member_id: disk.member_id, ..fixture::disk_of(&desired, 2) });
-    // The learner is in the configuration; its log's volume is lost before it was let in, or after.
+    // The learner is in the configuration. Its WAL volume is lost before or after admission.
     let mut observed = running(&desired, 3);
     observed.configuration.as_mut().unwrap().members[2].learner = true;
     let RecordSeen::Present { record, .. } = &mut observed.record else { panic!("no record") };
@@ -415,7 +415,7 @@ fn joining_member_is_recorded_with_its_log_and_turned_back_when_that_is_another(
 }
 
 #[test]
-fn retained_disks_are_not_taken_over_by_an_object_that_wants_their_logs_elsewhere() {
+fn retained_volumes_are_not_adopted_by_a_spec_with_another_wal_layout() {
     for (kept, wanted, remedy) in [
         (fixture::desired_with_wal(1), desired(1), "create it with spec.storage.walStorage"),
         (desired(1), fixture::desired_with_wal(1), "create it without spec.storage.walStorage"),
@@ -434,7 +434,7 @@ fn retained_disks_are_not_taken_over_by_an_object_that_wants_their_logs_elsewher
 }
 
 #[test]
-fn only_disk_lost_is_never_founded_again() {
+fn cluster_that_lost_its_only_disk_is_never_bootstrapped_again() {
     let desired = desired(1);
     let mut observed = running(&desired, 1);
     observed.configuration = None;
@@ -444,7 +444,7 @@ fn only_disk_lost_is_never_founded_again() {
 }
 
 #[test]
-fn clients_go_before_their_member_does_and_are_waited_for_a_while() {
+fn clients_are_drained_for_a_bounded_time_before_their_member_is_removed() {
     let desired = desired(1);
     let mut observed = running(&desired, 3);
     let operation = written_operation(&desired, &observed).unwrap();
@@ -462,7 +462,7 @@ fn clients_go_before_their_member_does_and_are_waited_for_a_while() {
     assert!(removes(plan(&desired, &observed, later, 7).step), "some clients never go");
     observed.members.insert(2, draining(0));
     assert!(removes(step(&desired, &observed)));
-    // Called off.
+    // The removal is cancelled.
     let mut desired = desired.clone();
     desired.replicas = 3;
     let RecordSeen::Present { record, .. } = &mut observed.record else { panic!("no record") };
@@ -471,7 +471,7 @@ fn clients_go_before_their_member_does_and_are_waited_for_a_while() {
 }
 
 #[test]
-fn leader_hands_over_before_it_is_removed() {
+fn leader_transfers_leadership_before_it_is_removed() {
     let desired = desired(1);
     let mut observed = running(&desired, 2);
     let operation = written_operation(&desired, &observed).unwrap();
@@ -487,7 +487,7 @@ fn leader_hands_over_before_it_is_removed() {
 }
 
 #[test]
-fn healthy_member_is_not_removed_while_another_is_away() {
+fn healthy_member_is_not_removed_while_another_is_down() {
     let desired = desired(1);
     let mut observed = running(&desired, 3);
     observed.members.insert(0, MemberSeen::Silent { reason: "refused".to_owned() });
@@ -497,7 +497,7 @@ fn healthy_member_is_not_removed_while_another_is_away() {
 }
 
 #[test]
-fn reverted_spec_calls_off_a_removal_that_has_not_happened() {
+fn reverted_spec_cancels_a_pending_removal() {
     let mut desired = desired(1);
     let mut observed = running(&desired, 3);
     let operation = written_operation(&desired, &observed).unwrap();
@@ -531,7 +531,7 @@ fn raised_election_timeout_reaches_all_before_heartbeats_change() {
 }
 
 #[test]
-fn volumes_grow_one_after_the_other_and_a_growth_that_was_not_given_is_taken_back() {
+fn volumes_expand_one_at_a_time_and_a_failed_expansion_is_reverted() {
     let mut desired = desired(3);
     let mut observed = running(&desired, 3);
     desired.storage.size = "2Gi".to_owned();
@@ -549,7 +549,7 @@ fn volumes_grow_one_after_the_other_and_a_growth_that_was_not_given_is_taken_bac
     assert_eq!(size, "2049Mi", "the API server refuses what the volume has");
     observed.volumes.get_mut(&1).unwrap().request = size;
     assert!(matches!(step(&desired, &observed), Step::Steady));
-    // What was given stays.
+    // A completed expansion is kept.
     observed.volumes.get_mut(&1).unwrap().capacity = Some("8Gi".to_owned());
     assert!(matches!(step(&desired, &observed), Step::Steady));
 }
@@ -569,7 +569,7 @@ fn paused_cluster_is_not_touched() {
 }
 
 #[test]
-fn deletion_retains_disks_record_and_authorities_or_deletes_them_all() {
+fn deletion_retains_or_deletes_volumes_record_and_cas_together() {
     let mut desired = desired(1);
     desired.deleting = true;
     let mut observed = running(&desired, 1);

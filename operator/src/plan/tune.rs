@@ -1,5 +1,6 @@
-//! Timers and limits reach running members without a restart, in an order that never elects by accident: election
-//! timeouts rise everywhere first, then heartbeats change, then election timeouts fall; what is pushed persists.
+//! Pushes Raft timers and limits to running members, which persist them, without a restart. The order avoids spurious
+//! elections: first the election timeouts rise on all members, then the heartbeats change, then the election timeouts
+//! fall.
 
 use crate::desired::{Desired, Timers};
 use crate::observed::{MemberPhase, MemberState, RecordSeen};
@@ -8,13 +9,13 @@ use crate::record::{self, Record, Tuning};
 use super::facts::answered;
 use super::{Action, Context, Step};
 
-/// Pushes of one generation of the record: one number for each phase and one for the limits.
+/// Push generations per record generation: one for each phase and one for the limits.
 pub(super) const PUSHES_PER_GENERATION: u64 = 4;
 
-/// The phases of a change of timers. Every member takes part in each, also where that changes nothing for it: from then on it refuses
-/// what was meant for an earlier phase or change and comes late, from an operator that does not lead any more.
+/// The phases of a timer change. Every member receives every phase, even one that changes nothing for it. It then
+/// rejects delayed pushes for an earlier phase or change, from an operator that is no longer the leader.
 ///
-/// Invariant: a phase begins when every voter has been through the one before.
+/// Invariant: a phase starts only after every voter has completed the previous one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Phase {
     RaiseElection = 1,
@@ -25,7 +26,7 @@ enum Phase {
 impl Phase {
     const ALL: [Phase; 3] = [Phase::RaiseElection, Phase::Heartbeat, Phase::LowerElection];
 
-    /// What a member has after this phase.
+    /// A member's timers after this phase.
     fn timers(self, now: Timers, wanted: Timers) -> Timers {
         match self {
             Phase::RaiseElection => {
@@ -41,26 +42,27 @@ impl Phase {
         tuning.timers_generation * PUSHES_PER_GENERATION + self as u64
     }
 
-    /// Whether the member has been through it. The timers of the founding come by flags; only who was started with others needs a push.
+    /// Whether the member has completed this phase. The bootstrap timers come from flags, so only a member that started
+    /// with others needs a push.
     fn is_done(self, tuning: &Tuning, state: &MemberState) -> bool {
-        let is_founding = tuning.timers_generation == 0;
+        let is_initial = tuning.timers_generation == 0;
         state.timers_generation >= self.push(tuning)
-            || (is_founding && self.timers(state.timers, tuning.timers) == state.timers)
+            || (is_initial && self.timers(state.timers, tuning.timers) == state.timers)
     }
 }
 
-/// Limits need nobody's vote: a database that is full may be why there is no quorum.
+/// Limits are pushed without a quorum, because a full database may be the reason that there is none.
 pub(super) fn limits(context: Context<'_>) -> Option<Step> {
-    let (record, resource_version) = founded(context)?;
+    let (record, resource_version) = bootstrapped(context)?;
     decide(context, record, resource_version).or_else(|| push_limits(context, record))
 }
 
 pub(super) fn timers(context: Context<'_>) -> Option<Step> {
-    push_timers(context, founded(context)?.0)
+    push_timers(context, bootstrapped(context)?.0)
 }
 
-/// The record, once its members are started with what it says.
-fn founded(context: Context<'_>) -> Option<(&Record, &str)> {
+/// The record, once the cluster is bootstrapped.
+fn bootstrapped(context: Context<'_>) -> Option<(&Record, &str)> {
     match &context.observed.record {
         RecordSeen::Present { record, resource_version } if record.phase == record::Phase::Founded => {
             Some((record, resource_version))
@@ -69,7 +71,7 @@ fn founded(context: Context<'_>) -> Option<(&Record, &str)> {
     }
 }
 
-/// The intent first: a generation that only rises.
+/// Records the new settings under the next generation, before they are pushed.
 fn decide(context: Context<'_>, record: &Record, resource_version: &str) -> Option<Step> {
     let desired = context.desired;
     if record.tuning.timers == desired.timers && record.tuning.limits == desired.limits {
@@ -82,12 +84,13 @@ fn decide(context: Context<'_>, record: &Record, resource_version: &str) -> Opti
     let timers_changed_at = if changes_timers { Some(context.now) } else { record.tuning.timers_changed_at };
     let Desired { timers, limits, .. } = *desired;
     record.tuning = Tuning { generation, timers_generation, timers, timers_changed_at, limits };
-    let what = "other timers or limits are wanted";
+    let what = "the desired timers or limits have changed";
     Some(Step::act(Action::write_record(record, resource_version, what), what))
 }
 
-/// A learner has the voters' timers before it votes, else it would call elections against a leader that lives. A change that is under
-/// way ends before: a voter that is silent meanwhile may have any of the values in between. The learner itself takes them at once.
+/// Gives a learner the voters' timers before its promotion, or it would start elections against a live leader. A change
+/// in progress is finished first, because an unresponsive voter may have any intermediate value. The learner gets the
+/// final values directly.
 pub(super) fn before_vote(context: Context<'_>, record: &Record, ordinal: u32, learner: &MemberState) -> Option<Step> {
     let (tuning, last) = (&record.tuning, Phase::LowerElection);
     let mut voters = running(context).filter(|(voter, _)| context.facts.voters.contains_key(voter));
@@ -95,11 +98,12 @@ pub(super) fn before_vote(context: Context<'_>, record: &Record, ordinal: u32, l
         return push_timers(context, record);
     }
     let (generation, timers) = (last.push(tuning), tuning.timers);
-    (!last.is_done(tuning, learner))
-        .then(|| Step::act(Action::SetTimers { ordinal, generation, timers }, "the voters have other timers"))
+    (!last.is_done(tuning, learner)).then(|| {
+        Step::act(Action::SetTimers { ordinal, generation, timers }, "the learner's timers differ from the voters'")
+    })
 }
 
-/// Members of this cluster that run.
+/// The running members of this cluster.
 fn running(context: Context<'_>) -> impl Iterator<Item = (u32, &MemberState)> {
     let cluster_id = context.observed.record.record().map(|record| record.cluster_id);
     answered(context.observed).filter(move |(_, one)| one.phase == MemberPhase::Running && one.cluster_id == cluster_id)
@@ -109,7 +113,7 @@ fn push_limits(context: Context<'_>, record: &Record) -> Option<Step> {
     let limits = record.tuning.limits;
     let (ordinal, _) = running(context).find(|(_, state)| state.limits != limits)?;
     let generation = record.tuning.generation * PUSHES_PER_GENERATION;
-    Some(Step::act(Action::SetLimits { ordinal, generation, limits }, "the member has other limits"))
+    Some(Step::act(Action::SetLimits { ordinal, generation, limits }, "the member's limits are outdated"))
 }
 
 fn push_timers(context: Context<'_>, record: &Record) -> Option<Step> {
@@ -120,7 +124,7 @@ fn push_timers(context: Context<'_>, record: &Record) -> Option<Step> {
             continue;
         };
         if !all_present {
-            return Some(Step::wait("AwaitMembers", "timers are changed only while every member is there"));
+            return Some(Step::wait("AwaitMembers", "timers are changed only while all members are healthy"));
         }
         let (generation, timers) = (phase.push(tuning), phase.timers(state.timers, tuning.timers));
         return Some(Step::act(Action::SetTimers { ordinal, generation, timers }, "the timers of all members change"));

@@ -70,7 +70,8 @@ fn voters(context: Context<'_>) -> Option<String> {
         "spec": {"cluster": desired.name, "replaceMember": {"member": pod, "memberID": id}},
     });
     Some(format!(
-        "unavailable members: {}; Degraded says why. The other members have all data. If {pod} will not return, replace it: `echo '{request}' | kubectl create -n {} -f -`",
+        "unavailable members: {}; see the Degraded condition for the cause. The other members have all data. If \
+         {pod} will not return, replace it: `echo '{request}' | kubectl create -n {} -f -`",
         down.iter().map(|ordinal| desired.pod(*ordinal)).collect::<Vec<_>>().join(", "),
         desired.namespace
     ))

@@ -1,5 +1,6 @@
-//! Members that serve are made anew when the spec asks for other pods: one at a time, followers first. Its clients and its leadership go
-//! before a member does, and the next one waits until it votes again, has caught up, and has served for a while.
+//! Rolling updates of serving members: one at a time, followers first. A member's clients are drained and its
+//! leadership is transferred before it restarts. The next member waits until it votes again, has caught up, and has
+//! served for the soak period.
 
 use jiff::SignedDuration;
 
@@ -11,16 +12,16 @@ use super::facts::{answered, defragmenting, has_caught_up, is_full, state};
 use super::guard::{Guard, is_removed};
 use super::{Action, Context, Step, backup_first, depart, operation, pending, resize, template, terminating};
 
-/// A member whose clients were sent away waits no longer than this for another one that may be back in a moment: then it serves again.
+/// How long a drained member waits for another member's transient problem before it returns to service.
 pub(super) const AWAY_MAX: SignedDuration = SignedDuration::from_mins(1);
-/// Reasons of waits that end only when a person lets the other members be updated.
+/// Reasons of waits that end only when an administrator lets the update continue.
 const UPDATE_PAUSED: &str = "UpdatePaused";
 const CANARY: &str = "Canary";
 const MANUAL: &str = "Manual";
 
 pub(super) fn next(context: Context<'_>) -> Option<Step> {
     let RecordSeen::Present { record, resource_version } = &context.observed.record else { return None };
-    // `template` records what the spec asks for, and says when that is given up.
+    // `template` records the spec's revision, and reports when it has failed.
     let wanted = record.edition(&context.desired.template)?;
     let update = Update { context, record, resource_version, wanted };
     match &record.operation {
@@ -30,7 +31,7 @@ pub(super) fn next(context: Context<'_>) -> Option<Step> {
     }
 }
 
-/// Whether an update is running or waits for its next member. An update that needs a person to go on does not count.
+/// Whether an update is running or waits for its next member. An update that waits for an administrator does not count.
 pub(super) fn is_under_way(context: Context<'_>) -> bool {
     next(context).is_some_and(|step| match step {
         Step::Wait { reason, .. } => ![UPDATE_PAUSED, CANARY, MANUAL].contains(&reason),
@@ -43,33 +44,35 @@ struct Update<'a> {
     context: Context<'a>,
     record: &'a Record,
     resource_version: &'a str,
-    /// The edition that the spec asks for.
+    /// The template revision that the spec requests.
     wanted: u32,
 }
 
 impl Update<'_> {
-    /// The highest follower first, the leader last.
+    /// Starts the next member's update: the highest follower first, the leader last.
     fn begin(&self) -> Option<Step> {
         let (context, wanted) = (self.context, self.wanted);
         let Context { desired, observed, facts, .. } = context;
-        // It serves only until it is backed up, and the update begins when it is woken.
+        // The cluster serves only until its pre-hibernation backup is complete. The update starts after hibernation.
         if desired.hibernated {
             return None;
         }
         let edition = |ordinal: u32| observed.pods.get(&ordinal).map(|pod| pod.edition);
-        // One that was repaired proves as much.
+        // A pod that got the revision through a repair also counts as a test of it.
         let mut made = facts.voters.keys().copied().filter(|ordinal| edition(*ordinal) == Some(wanted));
         let is_proof = |ordinal: u32| is_whole(context, ordinal) && has_soaked(context, ordinal);
-        // A pod that is missing comes back by itself.
+        // The StatefulSet recreates a missing pod.
         let is_outdated = |ordinal: u32| edition(ordinal).is_some_and(|edition| edition != wanted);
         let outdated = facts.voters.keys().rev().filter(|ordinal| is_outdated(**ordinal));
         let is_cordoned = |ordinal: u32| observed.cordoned_nodes.contains_key(&ordinal);
         let outdated = outdated.min_by_key(|ordinal| (is_cordoned(**ordinal), facts.leads(**ordinal)));
         let held = outdated.and_then(|_| self.held(made.clone().next()));
-        // Every pod that is re-created gets the proven edition.
+        // Every pod that is recreated gets the last known good revision.
         if held.is_none() && wanted != self.record.editions.proven && made.clone().any(is_proof) {
-            let what = "what the spec asks for is proven";
-            return Some(self.write(what, "a member has served with it for a while", |record| record.prove(wanted)));
+            let what = "the new template becomes the last known good revision";
+            return Some(
+                self.write(what, "a member has served with it for the soak period", |record| record.prove(wanted)),
+            );
         }
         let soaks = made.find(|ordinal| is_ready(context, *ordinal) && !has_soaked(context, *ordinal));
         let soaks = soaks.map(|ordinal| await_soak(context, ordinal));
@@ -84,7 +87,8 @@ impl Update<'_> {
         let is_other = now.is_none_or(|now| now.version != *version);
         if is_other && answered(observed).any(|(_, state)| !state.no_space.is_empty()) {
             let pod = desired.pod(ordinal);
-            let message = format!("{pod} is updated to {version} when the alarm NOSPACE is gone; see StorageHealthy");
+            let message =
+                format!("{pod} is updated to {version} once the NOSPACE alarm is cleared; see StorageHealthy");
             return Some(Step::wait("AwaitAlarm", message));
         }
         if let Some(other) = facts.voters.keys().find(|other| !is_whole(context, **other) || is_full(observed, **other))
@@ -95,22 +99,22 @@ impl Update<'_> {
             return soaks;
         }
         let pod = desired.pod(ordinal);
-        // The disk of that member is busy enough.
+        // The disk of a defragmenting member is already busy.
         if let Some(other) = defragmenting(observed, facts) {
-            let message = format!("{pod} is updated once {} was defragmented", desired.pod(other));
+            let message = format!("{pod} is updated once {} has been defragmented", desired.pod(other));
             return Some(Step::wait("AwaitDefragmentation", message));
         }
-        // While nobody puts the template into force, its clients would be sent away for nothing.
+        // Draining is pointless while the StatefulSet controller does not process templates.
         if observed.statefulset.as_ref().is_none_or(|set| !set.settled) {
-            let message = format!("{pod} is updated once Kubernetes has seen what pods are made of");
+            let message = format!("{pod} is updated once the StatefulSet controller has seen the current pod template");
             return Some(Step::wait("AwaitTemplate", message));
         }
-        // Its volume may be on that node alone, and then it would be away until somebody uncordons the node.
+        // Its volume may be bound to that node, and the member would then be down until the node is uncordoned.
         if let Some(node) = observed.cordoned_nodes.get(&ordinal) {
-            let message = format!("{pod} is updated when its node takes pods again: `kubectl uncordon {node}`");
+            let message = format!("{pod} is updated once its node is schedulable again: `kubectl uncordon {node}`");
             return Some(Step::wait("AwaitNode", message));
         }
-        // What would end the operation must not let it begin.
+        // Do not start an operation that would be cancelled immediately.
         match may_go(context, ordinal, observed.pods.get(&ordinal)?) {
             Ok(()) => {}
             Err(Hindrance::Passing(step)) => return Some(*step),
@@ -123,18 +127,18 @@ impl Update<'_> {
         }
         let operation = operation::begin(context, ordinal, Work::Update { edition: wanted });
         let what = "a member is being updated";
-        Some(self.write(what, "the spec asks for another pod", |record| {
+        Some(self.write(what, "its pod template differs from the spec", |record| {
             pending::postpone(context, record);
             record.operation = Some(operation);
         }))
     }
 
-    /// Why the remaining members are not updated, if a person wants that. A member whose turn has begun is still updated. Going back to the
-    /// proven edition needs no permission.
+    /// The wait, if the user has held the update of the remaining members. A member whose update has started is still
+    /// updated. The strategy does not hold a rollback to the last known good revision.
     fn held(&self, first: Option<u32>) -> Option<Step> {
         let desired = self.context.desired;
         if desired.update_paused {
-            return Some(Step::wait(UPDATE_PAUSED, "members stay as they are while spec.update.paused is true"));
+            return Some(Step::wait(UPDATE_PAUSED, "members are not updated while spec.update.paused is true"));
         }
         if self.wanted == self.record.editions.proven {
             return None;
@@ -142,7 +146,9 @@ impl Update<'_> {
         let (reason, message) = match desired.strategy {
             UpdateStrategy::Automatic => return None,
             UpdateStrategy::Canary => (CANARY, format!("{} is updated; the others follow", desired.pod(first?))),
-            UpdateStrategy::Manual => (MANUAL, "members follow when a QuorateOperation restarts them, or".to_owned()),
+            UpdateStrategy::Manual => {
+                (MANUAL, "members are updated when a QuorateOperation restarts them, or".to_owned())
+            }
         };
         Some(Step::wait(reason, format!("{message} when spec.update.strategy is Automatic")))
     }
@@ -150,9 +156,9 @@ impl Update<'_> {
     fn go_on(&self, operation: &Operation, edition: u32) -> Step {
         let (context, ordinal) = (self.context, operation.ordinal);
         let Context { observed, facts, .. } = context;
-        let over = "the update of a member is over";
+        let over = "the member update has ended";
         let Some(id) = facts.voters.get(&ordinal).copied().filter(|_| edition == self.wanted) else {
-            let why = "the spec asks for something else, or the member has left";
+            let why = "the spec requests a different template, or the member was removed";
             return self.write(over, why, |record| record.operation = None);
         };
         let pod = match observed.pods.get(&ordinal) {
@@ -166,18 +172,18 @@ impl Update<'_> {
             Ok(()) => {}
             Err(Hindrance::Passing(step)) => return *step,
             Err(Hindrance::Lasting(why)) => {
-                return self.write("the update of a member is called off", &why, |record| record.operation = None);
+                return self.write("the member update is cancelled", &why, |record| record.operation = None);
             }
         }
-        // The clients of an only member have nowhere to go.
+        // A single member's clients cannot be drained.
         if facts.voters.len() > 1
-            && let Some(step) = depart::next(context, operation, id, "its pod is about to be made anew")
+            && let Some(step) = depart::next(context, operation, id, "its pod is about to be recreated")
         {
             return step;
         }
         let turn = template::turn(context, ordinal, edition);
-        let why = "its clients and its leadership are elsewhere";
-        self.write("a pod is made anew", why, |record| record.editions.turn = Some(turn))
+        let why = "it is drained and is not the leader";
+        self.write("a pod is being recreated", why, |record| record.editions.turn = Some(turn))
     }
 
     fn write(&self, what: &'static str, why: &str, change: impl FnOnce(&mut Record)) -> Step {
@@ -193,7 +199,7 @@ fn await_member(context: Context<'_>, ordinal: u32) -> Step {
     let why = match (observed.pods.get(&ordinal), state(observed, ordinal)) {
         (Some(pod), _) if !pod.trouble.is_empty() => pod.trouble.clone(),
         (Some(_), Some(state)) if state.disk_full => {
-            "its disk is full: raise spec.storage.size, or make room on it".to_owned()
+            "its disk is full: raise spec.storage.size, or free up space on it".to_owned()
         }
         (Some(_), Some(state)) if state.phase == MemberPhase::Fenced => {
             "it is fenced until its QuorateOperation is deleted".to_owned()
@@ -201,7 +207,7 @@ fn await_member(context: Context<'_>, ordinal: u32) -> Step {
         (Some(_), Some(state)) if state.lag_entries > 0 => format!("it is {}", state.behind()),
         (Some(_), Some(_)) => "it is not ready yet".to_owned(),
         (Some(pod), None) => {
-            let said = "it is starting, or does not answer".to_owned();
+            let said = "it is starting, or does not respond".to_owned();
             pod.node.iter().fold(said, |said, node| format!("{said}; its node is {node}"))
         }
         (None, _) => match observed.refused_pods.get(&ordinal) {
@@ -214,24 +220,24 @@ fn await_member(context: Context<'_>, ordinal: u32) -> Step {
 
 fn await_soak(context: Context<'_>, ordinal: u32) -> Step {
     let (pod, seconds) = (context.desired.pod(ordinal), context.desired.soak.as_secs());
-    let message = format!("{pod} is as the spec asks; the next one follows when it has served for {seconds} s");
+    let message = format!("{pod} is updated; the update continues once it has served for {seconds} s");
     Step::wait("AwaitSoak", message)
 }
 
-/// Whether a pod has been ready for as long as the spec wants to see it serve before anything is made of that: one that is short of memory is
-/// not killed at once.
+/// Whether a pod has been ready for the soak period. Some failures take time to appear: a pod that is short of memory
+/// is not killed immediately.
 pub(super) fn has_soaked(context: Context<'_>, ordinal: u32) -> bool {
     let Context { desired, observed, now, .. } = context;
     let since = observed.pods.get(&ordinal).filter(|pod| pod.ready).and_then(|pod| pod.readiness_since);
     since.is_some_and(|since| now.duration_since(since) >= desired.soak)
 }
 
-/// Whether a voter is there, by the kubelet's account.
+/// Whether a voter's pod is ready and not terminating.
 pub(super) fn is_ready(context: Context<'_>, ordinal: u32) -> bool {
     context.observed.pods.get(&ordinal).is_some_and(|pod| pod.ready && !pod.deleting)
 }
 
-/// Whether it serves by its own account, too, and the leader has brought it up to date.
+/// Whether a voter is ready, reports itself healthy, and has caught up with the leader.
 pub(super) fn is_whole(context: Context<'_>, ordinal: u32) -> bool {
     let Context { observed, facts, .. } = context;
     let state = state(observed, ordinal).filter(|_| is_ready(context, ordinal) && facts.healthy.contains(&ordinal));
@@ -240,32 +246,33 @@ pub(super) fn is_whole(context: Context<'_>, ordinal: u32) -> bool {
 
 /// Why a pod may not be deleted right now.
 pub(super) enum Hindrance {
-    /// It may be over in a moment, as after a change of the leader, or when one answer is missing.
+    /// A transient obstacle, such as a leader change or one missed response.
     Passing(Box<Step>),
-    /// Nobody knows when it will be over.
+    /// An obstacle of unknown duration.
     Lasting(String),
 }
 
-/// Whether a pod may be deleted to be made anew: one that serves while all others do, so that no further one may be missing; one that does
-/// not run, unless those who do not answer us are needed. A full disk is as good as a missing member: writes need a majority with room, and
-/// whoever starts on it waits until there is some.
+/// Whether a pod may be deleted so that it is recreated. A serving pod may be deleted only while all other members
+/// serve. A pod that is not running may be deleted unless the quorum depends on members that the operator cannot reach.
+/// A full disk counts as a missing member: writes need a majority with free space, and a member that starts on a full
+/// disk waits for space.
 pub(super) fn may_go(context: Context<'_>, ordinal: u32, pod: &PodSeen) -> Result<(), Hindrance> {
     let Context { desired, observed, facts, .. } = context;
     let holds_data = pod.node.is_some() && terminating::includes(observed, ordinal);
     if !holds_data && (template::trouble(observed, ordinal).is_some() || pod.node.is_none()) {
-        // The others decide, so they are there, and answer us in a moment. If the turn of a pod ended with each answer that is missing, it
-        // would begin again with the next one, for ever.
+        // If the configuration is readable, the other members have a quorum and will respond shortly. Ending the
+        // replacement on every missed response would restart it in an endless loop.
         if observed.configuration.is_none() || facts.healthy.len() >= facts.quorum() {
             return Ok(());
         }
-        let message = format!("{} is made anew when more of the other members answer", desired.pod(ordinal));
+        let message = format!("{} is recreated once more of the other members respond", desired.pod(ordinal));
         return Err(Hindrance::Passing(Box::new(Step::wait("AwaitMember", message))));
     }
     if let Some(why) = terminating::hindrance(context) {
         return Err(Hindrance::Lasting(why));
     }
     if facts.voters.len() == 2 && facts.voters.contains_key(&ordinal) {
-        return Err(Hindrance::Lasting("of two voters none may be missing".to_owned()));
+        return Err(Hindrance::Lasting("a cluster of two voters needs both for a quorum".to_owned()));
     }
     // Some drivers expand a volume only when its pod restarts.
     let gains_space = |voter: u32| voter == ordinal && resize::is_expanding(context, ordinal);
@@ -280,12 +287,12 @@ pub(super) fn may_go(context: Context<'_>, ordinal: u32, pod: &PodSeen) -> Resul
     let operation = observed.record.record().and_then(|record| record.operation.as_ref());
     let is_away = operation.filter(|operation| operation.ordinal == ordinal);
     if is_away.is_some_and(|operation| context.now.duration_since(operation.started_at) >= AWAY_MAX) {
-        return Err(Hindrance::Lasting(format!("{} does not answer, or is behind", desired.pod(*other))));
+        return Err(Hindrance::Lasting(format!("{} does not respond, or is lagging", desired.pod(*other))));
     }
     Err(Hindrance::Passing(Box::new(await_member(context, *other))))
 }
 
-/// Whether an update is at a point where nobody else may join or leave: its pod is about to go, is gone, or is coming back.
+/// Whether an update blocks membership changes, because its pod is about to be deleted, is missing, or is starting.
 pub(super) fn is_between(context: Context<'_>, record: &Record) -> bool {
     let Some(Operation { ordinal, work: Work::Update { edition }, deadline, .. }) = &record.operation else {
         return false;
@@ -307,8 +314,8 @@ mod tests {
     use crate::plan::fixture::state_of;
     use crate::plan::{fixture, in_force, plan};
 
-    /// Does what the plan says until it has nothing more to do, and returns what was done to members.
-    fn carry_out(desired: &Desired, observed: &mut Observed) -> Vec<String> {
+    /// Applies the plan's actions until it is idle, and returns what happened to the members.
+    fn run_to_idle(desired: &Desired, observed: &mut Observed) -> Vec<String> {
         let mut done = Vec::new();
         for _ in 0..100 {
             let action = match plan(desired, observed, Timestamp::UNIX_EPOCH, 7).step {
@@ -361,7 +368,7 @@ mod tests {
         panic!("it never ends: {done:?}")
     }
 
-    /// Takes the next change of the record, which has to be what comes.
+    /// Applies the next step, which must be a record write.
     fn take(desired: &Desired, observed: &mut Observed, now: Timestamp) {
         match plan(desired, observed, now, 7).step {
             Step::Act {
@@ -384,14 +391,14 @@ mod tests {
         let mut observed = fixture::running(&desired, 3);
         desired.template.version = "0.2.0".to_owned();
         let expected = ["2 drains", "2 gets 0.2.0", "1 drains", "1 gets 0.2.0", "0 drains", "1 leads", "0 gets 0.2.0"];
-        assert_eq!(carry_out(&desired, &mut observed), expected);
+        assert_eq!(run_to_idle(&desired, &mut observed), expected);
         let record = record(&observed);
         assert_eq!((record.template.version.as_str(), record.editions.proven), ("0.2.0", 1));
         assert!(record.operation.is_none() && record.editions.others.is_empty() && record.editions.turn.is_none());
     }
 
     #[test]
-    fn all_members_are_updated_while_no_node_takes_the_pod_of_another_one_that_shall_join() {
+    fn all_members_are_updated_while_a_joining_pod_is_unschedulable() {
         let mut desired = fixture::desired(5);
         let mut observed = fixture::running(&desired, 3);
         let RecordSeen::Present { record: own, .. } = &mut observed.record else { panic!("no record") };
@@ -399,14 +406,14 @@ mod tests {
         observed.pods.insert(3, PodSeen { ready: false, unschedulable: true, node: None, ..fixture::pod(3) });
         desired.template.version = "0.2.0".to_owned();
         let expected = ["2 drains", "2 gets 0.2.0", "1 drains", "1 gets 0.2.0", "0 drains", "1 leads", "0 gets 0.2.0"];
-        assert_eq!(carry_out(&desired, &mut observed), expected);
+        assert_eq!(run_to_idle(&desired, &mut observed), expected);
         let record = record(&observed);
         let work = record.operation.as_ref().map(|operation| &operation.work);
         assert!(record.postponed.is_empty() && matches!(work, Some(Work::Join { .. })), "it goes on: {work:?}");
     }
 
     #[test]
-    fn while_a_disk_is_full_nobody_is_updated_and_who_was_sent_away_comes_back() {
+    fn full_disk_blocks_the_update_and_the_drained_member_returns_to_service() {
         let mut desired = fixture::desired(3);
         let mut observed = fixture::running(&desired, 3);
         desired.template.version = "0.2.0".to_owned();
@@ -449,7 +456,7 @@ mod tests {
             panic!("{:?}", step(&observed, 59))
         };
         assert!(message.contains("main-2") && message.contains("60 s"), "{message}");
-        // It is killed for want of memory before anybody else is made like it.
+        // It is OOM-killed before any other member gets its revision.
         let killed = PodSeen { ready: false, readiness_since: Some(at(50)), trouble: "OOMKilled".to_owned(), ..made };
         let mut failing = observed.clone();
         failing.pods.insert(2, killed);
@@ -463,7 +470,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_is_sent_away_while_kubernetes_sees_no_templates() {
+    fn no_member_is_drained_while_the_statefulset_controller_lags() {
         let mut desired = fixture::desired(3);
         let mut observed = fixture::running(&desired, 3);
         desired.template.version = "0.2.0".to_owned();
@@ -474,7 +481,7 @@ mod tests {
     }
 
     #[test]
-    fn member_that_was_sent_away_comes_back_when_another_one_stays_behind() {
+    fn drained_member_returns_to_service_when_another_one_keeps_lagging() {
         let mut desired = fixture::desired(3);
         let mut observed = fixture::running(&desired, 3);
         desired.template.version = "0.2.0".to_owned();
@@ -489,17 +496,17 @@ mod tests {
     }
 
     #[test]
-    fn one_member_tries_what_is_new_and_the_others_follow_when_a_person_says_so() {
+    fn canary_updates_one_member_and_the_others_follow_when_the_strategy_changes() {
         let mut desired = Desired { strategy: UpdateStrategy::Canary, ..fixture::desired(3) };
         let mut observed = fixture::running(&desired, 3);
         let before = desired.clone();
         desired.template.version = "0.2.0".to_owned();
-        assert_eq!(carry_out(&desired, &mut observed), ["2 drains", "2 gets 0.2.0"]);
+        assert_eq!(run_to_idle(&desired, &mut observed), ["2 drains", "2 gets 0.2.0"]);
         assert_eq!(record(&observed).template.version, "0.1.0", "what pods get that are made anew");
-        assert_eq!(carry_out(&before, &mut observed.clone()), ["2 drains", "2 gets 0.1.0"], "it goes back at once");
+        assert_eq!(run_to_idle(&before, &mut observed.clone()), ["2 drains", "2 gets 0.1.0"], "it goes back at once");
         desired.strategy = UpdateStrategy::Automatic;
         let rest = ["1 drains", "1 gets 0.2.0", "0 drains", "1 leads", "0 gets 0.2.0"];
-        assert_eq!(carry_out(&desired, &mut observed), rest);
+        assert_eq!(run_to_idle(&desired, &mut observed), rest);
     }
 
     #[test]
@@ -519,31 +526,31 @@ mod tests {
     }
 
     #[test]
-    fn member_on_a_cordoned_node_is_updated_last_and_when_the_node_takes_pods_again() {
+    fn member_on_a_cordoned_node_is_updated_last_and_only_after_uncordon() {
         let mut desired = fixture::desired(3);
         let mut observed = fixture::running(&desired, 3);
         desired.template.version = "0.2.0".to_owned();
         observed.cordoned_nodes = [(2, "node3".to_owned())].into();
         let updated = |done: Vec<String>| done.into_iter().filter(|one| one.contains(" gets ")).collect::<Vec<_>>();
-        assert_eq!(updated(carry_out(&desired, &mut observed)), ["1 gets 0.2.0", "0 gets 0.2.0"]);
+        assert_eq!(updated(run_to_idle(&desired, &mut observed)), ["1 gets 0.2.0", "0 gets 0.2.0"]);
         let step = plan(&desired, &observed, Timestamp::UNIX_EPOCH, 7).step;
         assert!(
             matches!(&step, Step::Wait { message, .. } if message.ends_with("`kubectl uncordon node3`")),
             "{step:?}"
         );
         observed.cordoned_nodes.clear();
-        assert_eq!(updated(carry_out(&desired, &mut observed)), ["2 gets 0.2.0"]);
+        assert_eq!(updated(run_to_idle(&desired, &mut observed)), ["2 gets 0.2.0"]);
     }
 
     #[test]
-    fn another_version_waits_for_the_end_of_an_alarm_and_another_limit_does_not() {
+    fn version_change_waits_for_an_alarm_to_clear_and_other_changes_do_not() {
         let mut desired = fixture::desired(3);
         let mut observed = fixture::running(&desired, 3);
         state_of(&mut observed, 1).no_space.push(fixture::member(1));
         state_of(&mut observed, 1).db_in_use_bytes = i64::MAX;
         let mut other = desired.clone();
         other.template.snapshot_entries += 1;
-        assert_eq!(carry_out(&other, &mut observed.clone()).len(), 7);
+        assert_eq!(run_to_idle(&other, &mut observed.clone()).len(), 7);
         desired.template.version = "0.2.0".to_owned();
         take(&desired, &mut observed, Timestamp::UNIX_EPOCH);
         let step = plan(&desired, &observed, Timestamp::UNIX_EPOCH, 7).step;
@@ -551,25 +558,25 @@ mod tests {
     }
 
     #[test]
-    fn paused_update_goes_on_where_it_was() {
+    fn paused_update_resumes_where_it_stopped() {
         let mut desired = Desired { strategy: UpdateStrategy::Canary, ..fixture::desired(3) };
         let mut observed = fixture::running(&desired, 3);
         desired.template.version = "0.2.0".to_owned();
-        carry_out(&desired, &mut observed);
+        run_to_idle(&desired, &mut observed);
         (desired.strategy, desired.update_paused) = (UpdateStrategy::Automatic, true);
-        assert_eq!(carry_out(&desired, &mut observed), Vec::<String>::new());
+        assert_eq!(run_to_idle(&desired, &mut observed), Vec::<String>::new());
         let step = plan(&desired, &observed, Timestamp::UNIX_EPOCH, 7).step;
         assert!(matches!(step, Step::Wait { reason: "UpdatePaused", .. }), "{step:?}");
         desired.update_paused = false;
-        assert_eq!(carry_out(&desired, &mut observed).len(), 5, "the other two");
+        assert_eq!(run_to_idle(&desired, &mut observed).len(), 5, "the other two");
     }
 
     #[test]
-    fn an_only_member_is_updated_although_nobody_serves_meanwhile() {
+    fn single_member_is_updated_despite_the_downtime() {
         let mut desired = fixture::desired(1);
         let mut observed = fixture::running(&desired, 1);
         desired.template.snapshot_entries += 1;
-        assert_eq!(carry_out(&desired, &mut observed), ["0 gets 0.1.0"]);
+        assert_eq!(run_to_idle(&desired, &mut observed), ["0 gets 0.1.0"]);
     }
 
     #[test]
@@ -578,6 +585,6 @@ mod tests {
         let mut observed = fixture::running(&desired, 3);
         desired.template.limits.quota_bytes *= 2;
         desired.template.timers.election_milliseconds *= 2;
-        assert_eq!(carry_out(&desired, &mut observed), Vec::<String>::new());
+        assert_eq!(run_to_idle(&desired, &mut observed), Vec::<String>::new());
     }
 }

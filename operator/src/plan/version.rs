@@ -1,5 +1,5 @@
-//! Which versions members can go to: they change by one minor version at a time, and to none that cannot read what the cluster uses already.
-//! The image has to be of that version, too.
+//! Validates version changes. Members move one minor version at a time, and never to a version that cannot read the
+//! features in use. The image must also match the version.
 
 use std::collections::BTreeSet;
 
@@ -12,11 +12,11 @@ use super::facts::{answered, state};
 use super::guard::{Guard, is_removed};
 use super::{Context, Facts, Step};
 
-/// Why members cannot go to the version in the spec. Until that is changed, no pod is made from the spec.
+/// Stalls if the members cannot move to the spec's version. No pod is created from the spec until that is corrected.
 pub(super) fn refused(context: Context<'_>, record: &Record) -> Option<Step> {
     let Context { desired, observed, facts, .. } = context;
     let version = &desired.template.version;
-    // A cluster that is being founded can begin with any version, and what pods get anyway needs no permission.
+    // A cluster can bootstrap with any version, and the last known good revision needs no check.
     if record.phase == Phase::Founding || record.edition(&desired.template) == Some(record.editions.proven) {
         return None;
     }
@@ -25,10 +25,11 @@ pub(super) fn refused(context: Context<'_>, record: &Record) -> Option<Step> {
         let (far, _) = in_use(observed, record).into_iter().find(|(_, runs)| !runs.is_near(wanted))?;
         let near = allowed(observed, facts).join(", ");
         Some(format!(
-            "spec.version is {version}, and members run {far}: they change by one minor version at a time. Possible now: {near}"
+            "spec.version is {version}, but members run {far} and can change by only one minor version at a \
+             time. Allowed versions: {near}"
         ))
     };
-    // The image that runs already needs no permission either, whatever else is changed.
+    // The image that already runs needs no check either, whatever else has changed.
     let image = |template: &Template| (template.version.clone(), template.image.digest.clone());
     let is_other = || image(&desired.template) != image(&record.template);
     let misnamed = || misnamed(desired, observed, record).filter(|_| is_other());
@@ -36,8 +37,8 @@ pub(super) fn refused(context: Context<'_>, record: &Record) -> Option<Step> {
     refusal.map(|why| Step::stall("VersionRefused", why))
 }
 
-/// Why the image in the spec is not of the version in the spec, if a member that runs it shows that. A digest decides which image it is, whatever
-/// the tag says, and may be left over from the version before.
+/// An error message if a running member shows that the spec's image does not have the spec's version. A digest
+/// overrides the tag, and may be left over from the previous version.
 pub fn misnamed(desired: &Desired, observed: &Observed, record: &Record) -> Option<String> {
     let Template { version, image, .. } = &desired.template;
     let digest = image.digest.as_ref()?;
@@ -45,31 +46,34 @@ pub fn misnamed(desired: &Desired, observed: &Observed, record: &Record) -> Opti
         let made_of =
             record.template_of(pod.edition).filter(|made_of| made_of.image.digest.as_ref() == Some(digest))?;
         let runs = state(observed, *ordinal).map(|state| state.version.as_str()).filter(|runs| !runs.is_empty())?;
-        // An image of one's own may have a patch version of its own, but no image has two.
+        // A custom image may have a different patch version, but one image cannot have two versions.
         let is_of_it =
             if made_of.version == *version { Minor::of(runs) == Minor::of(version) } else { runs == version };
         (!is_of_it).then(|| (desired.pod(*ordinal), runs))
     })?;
     Some(format!(
-        "spec.image.digest is that of version {runs}, which {pod} runs, and spec.version is {version}: set the digest of {version}, or leave it out"
+        "spec.image.digest is the image of version {runs}, which {pod} runs, but spec.version is {version}: set \
+         the digest of {version}, or remove it"
     ))
 }
 
-/// Whether the spec goes back behind the last finalized upgrade, and every disk is prepared for that. The record forgets this upgrade then:
-/// while the members go back, each of them is silent for a while.
+/// Whether the spec downgrades past the last finalized upgrade, and every disk is prepared for that. The finalization
+/// is then removed from the record, because each member is unresponsive for a while during the downgrade.
 pub(super) fn goes_back(context: Context<'_>, record: &Record) -> bool {
     let version = &context.desired.template.version;
     let finalized = record.editions.finalized.as_ref().and_then(|one| Minor::of(&one.version));
     finalized > Minor::of(version) && unreadable(context, record, version).is_none()
 }
 
-/// Why members of this version could not use their disks.
+/// Why members of this version could not read their disks.
 pub(super) fn unreadable(context: Context<'_>, record: &Record, version: &str) -> Option<String> {
     let wanted = Minor::of(version)?;
     let oldest = oldest(context.observed, context.facts, record)?;
     (oldest > wanted && !is_removed(Guard::Readable)).then(|| {
         format!(
-            "version {version} cannot read the members' disks, because they use features of {oldest}: set spec.version to a version of {oldest} or later. \"Downgrade\" in docs/operations.md prepares the disks for an earlier one"
+            "version {version} cannot read the members' disks, because they use features of {oldest}: set \
+             spec.version to a version of {oldest} or later. To prepare the disks for an earlier version, see \
+             \"Downgrade\" in docs/operations.md"
         )
     })
 }
@@ -85,7 +89,7 @@ pub fn allowed(observed: &Observed, facts: &Facts) -> Vec<String> {
     near.filter(is_allowed).map(|one| one.to_string()).collect()
 }
 
-/// The versions of the pods, and of those that are made now.
+/// The versions of the existing pods and of the last known good revision.
 fn in_use<'a>(observed: &Observed, record: &'a Record) -> Vec<(&'a str, Minor)> {
     let editions = observed.pods.values().map(|pod| pod.edition).chain([record.editions.proven]);
     let editions: BTreeSet<u32> = editions.collect();
@@ -93,14 +97,16 @@ fn in_use<'a>(observed: &Observed, record: &'a Record) -> Vec<(&'a str, Minor)> 
     versions.filter_map(|version| Some((version, Minor::of(version)?))).collect()
 }
 
-/// The oldest minor version that can read the disks, also after all members have begun to use the features of the last finalized upgrade.
+/// The oldest minor version that can read the disks, assuming that the last finalized upgrade takes effect on all
+/// members.
 fn oldest(observed: &Observed, facts: &Facts, record: &Record) -> Option<Minor> {
     let of_disk = |state: &MemberState| {
         let is_ours = state.phase == MemberPhase::Running && state.cluster_id == Some(record.cluster_id);
         Minor::of(&state.oldest_release).filter(|_| is_ours)
     };
     let reported = answered(observed).filter_map(|(_, state)| of_disk(state)).max();
-    // Only a downgrade takes a finalized upgrade back. Then every member says so, and uses no more than it does now.
+    // Only a downgrade reverts a finalized upgrade. Every member then reports that, and supports no higher feature
+    // level than it uses.
     let is_settled = |state: &MemberState| of_disk(state).is_some() && state.known_feature_level <= state.feature_level;
     let is_certain = facts.voters.keys().all(|ordinal| state(observed, *ordinal).is_some_and(is_settled));
     let finalized = record.editions.finalized.as_ref().filter(|_| !is_certain);
@@ -116,7 +122,7 @@ mod tests {
     use crate::plan::{Action, fixture, plan};
     use crate::record::{Finalized, Work};
 
-    /// Three members of this version, with disks that this release and later ones can read.
+    /// Three members of `version`, with disks that release `oldest` and later ones can read.
     fn members(version: &str, oldest: &str) -> (Desired, Observed) {
         let mut desired = fixture::desired(3);
         desired.template.version = version.to_owned();
@@ -141,7 +147,7 @@ mod tests {
         allowed(observed, &Facts::new(desired, observed))
     }
 
-    /// The message if the members cannot go to this version.
+    /// The stall message if this version is rejected.
     fn refusal(desired: &Desired, observed: &Observed, version: &str) -> Option<String> {
         let mut desired = desired.clone();
         desired.template.version = version.to_owned();
@@ -164,7 +170,7 @@ mod tests {
         }
         for version in ["0.4.0", "0.0.9", "1.2.1"] {
             let why = refusal(&desired, &observed, version).unwrap();
-            assert!(why.contains("members run 0.2.1") && why.ends_with("Possible now: 0.1, 0.2, 0.3"), "{why}");
+            assert!(why.contains("members run 0.2.1") && why.ends_with("Allowed versions: 0.1, 0.2, 0.3"), "{why}");
         }
     }
 
@@ -177,13 +183,13 @@ mod tests {
     }
 
     #[test]
-    fn digest_of_another_version_is_refused_before_a_pod_is_made_of_it_and_at_the_latest_after_the_first() {
+    fn digest_of_another_version_is_rejected_at_the_latest_after_the_first_pod() {
         let (mut desired, mut observed) = members("0.1.0", "0.1.0");
         let digest = |digit: &str| Some(format!("sha256:{}", digit.repeat(64)));
         desired.template.image.digest = digest("a");
         record(&mut observed).template = desired.template.clone();
         let why = refusal(&desired, &observed, "0.2.0").unwrap();
-        assert!(why.starts_with("spec.image.digest is that of version 0.1.0, which main-0 runs"), "{why}");
+        assert!(why.starts_with("spec.image.digest is the image of version 0.1.0, which main-0 runs"), "{why}");
         (desired.template.image.digest, desired.template.version) = (digest("b"), "0.2.0".to_owned());
         assert_eq!(refusal(&desired, &observed, "0.2.0"), None, "nobody runs it yet");
         let edition = record(&mut observed).add_edition(desired.template.clone());
@@ -195,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn members_whose_image_was_never_of_the_version_in_the_spec_get_other_settings_all_the_same() {
+    fn members_whose_image_never_matched_spec_version_still_get_other_settings() {
         let (mut desired, mut observed) = members("0.1.0", "0.1.0");
         desired.template.image.digest = Some(format!("sha256:{}", "a".repeat(64)));
         record(&mut observed).template = desired.template.clone();
@@ -207,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn finalized_upgrade_is_taken_back_only_when_every_disk_is_prepared_for_that() {
+    fn finalized_upgrade_is_reverted_only_when_every_disk_is_prepared_for_that() {
         let (mut desired, mut observed) = members("0.2.0", "0.1.0");
         assert_eq!(possible(&desired, &observed), ["0.1", "0.2", "0.3"]);
         record(&mut observed).editions.finalized = Some(Finalized { version: "0.2.0".to_owned(), level: 3 });
@@ -251,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn member_that_was_sent_away_comes_back_when_the_next_version_is_refused() {
+    fn drained_member_returns_to_service_when_the_next_version_is_rejected() {
         let (mut desired, mut observed) = members("0.1.0", "0.1.0");
         record(&mut observed).operation = Some(fixture::operation(2, Work::Update { edition: 1 }));
         desired.template.version = "0.9.0".to_owned();

@@ -1,5 +1,6 @@
-//! What pods are made of, by numbers that the pods carry. The record's template is the proven one; here stand its number, the others that
-//! pods are made of or shall be, and the pod whose turn it is.
+//! Pod template revisions (`Edition`), identified by numbers that the pods carry. The record's template is the last
+//! known good one. This module stores its number, the other revisions that are in use or requested, and the current pod
+//! replacement (`Turn`).
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -7,29 +8,29 @@ use serde::{Deserialize, Serialize};
 use super::{FORMAT_WITH_EDITIONS, Record, Work};
 use crate::desired::Template;
 
-/// A template that is not proven, or not any more, under its number.
+/// A template revision other than the last known good one.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Edition {
     pub number: u32,
     pub template: Template,
-    /// Why it is given up: no further pod is made of it until the spec asks for something else.
+    /// Why the revision was abandoned. No further pod gets it until the spec changes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failure: Option<String>,
-    /// Turns in a row in which the StatefulSet was not brought to make a pod of it.
+    /// Consecutive pod replacements in which the StatefulSet did not accept the revision.
     #[serde(default, rename = "late")]
     pub not_taken: u32,
 }
 
-/// A pod that is being made anew from this edition.
+/// A pod replacement: the pod that is being recreated, and the revision that it gets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Turn {
     pub ordinal: u32,
     pub edition: u32,
-    /// When it began: what was refused before says nothing of it.
+    /// When the replacement started. Earlier pod rejections do not count against it.
     pub since: Timestamp,
-    /// Over it the turn ends, so that the StatefulSet does not keep for ever what is not proven.
+    /// The deadline, so that the StatefulSet does not keep an untested template indefinitely.
     pub until: Timestamp,
 }
 
@@ -42,35 +43,37 @@ pub struct Finalized {
     pub level: u32,
 }
 
-/// All editions that pods are made of, or shall be.
+/// All template revisions that are in use or requested.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Editions {
-    /// Number of the proven template; 0 is the one that the cluster was founded with, and its pods carry no number.
+    /// Number of the last known good revision. 0 is the bootstrap template, whose pods carry no number.
     pub proven: u32,
-    /// The highest that was ever given. None is given twice: a pod that is made late would be taken for another one's.
+    /// The highest number so far. Numbers are never reused, or a pod that is created late could be attributed to the
+    /// wrong revision.
     pub last: u32,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub others: Vec<Edition>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub turn: Option<Turn>,
-    /// What the spec said already when this release took over from one that updated no pod. It asks for nothing until it says something else.
+    /// The spec's template at the time of an upgrade from an operator release without rolling updates. It triggers no
+    /// update until the spec changes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub passed_over: Option<Template>,
-    /// The last upgrade that was finalized. This is written before the members are told.
+    /// The last finalized upgrade. It is written before the members are notified.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub finalized: Option<Finalized>,
 }
 
 impl Editions {
-    /// Whether no pod was ever made of anything but what the cluster was founded with.
+    /// Whether the bootstrap template is the only revision that ever existed.
     pub fn is_first(&self) -> bool {
         *self == Self::default()
     }
 }
 
 impl Record {
-    /// Number of the edition whose pods are like those of this template.
+    /// Number of the revision that produces the same pods as this template.
     pub fn edition(&self, template: &Template) -> Option<u32> {
         let is_passed_over = || self.editions.passed_over.as_ref().is_some_and(|one| one.is_alike(template));
         if self.template.is_alike(template) || is_passed_over() {
@@ -79,18 +82,18 @@ impl Record {
         self.editions.others.iter().find(|one| one.template.is_alike(template)).map(|one| one.number)
     }
 
-    /// An edition that is not the proven one.
+    /// A revision other than the last known good one.
     pub fn other_edition(&self, number: u32) -> Option<&Edition> {
         self.editions.others.iter().find(|one| one.number == number)
     }
 
-    /// The template of an edition that is recorded.
+    /// The template of a recorded revision.
     pub fn template_of(&self, number: u32) -> Option<&Template> {
         let other = || self.other_edition(number).map(|one| &one.template);
         if number == self.editions.proven { Some(&self.template) } else { other() }
     }
 
-    /// Takes up a template under a new number.
+    /// Adds a template as a new revision, and returns its number.
     pub fn add_edition(&mut self, template: Template) -> u32 {
         self.editions.passed_over = None;
         self.editions.last += 1;
@@ -100,7 +103,7 @@ impl Record {
         number
     }
 
-    /// From now on every pod that is made anew gets this edition.
+    /// Makes this the last known good revision, which every recreated pod gets from now on.
     pub fn prove(&mut self, number: u32) {
         let Some(index) = self.editions.others.iter().position(|one| one.number == number) else { return };
         let proven = self.editions.others.remove(index);
@@ -109,19 +112,21 @@ impl Record {
         self.editions.proven = number;
     }
 
-    /// No further pod is made of this edition; neither goes on the update of a member to it, whose clients come back.
+    /// Abandons this revision. No further pod gets it, and a member's update to it is cancelled, so that the member
+    /// returns to service.
     pub fn give_up(&mut self, number: u32, why: &str) {
         let given_up = self.editions.others.iter_mut().filter(|one| one.number == number);
         given_up.for_each(|one| one.failure = Some(why.to_owned()));
         self.call_off(number);
     }
 
-    /// Ends the update of a member to this edition.
+    /// Cancels a member's update to this revision.
     pub fn call_off(&mut self, number: u32) {
         self.operation.take_if(|operation| operation.work == Work::Update { edition: number });
     }
 
-    /// Forgets the editions that neither the spec asks for nor a pod is made of, and the failures of those that are asked for no more.
+    /// Removes the revisions that are neither requested nor in use, and clears the failures of those that are no longer
+    /// requested.
     pub fn tidy_editions(&mut self, wanted: u32, spec: &Template, is_used: impl Fn(u32) -> bool) {
         self.editions.passed_over.take_if(|one| !one.is_alike(spec));
         self.editions.others.retain(|one| one.number == wanted || is_used(one.number));

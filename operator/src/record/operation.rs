@@ -1,4 +1,4 @@
-//! The one operation under way: what it does, under which id, and until when it shall have got on.
+//! The current operation on a member: its work, its id and its deadline.
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -8,21 +8,23 @@ use crate::id::Id;
 
 use super::{Disk, FORMAT, FORMAT_WITH_REASONS, FORMAT_WITH_RECOVERY};
 
-/// What is under way; at most one, and it says all that is needed to go on after a crash.
+/// An operation on a member. At most one runs at a time, and it holds everything needed to resume after a crash.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Operation {
-    /// Sorts by when it began. `None` in what an operator wrote that knew no ids; it is given one in the next round.
+    /// Sorts by start time. `None` if an earlier operator version wrote the operation; the next reconcile assigns an
+    /// id.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub id: Option<Ulid>,
-    /// Whose pod, volume and member it is about.
+    /// The ordinal of the affected pod, volume and member.
     pub ordinal: u32,
-    /// When it was written first.
+    /// When the operation was first recorded.
     pub started_at: Timestamp,
-    /// Until when it shall have come to its next stage; over it nothing is given up, but a person is told. `None` as with `id`.
+    /// When it must reach its next stage. A missed deadline is reported, but aborts nothing. `None` as with `id`, or
+    /// while suspended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deadline: Option<Timestamp>,
-    /// Disks that joining has begun on; 1 for the others, which never begin anew.
+    /// Number of disks that a join has tried; always 1 for other operations.
     #[serde(default = "first_attempt")]
     pub attempt: u32,
     #[serde(flatten)]
@@ -41,16 +43,17 @@ pub enum Work {
     Join { disk: Option<Disk> },
     /// The member of this ordinal leaves the configuration.
     Remove { disk: Disk, reason: RemovalReason },
-    /// The member left; its volume is dealt with.
+    /// The member was removed, and its volume is deleted or retained.
     Retire { disk: Disk, reason: RemovalReason },
-    /// The pod of this ordinal is made anew from this edition of the template.
+    /// The pod of this ordinal is recreated from this template revision.
     Update { edition: u32 },
-    /// The member of this ordinal becomes the only one of a new cluster, because the quorum of its own is lost for ever. The incident names
-    /// the decision: it is the UID of the `QuorateOperation`, or that of the object that adopted copies.
+    /// The member of this ordinal becomes the only member of a new cluster, after a permanent quorum loss. `incident`
+    /// identifies the recovery: it is the UID of the `QuorateOperation`, or of the `QuorateCluster` that adopted volume
+    /// copies.
     Recover { disk: Disk, incident: String, cluster_id: Id },
 }
 
-/// What status and metrics call an operation.
+/// The names of operations in the status and in metrics.
 const SCALE_OUT: &str = "ScaleOut";
 const SCALE_IN: &str = "ScaleIn";
 const REPLACE: &str = "Replace";
@@ -58,10 +61,10 @@ const RECOVER: &str = "Recover";
 const UPDATE: &str = "Update";
 
 impl Operation {
-    /// The words that status shows, one of which each operation has.
+    /// All values of `kind`.
     pub const KINDS: [&str; 5] = [SCALE_OUT, SCALE_IN, REPLACE, RECOVER, UPDATE];
 
-    /// The word that status shows.
+    /// The operation's name in the status.
     pub fn kind(&self) -> &'static str {
         match &self.work {
             Work::Join { .. } => SCALE_OUT,
@@ -77,7 +80,7 @@ impl Operation {
         }
     }
 
-    /// The disk that it is about, once that is known.
+    /// The affected disk, once it is known.
     pub fn disk(&self) -> Option<&Disk> {
         match &self.work {
             Work::Join { disk } => disk.as_ref(),
@@ -86,7 +89,8 @@ impl Operation {
         }
     }
 
-    /// The format that a record needs at least to hold it, so that operators leave it alone that cannot read it.
+    /// The minimum record format for this operation, so that operator versions that cannot read it leave the record
+    /// alone.
     pub(super) fn format(&self) -> u32 {
         match &self.work {
             Work::Recover { .. } => FORMAT_WITH_RECOVERY,
@@ -99,31 +103,31 @@ impl Operation {
         }
     }
 
-    /// Whether this disk is about to be of another cluster, or still is, because of a recovery.
+    /// Whether a recovery is about to give this disk another cluster id, or has left it with the old one.
     pub(super) fn recovers(&self, disk_id: &str) -> bool {
         self.kind() == RECOVER && self.disk().is_some_and(|disk| disk.disk_id == disk_id)
     }
 
-    /// Whether the other one is this one, maybe at another stage.
+    /// Whether `other` is the same operation, possibly at another stage.
     pub fn is(&self, other: &Operation) -> bool {
         let began = |one: &Operation| (one.ordinal, one.started_at);
         self.id == other.id || (self.id.is_none() && began(self) == began(other))
     }
 }
 
-/// Why a member leaves.
+/// Why a member is removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum RemovalReason {
-    /// The spec asks for fewer members.
+    /// The spec requests fewer members.
     ScaleIn,
-    /// Its disk is gone or is another one.
+    /// Its disk is lost or was replaced.
     DiskLost,
-    /// It raised the alarm CORRUPT.
+    /// It raised a CORRUPT alarm.
     Corrupt,
     /// Its replacement was requested: by a `QuorateOperation`, by deleting its PVC, or to spread the members after a scale-in.
     Asked,
     /// The node that its volume is bound to was deleted.
     NodeLost,
-    /// Its cluster lost the quorum, and another member went on without it.
+    /// Its cluster lost the quorum, and was recovered from another member.
     Recovered,
 }

@@ -1,4 +1,4 @@
-//! What goes on beside what waits, or stalls.
+//! Tests that lanes continue while others wait or are stalled.
 
 use jiff::Timestamp;
 
@@ -28,7 +28,7 @@ fn architecture_page_prints_the_table() {
 }
 
 #[test]
-fn concerns_give_way_only_to_more_urgent_ones_of_other_lanes() {
+fn concerns_yield_only_to_higher_priority_concerns_of_other_lanes() {
     for (index, row) in TABLE.iter().enumerate() {
         for other in row.gives_way_to {
             let above = TABLE[..index].iter().find(|above| above.concern == *other);
@@ -52,7 +52,7 @@ fn silent() -> MemberSeen {
     MemberSeen::Silent { reason: "no space left on device".to_owned() }
 }
 
-/// What the lane of membership waits for or is stalled by.
+/// The reason of the membership lane's wait or stall.
 fn membership(decision: &Decision) -> &'static str {
     match decision.answers.iter().find(|answer| answer.lane == Lane::Membership).map(|answer| &answer.step) {
         Some(Step::Wait { reason, .. }) => reason,
@@ -78,7 +78,7 @@ fn full_disks_grow_while_the_quorum_waits_for_them() {
 }
 
 #[test]
-fn what_is_refused_of_one_lane_holds_up_no_other() {
+fn rejected_action_of_one_lane_blocks_no_other_lane() {
     let mut desired = desired(3);
     let mut observed = running(&desired, 3);
     observed.drift = vec![Drift { child: Child::ClientService, reason: "it differs".to_owned(), conflict: None }];
@@ -91,7 +91,7 @@ fn what_is_refused_of_one_lane_holds_up_no_other() {
 }
 
 #[test]
-fn certificates_are_renewed_while_a_person_has_to_decide() {
+fn certificates_are_renewed_while_the_cluster_is_stalled() {
     let desired = desired(3);
     let leaf = Child::Secret(SecretKind::Leaf(LeafKind::Peer));
     let drift = Drift { child: leaf.clone(), reason: "it ends".to_owned(), conflict: None };
@@ -107,7 +107,7 @@ fn certificates_are_renewed_while_a_person_has_to_decide() {
         let decision = decide(&desired, &observed);
         assert_eq!(decision.stalled().map(|stall| stall.reason), Some(reason), "a person is told all the same");
         assert_eq!(action(&desired, &observed), Action::Apply(leaf.clone()));
-        // A leaf without its authority could not be signed.
+        // A leaf certificate cannot be signed without its CA.
         let authority = Child::Secret(SecretKind::Authority(LeafKind::Peer.plane()));
         observed.drift.insert(0, Drift { child: authority.clone(), ..drift.clone() });
         match decide(&desired, &observed).step {
@@ -134,7 +134,7 @@ fn quota_reaches_running_members_while_a_pod_is_pending() {
 }
 
 #[test]
-fn lost_voter_is_replaced_while_a_learner_hangs_and_what_that_left_is_dealt_with_later() {
+fn lost_voter_is_replaced_while_a_learner_is_stuck_and_cleanup_is_postponed() {
     let desired = desired(5);
     let mut observed = running(&desired, 4);
     observed.configuration.as_mut().unwrap().members[3].learner = true;
@@ -148,27 +148,27 @@ fn lost_voter_is_replaced_while_a_learner_hangs_and_what_that_left_is_dealt_with
     );
     observed.members.insert(1, silent());
     observed.volumes.remove(&1);
-    // The learner goes first: there is never a second one.
+    // The learner is removed first, because there is never a second one.
     let turned_back = written(&desired, &mut observed);
     assert!(matches!(turned_back, Some(Work::Remove { reason: RemovalReason::DiskLost, .. })), "{turned_back:?}");
     let removal = MembershipChange::Remove(fixture::member(3));
     assert_eq!(action(&desired, &observed), Action::ChangeMembership { expected_index: 10, change: removal });
     observed.configuration.as_mut().unwrap().members.pop();
     assert!(matches!(written(&desired, &mut observed), Some(Work::Retire { .. })));
-    // Its volume may take as long as its node is away.
+    // Deleting its volume may take as long as its node is down.
     assert!(matches!(written(&desired, &mut observed), Some(Work::Remove { .. })));
     assert_eq!(record(&mut observed).operation.as_ref().unwrap().ordinal, 1);
     assert_eq!(record(&mut observed).postponed[0].ordinal, 3);
     let removal = MembershipChange::Remove(fixture::member(1));
     assert_eq!(action(&desired, &observed), Action::ChangeMembership { expected_index: 10, change: removal });
-    // Its place is filled before anybody grows.
+    // The lost voter is replaced before the cluster scales out.
     let configuration = observed.configuration.as_mut().unwrap();
     configuration.members.retain(|member| member.id != fixture::member(1));
     record(&mut observed).members.retain(|member: &RecordedMember| member.ordinal != 1);
     record(&mut observed).operation = None;
     assert_eq!(written(&desired, &mut observed), Some(Work::Join { disk: None }));
     assert_eq!(record(&mut observed).operation.as_ref().unwrap().ordinal, 1);
-    // What was left goes before another member takes its place.
+    // The postponed cleanup runs before another member reuses the ordinal.
     record(&mut observed).operation = None;
     let member = RecordedMember { ordinal: 1, disk: fixture::disk(1), voter: true };
     record(&mut observed).members.insert(1, member);
@@ -187,7 +187,7 @@ fn with_operation(observed: &mut Observed, operation: crate::record::Operation) 
     record(observed).operation = Some(operation);
 }
 
-/// What is under way after this round, which has to write the record.
+/// The operation after this reconcile, which must write the record.
 fn written(desired: &Desired, observed: &mut Observed) -> Option<Work> {
     let Action::WriteRecord { record, resource_version, .. } = action(desired, observed) else {
         panic!("the record was to be written, not {:?}", decide(desired, observed).step)

@@ -1,9 +1,11 @@
-//! A cluster that was restored from copies of its volumes: one of them goes on, and the others never decide anything with it.
+//! Model checks of a cluster restored from volume copies: one copy continues, and the others never form a quorum with
+//! it.
 
 use super::world::World;
 use super::{Budget, Explored, NONE, STATES_MAX, Step, explore, rest, whole, whole_with_logs};
 
-/// The world after its object was deleted, its volumes were replaced by copies, and somebody created it again to adopt them.
+/// The world after its object was deleted, its volumes were replaced by copies, and the object was recreated to adopt
+/// them.
 fn restored(first: World) -> World {
     let (gone, _) = rest(first.deleted()).expect("nothing goes wrong without faults");
     assert!(!gone.exists && !gone.volumes.is_empty());
@@ -11,7 +13,7 @@ fn restored(first: World) -> World {
 }
 
 #[test]
-fn cluster_restored_from_copies_comes_back_whole_from_one_of_them() {
+fn cluster_restored_from_copies_recovers_fully_from_one_of_them() {
     for first in [whole(1), whole(3), whole_with_logs(3), whole(5)] {
         let (size, before) = (first.desired.replicas, first.raft.as_ref().map(|raft| raft.cluster_id));
         let (end, step) = rest(restored(first)).unwrap();
@@ -22,7 +24,7 @@ fn cluster_restored_from_copies_comes_back_whole_from_one_of_them() {
 }
 
 #[test]
-fn copies_of_different_moments_never_decide_together() {
+fn copies_from_different_moments_never_form_a_quorum() {
     for (name, budget) in
         [("two operators", Budget { stale: 1, ..NONE }), ("a pod is lost", Budget { pods: 1, ..NONE })]
     {

@@ -1,4 +1,4 @@
-//! Changes of what pods are made of, at any moment: to what runs, and to what does not.
+//! Model checks of template changes at any moment, both to working and to failing versions.
 
 use jiff::Timestamp;
 
@@ -7,7 +7,7 @@ use crate::plan::shutdown;
 use super::world::{FAILING, VERSIONS, World};
 use super::{Budget, Explored, NONE, REST_STEPS_MAX, STATES_MAX, Step, explore, next_act, rest, whole};
 
-/// Every world on the way to rest.
+/// Every state on the way to quiescence.
 pub(super) fn way(mut world: World) -> Vec<World> {
     let mut seen = vec![world.clone()];
     for _ in 0..REST_STEPS_MAX {
@@ -22,7 +22,7 @@ pub(super) fn way(mut world: World) -> Vec<World> {
     seen
 }
 
-/// Where the world comes to rest, which is what the object asks for, or one member that shows why it cannot be.
+/// Runs to quiescence, and checks that the cluster matches the spec or that the update stopped at one failing member.
 pub(super) fn check(world: World) -> World {
     let (end, step) = rest(world).unwrap();
     if end.desired.template.version == FAILING {
@@ -43,7 +43,7 @@ fn every_size_is_updated_or_stops_at_one_member() {
 }
 
 #[test]
-fn edit_at_any_moment_of_another_is_carried_out_or_stops_at_one_member_until_the_next() {
+fn edit_during_another_update_is_applied_or_stops_at_one_member_until_the_next_edit() {
     let mut ends = 0;
     for (size, first) in [1, 3].into_iter().flat_map(|size| VERSIONS[1..].iter().map(move |first| (size, *first))) {
         for world in way(whole(size).edited(first)) {
@@ -60,7 +60,7 @@ fn edit_at_any_moment_of_another_is_carried_out_or_stops_at_one_member_until_the
 }
 
 #[test]
-fn pod_that_is_lost_during_an_update_costs_no_quorum_for_good() {
+fn pod_lost_during_an_update_causes_no_permanent_quorum_loss() {
     for (size, version) in [3, 5].into_iter().flat_map(|size| VERSIONS[1..].iter().map(move |one| (size, *one))) {
         for world in way(whole(size).edited(version)) {
             for ordinal in world.pods.keys() {
@@ -86,7 +86,7 @@ fn update_that_is_paused_at_any_moment_leaves_members_that_can_be_lost_one_by_on
     }
 }
 
-/// What Kubernetes makes of it alone.
+/// Runs Kubernetes to quiescence without the operator.
 fn without_operator(mut world: World) -> World {
     for _ in 0..REST_STEPS_MAX {
         match world.environment().into_iter().next() {
@@ -97,7 +97,7 @@ fn without_operator(mut world: World) -> World {
     panic!("Kubernetes never comes to rest")
 }
 
-/// Where it ends if the operator is told to end now.
+/// The final state if the operator shuts down now.
 fn left(mut world: World) -> World {
     for _ in 0..REST_STEPS_MAX {
         let observed = world.observe(None);
@@ -111,7 +111,7 @@ fn left(mut world: World) -> World {
 }
 
 #[test]
-fn operator_that_ends_at_any_moment_of_an_update_leaves_members_that_can_be_lost_one_by_one() {
+fn shutdown_at_any_moment_of_an_update_leaves_members_that_can_be_lost_one_by_one() {
     for version in &VERSIONS[1..] {
         for world in way(whole(3).edited(version)) {
             let alone = left(world);
@@ -124,8 +124,8 @@ fn operator_that_ends_at_any_moment_of_an_update_leaves_members_that_can_be_lost
     }
 }
 
-/// Where it ends if the operator hears nothing of this member in every other round.
-fn rest_half_deaf(mut world: World, silent: u32) -> World {
+/// The final state if this member misses every second reconcile.
+fn rest_with_flaky_member(mut world: World, silent: u32) -> World {
     let (mut hears, mut was_idle) = (false, false);
     for _ in 0..REST_STEPS_MAX {
         if let Some(next) = world.environment().into_iter().next() {
@@ -143,15 +143,15 @@ fn rest_half_deaf(mut world: World, silent: u32) -> World {
 }
 
 #[test]
-fn update_ends_also_while_a_member_answers_only_every_other_time() {
+fn update_finishes_while_a_member_responds_only_every_other_time() {
     for (version, silent) in VERSIONS[1..].iter().flat_map(|version| (0..3).map(move |silent| (*version, silent))) {
-        let end = check(rest_half_deaf(whole(3).edited(version), silent));
+        let end = check(rest_with_flaky_member(whole(3).edited(version), silent));
         assert!(end.pods.values().all(|pod| pod.made.version != FAILING), "{version}, {silent}: {:?}", end.pods);
     }
 }
 
 #[test]
-fn update_whose_record_is_lost_at_any_moment_ends_with_what_the_object_asks_for() {
+fn update_whose_record_is_lost_at_any_moment_converges_to_the_spec() {
     for version in &VERSIONS[1..] {
         for world in way(whole(3).edited(version)) {
             check(world.without_record());
@@ -159,14 +159,14 @@ fn update_whose_record_is_lost_at_any_moment_ends_with_what_the_object_asks_for(
     }
 }
 
-/// Three members that run the last version, and are about to use its features.
+/// Three members that run the newest version, just before finalization.
 pub(super) fn upgraded() -> World {
     let mut world = check(whole(3).edited(VERSIONS[2]));
     world.desired.finalized_by_hand = false;
     world
 }
 
-/// The same members, after they have begun to use the features.
+/// The same members after finalization.
 pub(super) fn finalized() -> World {
     let before = upgraded();
     let end = check(before.clone());
@@ -175,7 +175,7 @@ pub(super) fn finalized() -> World {
 }
 
 #[test]
-fn no_pod_is_made_that_cannot_read_its_disk() {
+fn no_pod_is_created_that_cannot_read_its_disk() {
     for (name, budget) in [
         ("two operators", Budget { edits: 1, stale: 1, ..NONE }),
         ("a lost pod", Budget { edits: 1, pods: 1, ..NONE }),
@@ -189,7 +189,7 @@ fn no_pod_is_made_that_cannot_read_its_disk() {
 }
 
 #[test]
-fn members_go_back_until_their_upgrade_is_finalized() {
+fn members_can_roll_back_until_their_upgrade_is_finalized() {
     let mut ends = [0, 0];
     for world in way(upgraded()) {
         let (end, step) = rest(world.edited(VERSIONS[0])).unwrap();

@@ -1,11 +1,11 @@
-//! A cluster that sleeps at any moment loses nothing, and goes on where it was.
+//! Model checks of hibernation: a cluster that is hibernated at any moment loses nothing and resumes where it stopped.
 
 use super::editing::{check, upgraded, way};
 use super::world::{VERSIONS, World};
 use super::{Budget, Explored, NONE, STATES_MAX, Step, along, explore, rest, whole, whole_with_logs};
 
 #[test]
-fn no_order_of_sleep_and_mishaps_breaks_an_invariant() {
+fn no_interleaving_of_hibernation_and_faults_breaks_an_invariant() {
     for (name, world, budget) in [
         ("three sleep, two operators", whole(3), Budget { sleeps: 2, stale: 1, ..NONE }),
         ("three sleep and shrink", whole(3), Budget { sleeps: 2, resizes: 1, ..NONE }),
@@ -20,12 +20,12 @@ fn no_order_of_sleep_and_mishaps_breaks_an_invariant() {
 }
 
 #[test]
-fn cluster_that_sleeps_at_any_moment_has_no_pods_and_wakes_whole() {
+fn cluster_hibernated_at_any_moment_has_no_pods_and_resumes_healthy() {
     for first in [World::new(3), whole(3).resized(1), whole(1).resized(3)] {
         for world in along(first).into_iter().filter(|world| world.exists && !world.desired.deleting) {
             let volumes = world.claims().filter(|(.., claim)| !claim.deleting).count();
             let (asleep, step) = rest(world.turned()).unwrap();
-            // Without a record pods are needed to make one anew.
+            // Rebuilding a lost record needs running pods.
             if matches!(&step, Step::Stall(stall) if stall.reason == "LatchMissing") {
                 continue;
             }
@@ -42,7 +42,7 @@ fn cluster_that_sleeps_at_any_moment_has_no_pods_and_wakes_whole() {
 }
 
 #[test]
-fn update_that_sleeps_at_any_moment_is_carried_out_afterwards() {
+fn update_hibernated_at_any_moment_completes_afterwards() {
     let updates = VERSIONS[1..].iter().flat_map(|version| way(whole(3).edited(version)));
     for world in updates.chain(way(upgraded())) {
         let (asleep, step) = rest(world.turned()).unwrap();

@@ -1,5 +1,6 @@
-//! A fenced member serves nobody and takes part in nothing, while its process runs and its disk stays: people can look at both. It is fenced
-//! for as long as its order exists, also while other operations go on, unless the others lose their quorum and need it.
+//! Fencing on request. A fenced member serves no clients and takes no part in Raft, but keeps its process and its disk
+//! for inspection. It stays fenced while its `QuorateOperation` exists, even during other operations, unless the other
+//! members need it for a quorum.
 
 use crate::observed::{MemberPhase, MemberState, OrderSeen, Task};
 
@@ -7,34 +8,35 @@ use super::{Order, Progress, Refused, is_running};
 use crate::plan::facts::{answered, state};
 use crate::plan::{Action, Context, Step};
 
-/// Reason in the status of an order whose member is fenced.
+/// Status reason of a request whose member is fenced.
 pub(super) const FENCED: &str = "Fenced";
 
-/// Lets members take part again that nobody wants to be fenced any more, or that the others need for a quorum. The order ends by itself then,
-/// because its member may not be spared.
+/// Unfences members whose fence is no longer requested, or that are needed for a quorum. In the latter case the request
+/// then fails, because the cluster cannot spare its member.
 pub(in crate::plan) fn lift(context: Context<'_>) -> Option<Step> {
     let Context { desired, observed, .. } = context;
     let record = observed.record.record()?;
-    let is_missed = are_missed(context);
+    let is_needed = are_needed_for_quorum(context);
     let is_asked_for = |ordinal: u32, state: &MemberState| {
         let is_it = |seen: &OrderSeen| match &seen.task {
             Task::Fence { member } => is_running(seen) && desired.ordinal(member) == Some(ordinal),
             _ => false,
         };
         let is_wanted = || observed.has_hidden_orders || observed.orders.iter().any(is_it);
-        record.recovers(&state.disk_id) || !is_missed && is_wanted()
+        record.recovers(&state.disk_id) || !is_needed && is_wanted()
     };
-    // An earlier release does not tell the generation that the next one has to exceed.
+    // An earlier release does not report the generation that the next request must exceed.
     let can_be_lifted = |state: &MemberState| state.phase == MemberPhase::Fenced && state.fence_generation > 0;
     let mut fenced = answered(observed).filter(|(_, state)| can_be_lifted(state));
     let (ordinal, state) = fenced.find(|(ordinal, state)| !is_asked_for(*ordinal, state))?;
-    let why = if is_missed { "there is no quorum without it" } else { "nobody wants it to be fenced any more" };
+    let why =
+        if is_needed { "there is no quorum without it" } else { "no QuorateOperation requests its fence any more" };
     Some(Step::act(Action::fence(ordinal, state, false), why))
 }
 
-/// Whether the other members have no quorum, and would have one with those that are fenced. During an election nobody can read the configuration
-/// either, so each of the others has to say that it has heard of no leader for long enough.
-fn are_missed(context: Context<'_>) -> bool {
+/// Whether the other members have no quorum, but would have one with the fenced members. The configuration is also
+/// unreadable during an election, so every other member must report that it has been without a leader for long enough.
+fn are_needed_for_quorum(context: Context<'_>) -> bool {
     let Context { observed, facts, .. } = context;
     let is = |ordinal: &u32, holds: fn(&MemberState) -> bool| state(observed, *ordinal).is_some_and(holds);
     let fenced = facts.voters.keys().filter(|ordinal| is(ordinal, |state| state.phase == MemberPhase::Fenced)).count();
@@ -58,11 +60,11 @@ impl Order<'_> {
             return Ok(self.spare(member, ordinal)?.unwrap_or_else(|| Progress::Begins(id.to_string())));
         };
         if before != id.to_string() {
-            let message = format!("{member} is member {id} now, and member {before} was fenced");
+            let message = format!("{member} is now member {id}, but member {before} was fenced");
             return Err(Refused("AnotherMember", message));
         }
         let holds = || {
-            let message = format!("{member} serves nobody until this QuorateOperation is deleted; its disk stays");
+            let message = format!("{member} is fenced until this QuorateOperation is deleted; its volume is kept");
             Ok(Progress::Holds(message))
         };
         match seen {
@@ -71,12 +73,13 @@ impl Order<'_> {
                 Some(progress) => Ok(progress),
                 None => {
                     let fence = Action::fence(ordinal, state, true);
-                    self.leave(ordinal, id, pod, fence, "a person asked for its fence")
+                    self.leave(ordinal, id, pod, fence, "a QuorateOperation requested its fence")
                 }
             },
-            // The fence stands on its disk. If the status changed with each answer that is missing, it would be written for ever.
+            // The fence is stored on the member's disk. Changing the status on every missed response would cause
+            // endless writes.
             _ if self.is_beside() => holds(),
-            _ => Ok(Progress::Waits(format!("{member} does not answer"))),
+            _ => Ok(Progress::Waits(format!("{member} does not respond"))),
         }
     }
 }

@@ -1,6 +1,7 @@
-//! When the disks of a majority are gone for ever, the cluster goes on as a new one of the survivor that has the newest log. A person names
-//! everybody who is lost; while a majority could still come back nothing is done. The other members are then made anew from the survivor,
-//! and last of all those whose old disks hold the only other copies of the data.
+//! Disaster recovery after a majority has permanently lost its disks. The survivor with the newest log becomes a new
+//! cluster. An administrator must name every lost member, and nothing happens while a majority could still return. The
+//! other members are then recreated from the survivor, last of all those whose old disks hold the only other copies of
+//! the data.
 
 use std::cmp::Reverse;
 
@@ -14,7 +15,7 @@ use crate::plan::founding::await_pod;
 use crate::plan::guard::{Guard, guard};
 use crate::plan::{Action, Context, Step, advice, operation};
 
-/// A recovery goes on where no other operation on members can: without a quorum.
+/// Unlike every other membership operation, a recovery runs without a quorum.
 pub(in crate::plan) fn next(context: Context<'_>) -> Option<Step> {
     let RecordSeen::Present { record, resource_version } = &context.observed.record else { return None };
     match &record.operation {
@@ -26,42 +27,43 @@ pub(in crate::plan) fn next(context: Context<'_>) -> Option<Step> {
     }
 }
 
-/// One that is recorded.
+/// A recovery that is in the record.
 struct Recovery<'a> {
     context: Context<'a>,
     record: &'a Record,
     resource_version: &'a str,
-    /// Of the survivor.
+    /// Ordinal of the survivor.
     ordinal: u32,
     disk: &'a Disk,
     incident: &'a str,
-    /// The cluster that it is asked to become.
+    /// Id of the new cluster.
     to: id::Id,
 }
 
 impl Recovery<'_> {
-    /// Whether the survivor runs on a copy, which was adopted with the present object. The cluster of the original may live, so the survivor stays
-    /// fenced until it has left that.
+    /// Whether the survivor runs on a volume copy that the current object adopted. The original cluster may still be
+    /// running, so the survivor stays fenced until it has left that cluster.
     fn is_copy(&self) -> bool {
         self.incident == self.context.desired.uid
     }
 
-    /// Whether the decision stands. A person takes it back by deleting the `QuorateOperation`; one that cannot be read may still be there.
+    /// Whether the recovery is still requested. Deleting the `QuorateOperation` cancels it; an unreadable one counts as
+    /// existing.
     fn is_asked_for(&self) -> bool {
         let observed = self.context.observed;
         self.is_copy() || observed.has_hidden_orders || observed.orders.iter().any(|order| order.uid == self.incident)
     }
 
-    /// The survivor is fenced after it has heard of no leader for an election timeout, and then asked to go on alone.
+    /// Fences the survivor once it has had no leader for an election timeout, then makes it a single-member cluster.
     fn next(&self) -> Step {
         let Context { desired, observed, facts, .. } = self.context;
         let (ordinal, pod) = (self.ordinal, desired.pod(self.ordinal));
         if facts.lost_disks.contains(&ordinal) {
-            return self.call_off("the disk of the survivor is gone as well");
+            return self.cancel("the survivor's disk is lost as well");
         }
         let Some(state) = state(observed, ordinal) else { return await_pod(self.context, ordinal) };
-        // Only a recovery gives its disk another cluster. If that was called off and ordered anew, a late request for the first order may have
-        // done it, with another id than the one that is asked for now.
+        // Only a recovery changes a disk's cluster id. If a recovery was cancelled and requested again, a delayed RPC
+        // of the first one may have set a different id than the current one asks for.
         let is_it = state.phase == MemberPhase::Running && state.disk_id == self.disk.disk_id;
         if let Some(cluster) = state.cluster_id.filter(|cluster| is_it && *cluster != self.record.cluster_id) {
             return self.finish(cluster);
@@ -69,43 +71,44 @@ impl Recovery<'_> {
         match state.phase {
             MemberPhase::Running | MemberPhase::Fenced if state.configuration.is_some() => {}
             MemberPhase::Refused => return Step::stall("DirectoryRefused", format!("{pod}: {}", state.refusal)),
-            // It may be leaving its cluster already, which cannot be called off.
-            _ => return Step::wait("AwaitPod", format!("{pod} is opening its directory")),
+            // It may already be leaving its cluster, which cannot be cancelled.
+            _ => return Step::wait("AwaitPod", format!("{pod} is opening its data directory")),
         }
-        // Copies that were not chosen are not recorded any more.
+        // Copies that were not chosen are no longer in the record.
         let recorded = facts.voters.keys().filter(|ordinal| self.record.member(**ordinal).is_some());
         let left = recorded.filter(|ordinal| !facts.lost_disks.contains(ordinal)).count();
         let (is_copy, is_fenced) = (self.is_copy(), state.phase == MemberPhase::Fenced);
         let needless = if !guard(Guard::Loss, observed.configuration.is_none() && left < facts.quorum()) {
-            Some("a majority of the members may come back")
+            Some("a majority of the members may still return")
         } else {
-            (!self.is_asked_for()).then_some("the QuorateOperation that asked for it was deleted")
+            (!self.is_asked_for()).then_some("the QuorateOperation that requested it was deleted")
         };
-        // An earlier release does not tell the generation that the end of its fence has to exceed.
-        let can_be_let_in = is_fenced && !is_copy && state.fence_generation > 0;
+        // An earlier release does not report the generation that unfencing must exceed.
+        let can_be_unfenced = is_fenced && !is_copy && state.fence_generation > 0;
         match needless {
-            // A request to leave its cluster may be on its way: without the fence it is refused. A member that has agreed keeps its fence.
-            Some(why) if can_be_let_in => return Step::act(Action::fence(ordinal, state, false), why),
-            Some(why) => return self.call_off(why),
+            // A `Recover` RPC may be in flight, and an unfenced member rejects it. A member that has already accepted
+            // it keeps its fence.
+            Some(why) if can_be_unfenced => return Step::act(Action::fence(ordinal, state, false), why),
+            Some(why) => return self.cancel(why),
             None => {}
         }
         match (is_fenced, state.leaderless || is_copy) {
             (false, false) => {
-                Step::wait("AwaitSilence", format!("{pod} heard of a leader within the last election timeout"))
+                Step::wait("AwaitSilence", format!("{pod} had a leader within the last election timeout"))
             }
             (false, true) => {
-                Step::act(Action::fence(ordinal, state, true), "it must vote for nobody while it leaves its cluster")
+                Step::act(Action::fence(ordinal, state, true), "it must not vote while it leaves its cluster")
             }
             (true, false) => {
-                Step::act(Action::fence(ordinal, state, false), "it was fenced while it heard of a leader")
+                Step::act(Action::fence(ordinal, state, false), "it was fenced while it still had a leader")
             }
             (true, true) => {
                 let (from, incident, cluster_id) = (self.record.cluster_id, self.incident.to_owned(), self.to);
-                let held = format!("it held the data of cluster {from} up to revision {} at least", state.revision);
+                let held = format!("it held the data of cluster {from} up to at least revision {}", state.revision);
                 let why = if is_copy {
                     format!("{held}, and no other copy holds more")
                 } else {
-                    format!("{held}; what only the lost members acknowledged after that is gone")
+                    format!("{held}; later writes that only the lost members acknowledged are lost")
                 };
                 let disk = self.disk.clone();
                 Step::act(Action::Recover { ordinal, disk, from, incident, cluster_id, is_copy }, why)
@@ -113,11 +116,12 @@ impl Recovery<'_> {
         }
     }
 
-    fn call_off(&self, why: &str) -> Step {
-        Step::act(operation::write(self.record, self.resource_version, None, "the recovery is called off"), why)
+    fn cancel(&self, why: &str) -> Step {
+        Step::act(operation::write(self.record, self.resource_version, None, "the recovery is cancelled"), why)
     }
 
-    /// The record becomes that of the new cluster. Whatever is left of the volumes of others is deleted before anybody joins on them.
+    /// Switches the record to the new cluster. The other members' remaining volumes are queued for deletion before any
+    /// member joins on them.
     fn finish(&self, cluster: id::Id) -> Step {
         let Context { observed, .. } = self.context;
         let is_left = |member: &&RecordedMember| {
@@ -126,7 +130,7 @@ impl Recovery<'_> {
         };
         let retired = |member: &RecordedMember| {
             let work = Work::Retire { disk: member.disk.clone(), reason: RemovalReason::Recovered };
-            // Each gets an id of its own when its turn comes.
+            // Each operation gets its id when it starts.
             Operation { id: None, deadline: None, ..operation::begin(self.context, member.ordinal, work) }
         };
         let mut record = self.record.clone();
@@ -143,17 +147,18 @@ impl Order<'_> {
         let Context { desired, observed, facts, .. } = self.context;
         let cluster = self.record.cluster_id;
         let before = self.before();
-        // It begins with the id of the cluster that lost its quorum.
+        // `before` starts with the id of the cluster that lost its quorum.
         if let Some(before) = before.filter(|before| !before.starts_with(&cluster.to_string())) {
             return Ok(match observed.configuration {
                 Some(_) => Progress::Complete(format!(
-                    "the cluster goes on as {cluster}, with the data of {before}; what only the lost members acknowledged after that is gone"
+                    "the cluster continues as {cluster}, with the data of {before}; later writes that only the \
+                     lost members acknowledged are lost"
                 )),
-                None => Progress::Waits(format!("cluster {cluster} has to answer")),
+                None => Progress::Waits(format!("waiting for cluster {cluster} to respond")),
             });
         }
         if observed.configuration.is_some() {
-            let message = "a majority of the members serves, so nothing has to be recovered";
+            let message = "the cluster has a quorum, so there is nothing to recover";
             return Err(Refused("QuorumHeld", message.to_owned()));
         }
         if let Some(progress) = self.confirm(lost)? {
@@ -166,21 +171,21 @@ impl Order<'_> {
             let message = format!("{} have their disks and are a majority: bring them back", pods.join(", "));
             return Err(Refused("QuorumMayReturn", message));
         }
-        let sound: Vec<u32> = left.into_iter().filter(|ordinal| !facts.corrupt.contains(ordinal)).collect();
-        if let Some(progress) = self.awaited(&sound)? {
+        let intact: Vec<u32> = left.into_iter().filter(|ordinal| !facts.corrupt.contains(ordinal)).collect();
+        if let Some(progress) = self.awaited(&intact)? {
             return Ok(progress);
         }
-        // It has everything that was acknowledged to any of them.
-        let states = sound.iter().filter_map(|ordinal| Some((*ordinal, state(observed, *ordinal)?)));
+        // The newest log contains every entry that any survivor knows to be committed.
+        let states = intact.iter().filter_map(|ordinal| Some((*ordinal, state(observed, *ordinal)?)));
         let newest = states.max_by_key(|(ordinal, state)| (state.log_end, Reverse(*ordinal)));
-        let nobody = || Refused("NobodyLeft", "no member with sound data is left: restore a backup".to_owned());
+        let nobody = || Refused("NobodyLeft", "no member with intact data is left: restore a backup".to_owned());
         let (ordinal, state) = newest.ok_or_else(nobody)?;
         if before.is_none() {
             let (pod, revision) = (desired.pod(ordinal), state.revision);
             return Ok(Progress::Begins(format!("{cluster}, which {pod} held up to revision {revision} at least")));
         }
         let pod = desired.pod(ordinal);
-        let unknown = || Refused("NoSuchMember", format!("the record does not know the disk of {pod}"));
+        let unknown = || Refused("NoSuchMember", format!("the record has no disk for {pod}"));
         let member = self.record.member(ordinal).filter(|member| Some(member.disk.member_id) == state.member_id);
         let disk = member.ok_or_else(unknown)?.disk.clone();
         let incident = self.seen.uid.clone();
@@ -188,27 +193,31 @@ impl Order<'_> {
         let work = Work::Recover { disk, incident, cluster_id };
         let recovery = operation::begin(self.context, ordinal, work);
         let mut record = self.record.clone();
-        // Of what was under way only the volumes of members that had left are still to be dealt with.
+        // Of the unfinished operations, only the volume cleanup of removed members is kept.
         let is_left = |other: &Operation| matches!(other.work, Work::Retire { .. });
         let retired = record.operation.take().filter(is_left);
         record.postponed.retain(is_left);
         record.postponed.extend(retired);
         let action = operation::write(&record, self.resource_version, Some(recovery), "the quorum is being recovered");
-        Ok(Progress::Does(Step::act(action, "a person confirmed that the others are lost for ever")))
+        Ok(Progress::Does(Step::act(
+            action,
+            "a QuorateOperation confirmed that the other members are permanently lost",
+        )))
     }
 
-    /// Whether those who are named are just the voters whose disks are gone.
+    /// Checks that the named members are exactly the voters whose disks are lost.
     fn confirm(&self, lost: &[LostMember]) -> Result<Option<Progress>, Refused> {
         let Context { desired, facts, .. } = self.context;
         for LostMember { member, id } in lost {
             let (ordinal, now) = self.voter(member)?;
             if now != *id {
-                return Err(Refused("AnotherMember", format!("{member} is member {now}, and not {id}")));
+                return Err(Refused("AnotherMember", format!("{member} is member {now}, not {id}")));
             }
             if !guard(Guard::Loss, facts.lost_disks.contains(&ordinal)) {
                 let remedy = advice::set_aside(desired, ordinal);
-                let message =
-                    format!("{member} may come back, because its volume exists. If that is lost for ever, {remedy}");
+                let message = format!(
+                    "{member} may return, because its volume exists. If the volume is permanently lost, {remedy}"
+                );
                 return self.not_yet(Refused("MayReturn", message)).map(Some);
             }
         }
@@ -216,13 +225,13 @@ impl Order<'_> {
         match facts.lost_disks.iter().find(|ordinal| !is_named(ordinal)) {
             Some(other) => {
                 let (pod, id) = (desired.pod(*other), facts.voters[other]);
-                Err(Refused("NotConfirmed", format!("the disk of {pod} is gone as well: name it, too, as member {id}")))
+                Err(Refused("NotConfirmed", format!("the disk of {pod} is lost as well: also list it, as member {id}")))
             }
             None => Ok(None),
         }
     }
 
-    /// What has to happen before it is known which survivor has the newest log.
+    /// What must happen before the survivor with the newest log can be determined.
     fn awaited(&self, left: &[u32]) -> Result<Option<Progress>, Refused> {
         let Context { desired, observed, .. } = self.context;
         for ordinal in left {
@@ -230,14 +239,17 @@ impl Order<'_> {
             let Some(state) = state(observed, *ordinal).filter(|state| state.configuration.is_some()) else {
                 let remedy = advice::set_aside(desired, *ordinal);
                 return Ok(Some(Progress::Waits(format!(
-                    "{pod} has to answer, because its log may be the newest. If its disk is lost for ever as well, name it in another QuorateOperation, too, and {remedy}"
+                    "{pod} must respond, because its log may be the newest. If its disk is also permanently \
+                     lost, create another QuorateOperation that lists it too, and {remedy}"
                 ))));
             };
             if state.phase == MemberPhase::Running && !state.leaderless {
-                return Ok(Some(Progress::Waits(format!("{pod} heard of a leader within the last election timeout"))));
+                return Ok(Some(Progress::Waits(format!("{pod} had a leader within the last election timeout"))));
             }
             if left.len() > 1 && !state.tells_its_log() {
-                let remedy = "see in `etcdctl endpoint status` whose raft index is lower, set persistentVolumeReclaimPolicy to Retain on its volume, delete its volume claim and its pod, and name it, too";
+                let remedy = "use `etcdctl endpoint status` to find the member with the lower raft index, set \
+                    persistentVolumeReclaimPolicy to Retain on its volume, delete its PVC and its pod, and list it \
+                    as lost too";
                 return self.not_yet(self.not_supported(*ordinal, state, remedy)).map(Some);
             }
         }

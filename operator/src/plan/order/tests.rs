@@ -1,4 +1,4 @@
-//! Orders from their first status to their end.
+//! Tests of `QuorateOperation`s, from their first status to completion.
 
 use jiff::Timestamp;
 
@@ -15,7 +15,7 @@ fn at(seconds: i64) -> Timestamp {
     Timestamp::UNIX_EPOCH + SignedDuration::from_secs(seconds)
 }
 
-/// A cluster of this size with an order for each task.
+/// A cluster of this size with one request for each task.
 fn asked(replicas: u32, tasks: impl IntoIterator<Item = Task>) -> (Desired, Observed) {
     let desired = fixture::desired(replicas);
     let mut observed = fixture::running(&desired, replicas);
@@ -33,7 +33,7 @@ fn asked(replicas: u32, tasks: impl IntoIterator<Item = Task>) -> (Desired, Obse
     (desired, observed)
 }
 
-/// The next action that is not a status of an order; `None` if the operator waits, or has nothing to do.
+/// The next action other than a status write; `None` if the operator waits or is idle.
 fn act(desired: &Desired, observed: &mut Observed, seconds: i64) -> Option<Action> {
     for _ in 0..10 {
         match plan(desired, observed, at(seconds), 7).step {
@@ -42,7 +42,7 @@ fn act(desired: &Desired, observed: &mut Observed, seconds: i64) -> Option<Actio
             }
             Step::Act { action, .. } => return Some(action),
             Step::Wait { .. } | Step::Steady => return None,
-            // Without a quorum that is said beside what the order says.
+            // Without a quorum, this stall is reported in addition to the request's status.
             Step::Stall(stall) if stall.reason == "DisksLost" => return None,
             other => panic!("{other:?}"),
         }
@@ -50,7 +50,7 @@ fn act(desired: &Desired, observed: &mut Observed, seconds: i64) -> Option<Actio
     panic!("it has more and more to tell: {:?}", observed.orders)
 }
 
-/// Phase, reason and message of the first order.
+/// Phase, reason and message of the first request.
 fn said(observed: &Observed) -> (OperationPhase, &str, &str) {
     let status = observed.orders[0].status.as_ref().unwrap();
     (status.phase, &status.reason, &status.message)
@@ -84,7 +84,7 @@ fn member_is_restarted_when_its_clients_and_its_leadership_are_elsewhere() {
     let state = observed.members.insert(0, MemberSeen::Silent { reason: "refused".to_owned() }).unwrap();
     observed.pods.remove(&0);
     assert_eq!(act(&desired, &mut observed, 4), None);
-    assert_eq!(said(&observed), (OperationPhase::Running, "Going", "main-0 comes back on its disk"));
+    assert_eq!(said(&observed), (OperationPhase::Running, "Going", "main-0 is restarting"));
     observed.pods.insert(0, PodSeen { uid: "pod-new".to_owned(), ..fixture::pod(0) });
     observed.members.insert(0, state);
     state_of(&mut observed, 0).draining = false;
@@ -94,14 +94,14 @@ fn member_is_restarted_when_its_clients_and_its_leadership_are_elsewhere() {
 }
 
 #[test]
-fn what_would_cost_the_quorum_is_refused_by_name() {
+fn request_that_would_cost_the_quorum_fails_and_names_the_member() {
     let main = |ordinal: u32| format!("main-{ordinal}");
     let replace = |ordinal: u32| Task::Replace { member: main(ordinal), id: fixture::member(ordinal) };
     for (replicas, task, missing, expected) in [
-        (3, Task::Restart { member: main(2) }, Some(1), "main-2 may not be away: main-1 is not ready"),
-        (3, replace(2), Some(1), "main-2 may not go: main-1 is not ready"),
-        (1, replace(0), None, "main-0 may not go: of 1 voters none can be spared"),
-        (1, Task::MoveLeader { to: None }, None, "no other member serves"),
+        (3, Task::Restart { member: main(2) }, Some(1), "cannot restart main-2: main-1 is not ready"),
+        (3, replace(2), Some(1), "the cluster still needs main-2: main-1 is not ready"),
+        (1, replace(0), None, "the cluster still needs main-0: a cluster of size 1 cannot spare a voter"),
+        (1, Task::MoveLeader { to: None }, None, "no other member is healthy"),
     ] {
         let (desired, mut observed) = asked(replicas, [task]);
         if let Some(missing) = missing {
@@ -118,7 +118,7 @@ fn what_would_cost_the_quorum_is_refused_by_name() {
 }
 
 #[test]
-fn member_that_does_not_answer_for_a_moment_is_waited_for_and_not_for_long() {
+fn unresponsive_member_is_awaited_only_briefly() {
     let (desired, mut observed) = asked(3, [Task::Restart { member: "main-2".to_owned() }]);
     state_of(&mut observed, 1).lag_entries = 5_000;
     assert_eq!(act(&desired, &mut observed, 59), None);
@@ -128,7 +128,7 @@ fn member_that_does_not_answer_for_a_moment_is_waited_for_and_not_for_long() {
 }
 
 #[test]
-fn replaced_member_leaves_and_the_order_ends_with_another_one_in_its_place() {
+fn replacement_removes_the_member_and_completes_with_its_successor() {
     let replace = Task::Replace { member: "main-2".to_owned(), id: fixture::member(2) };
     let (desired, mut observed) = asked(3, [replace]);
     let Some(Action::WriteRecord { record, resource_version, .. }) = act(&desired, &mut observed, 0) else {
@@ -136,7 +136,7 @@ fn replaced_member_leaves_and_the_order_ends_with_another_one_in_its_place() {
     };
     let work = record.operation.as_ref().map(|operation| operation.work.clone());
     assert_eq!(work, Some(Work::Remove { disk: fixture::disk(2), reason: RemovalReason::Asked }));
-    // It is canceled while nothing was changed yet, and begins again, or fails, with the order.
+    // The removal is cancelled before anything has changed. The request then restarts it or fails.
     let mut at_risk = observed.clone();
     at_risk.record = RecordSeen::Present { record, resource_version };
     at_risk.members.insert(1, MemberSeen::Silent { reason: "refused".to_owned() });
@@ -151,15 +151,15 @@ fn replaced_member_leaves_and_the_order_ends_with_another_one_in_its_place() {
     state_of(&mut observed, 2).member_id = Some(id);
     state_of(&mut observed, 0).progress[1].member_id = id;
     assert_eq!(act(&desired, &mut observed, 90), None);
-    assert_eq!(said(&observed), (OperationPhase::Complete, "Done", "main-2 is another member now, 0000000000000999"));
-    // As if a GitOps tool had created the deleted order again.
+    assert_eq!(said(&observed), (OperationPhase::Complete, "Done", "main-2 was replaced by member 0000000000000999"));
+    // As if a GitOps tool had recreated the deleted request.
     observed.orders[0].status = None;
     assert_eq!(act(&desired, &mut observed, 100), None);
     assert_eq!((said(&observed).0, said(&observed).1), (OperationPhase::Failed, "AnotherMember"));
 }
 
 #[test]
-fn replacement_ends_where_the_spec_gives_the_place_to_nobody() {
+fn replacement_completes_if_the_spec_no_longer_includes_the_ordinal() {
     let replace = Task::Replace { member: "main-2".to_owned(), id: fixture::member(2) };
     let (mut desired, mut observed) = asked(3, [replace]);
     let Some(Action::WriteRecord { .. }) = act(&desired, &mut observed, 0) else { panic!("it begins") };
@@ -167,12 +167,12 @@ fn replacement_ends_where_the_spec_gives_the_place_to_nobody() {
     desired.replicas = 1;
     observed = Observed { orders, ..fixture::running(&desired, 1) };
     assert_eq!(act(&desired, &mut observed, 1), None);
-    let expected = (OperationPhase::Complete, "Done", "main-2 left, and the spec asks for fewer members now");
+    let expected = (OperationPhase::Complete, "Done", "main-2 was removed, and the spec now requests fewer members");
     assert_eq!(said(&observed), expected);
 }
 
 #[test]
-fn member_that_does_not_come_back_holds_up_others_only_for_a_while() {
+fn member_that_does_not_return_blocks_other_requests_until_the_timeout() {
     let tasks = [Task::Restart { member: "main-2".to_owned() }, Task::Compact { revision: None }];
     let (desired, mut observed) = asked(3, tasks);
     assert!(matches!(act(&desired, &mut observed, 0), Some(Action::SetServing { serving: false, .. })));
@@ -187,21 +187,21 @@ fn member_that_does_not_come_back_holds_up_others_only_for_a_while() {
 }
 
 #[test]
-fn pod_is_not_made_anew_from_a_template_that_is_another_pods_or_not_yet_seen() {
+fn restart_waits_for_the_current_template_and_for_defragmentation() {
     let (desired, mut observed) = asked(3, [Task::Restart { member: "main-2".to_owned() }]);
     observed.statefulset.as_mut().unwrap().settled = false;
     assert_eq!(act(&desired, &mut observed, 0), None);
-    assert_eq!(said(&observed).2, "Kubernetes has not yet seen what pods are made of");
+    assert_eq!(said(&observed).2, "the StatefulSet controller has not yet seen the current pod template");
     observed.statefulset.as_mut().unwrap().settled = true;
     state_of(&mut observed, 1).defragmentation.running = true;
     assert_eq!(act(&desired, &mut observed, 1), None);
-    assert_eq!(said(&observed).2, "main-2 stays until main-1 was defragmented");
+    assert_eq!(said(&observed).2, "main-2 is not restarted until main-1 has been defragmented");
     state_of(&mut observed, 1).defragmentation.running = false;
     assert!(matches!(act(&desired, &mut observed, 2), Some(Action::SetServing { serving: false, .. })));
 }
 
 #[test]
-fn members_of_an_earlier_release_are_not_asked_for_what_they_do_not_know() {
+fn maintenance_request_fails_on_a_release_that_does_not_support_it() {
     for (task, remedy) in [
         (Task::Defragment { member: None }, "raise spec.version, or use etcdctl defrag --command-timeout=10m"),
         (Task::Compact { revision: None }, "raise spec.version, or use etcdctl compact"),
@@ -216,7 +216,7 @@ fn members_of_an_earlier_release_are_not_asked_for_what_they_do_not_know() {
 }
 
 #[test]
-fn members_are_defragmented_one_after_the_other_and_a_failure_ends_that() {
+fn members_are_defragmented_one_at_a_time_and_a_failure_ends_the_request() {
     let (desired, mut observed) = asked(3, [Task::Defragment { member: None }]);
     let ended = |failure: &str| {
         let last = EndedDefragmentation { seconds_ago: 0, failure: failure.to_owned() };
@@ -226,7 +226,9 @@ fn members_are_defragmented_one_after_the_other_and_a_failure_ends_that() {
         assert_eq!(act(&desired, &mut observed, seconds), Some(Action::Defragment { ordinal }));
         state_of(&mut observed, ordinal).defragmentation.running = true;
         assert_eq!(act(&desired, &mut observed, seconds), None);
-        assert!(said(&observed).2.ends_with(&format!("of 3 members are through, and main-{ordinal} is at it")));
+        assert!(
+            said(&observed).2.ends_with(&format!("of 3 members are done, and main-{ordinal} is being defragmented"))
+        );
         state_of(&mut observed, ordinal).defragmentation = ended("");
     }
     assert_eq!(act(&desired, &mut observed, 3), Some(Action::Defragment { ordinal: 0 }), "the leader is last");
@@ -239,18 +241,18 @@ fn members_are_defragmented_one_after_the_other_and_a_failure_ends_that() {
 }
 
 #[test]
-fn member_that_crashes_while_it_is_defragmented_is_not_brought_to_that_again() {
+fn defragmentation_is_not_repeated_after_the_member_crashes() {
     let (desired, mut observed) = asked(3, [Task::Defragment { member: None }]);
     observed.pods.get_mut(&2).unwrap().crashed_at = Some(at(0));
     assert_eq!(act(&desired, &mut observed, 1), Some(Action::Defragment { ordinal: 2 }), "it was before");
     observed.pods.get_mut(&2).unwrap().crashed_at = Some(at(2));
     assert_eq!(act(&desired, &mut observed, 60), None);
-    let message = "the process of main-2 ended with an error meanwhile: see its log";
+    let message = "main-2 crashed during the operation: see its log";
     assert_eq!(said(&observed), (OperationPhase::Failed, "DefragmentationFailed", message));
 }
 
 #[test]
-fn history_goes_up_to_the_revision_that_was_newest_when_it_was_asked_for() {
+fn compaction_uses_the_revision_that_was_newest_when_it_started() {
     let (desired, mut observed) = asked(3, [Task::Compact { revision: None }]);
     (state_of(&mut observed, 0).revision, state_of(&mut observed, 0).compact_revision) = (70, 10);
     assert_eq!(act(&desired, &mut observed, 0), Some(Action::Compact { revision: 70 }));
@@ -288,7 +290,7 @@ fn upgrade_is_finalized_once_and_never_the_next_one() {
 }
 
 #[test]
-fn restart_updates_a_member_where_nothing_else_does() {
+fn restart_updates_a_member_under_the_manual_strategy() {
     let (mut desired, mut observed) = asked(3, [Task::Restart { member: "main-1".to_owned() }]);
     desired.strategy = UpdateStrategy::Manual;
     desired.template.version = "0.2.0".to_owned();
@@ -318,7 +320,7 @@ fn restart_updates_a_member_where_nothing_else_does() {
 }
 
 #[test]
-fn leadership_goes_where_it_is_asked_to_or_is_given_up_for_lost_after_a_while() {
+fn leadership_transfer_completes_or_times_out() {
     let (desired, mut observed) = asked(3, [Task::MoveLeader { to: Some("main-2".to_owned()) }]);
     let hand_over = Some(Action::HandOver { to: fixture::member(2) });
     assert_eq!(act(&desired, &mut observed, 0), hand_over);
@@ -328,11 +330,11 @@ fn leadership_goes_where_it_is_asked_to_or_is_given_up_for_lost_after_a_while() 
     assert_eq!(said(&stuck).1, "TimedOut");
     lead(&mut observed, 2);
     assert_eq!(act(&desired, &mut observed, 1), None);
-    assert_eq!(said(&observed), (OperationPhase::Complete, "Done", "main-2 leads"));
+    assert_eq!(said(&observed), (OperationPhase::Complete, "Done", "main-2 is the leader"));
 }
 
 #[test]
-fn order_belongs_to_its_cluster_gives_way_to_an_update_and_goes_some_time_after_its_end() {
+fn request_is_owned_by_its_cluster_yields_to_an_update_and_expires_after_its_ttl() {
     let (desired, mut observed) = asked(3, [Task::Compact { revision: None }]);
     observed.orders[0].is_owned = false;
     assert!(matches!(act(&desired, &mut observed, 0), Some(Action::OwnOrder { .. })));
@@ -342,7 +344,7 @@ fn order_belongs_to_its_cluster_gives_way_to_an_update_and_goes_some_time_after_
     let Some(Action::WriteRecord { record, resource_version, .. }) = act(&desired, &mut observed, 0) else {
         panic!("the update ends")
     };
-    assert_eq!(said(&observed).2, "Update of main-1 comes first");
+    assert_eq!(said(&observed).2, "waiting for Update of main-1");
     observed.record = RecordSeen::Present { record, resource_version };
     state_of(&mut observed, 0).compact_revision = 1;
     assert_eq!(act(&desired, &mut observed, 10), None);
@@ -355,16 +357,16 @@ fn order_belongs_to_its_cluster_gives_way_to_an_update_and_goes_some_time_after_
 }
 
 #[test]
-fn what_waits_lets_the_next_one_go_on() {
+fn waiting_request_does_not_block_the_next_one() {
     let tasks = [Task::Defragment { member: None }, Task::MoveLeader { to: Some("main-1".to_owned()) }];
     let (desired, mut observed) = asked(3, tasks);
     state_of(&mut observed, 2).disk_full = true;
     assert_eq!(act(&desired, &mut observed, 0), Some(Action::HandOver { to: fixture::member(1) }));
-    assert!(said(&observed).2.ends_with("main-2 has to serve and to have room first"), "{}", said(&observed).2);
+    assert!(said(&observed).2.ends_with("main-2 must first serve and have free disk space"), "{}", said(&observed).2);
 }
 
 #[test]
-fn status_is_not_written_with_every_answer_that_is_missing() {
+fn status_is_not_written_on_every_missed_response() {
     let member = || "main-2".to_owned();
     for task in [
         Task::Fence { member: member() },
@@ -394,7 +396,7 @@ fn fence_of(ordinal: u32, generation: u64, fenced: bool) -> Action {
 }
 
 #[test]
-fn fenced_member_serves_nobody_until_its_order_is_deleted_and_a_second_one_is_refused_by_name() {
+fn fence_lasts_until_its_request_is_deleted_and_a_second_fence_fails() {
     let fence = |ordinal: u32| Task::Fence { member: format!("main-{ordinal}") };
     let (desired, mut observed) = asked(3, [fence(2), fence(1)]);
     let Some(Action::SetServing { serving: false, .. }) = act(&desired, &mut observed, 0) else { panic!("out first") };
@@ -407,12 +409,12 @@ fn fenced_member_serves_nobody_until_its_order_is_deleted_and_a_second_one_is_re
     (state.phase, state.fence_generation) = (MemberPhase::Fenced, 1);
     observed.pods.get_mut(&2).unwrap().ready = false;
     assert_eq!(act(&desired, &mut observed, 3), None);
-    let message = "main-2 serves nobody until this QuorateOperation is deleted; its disk stays";
+    let message = "main-2 is fenced until this QuorateOperation is deleted; its volume is kept";
     assert_eq!(said(&observed), (OperationPhase::Running, "Fenced", message));
     observed.orders.remove(0);
     let second = observed.orders[0].status.clone().unwrap();
     assert_eq!((second.phase, second.reason.as_str()), (OperationPhase::Failed, "QuorumAtRisk"));
-    assert!(second.message.starts_with("main-1 may not go: main-2 is not ready"), "{}", second.message);
+    assert!(second.message.starts_with("the cluster still needs main-1: main-2 is not ready"), "{}", second.message);
     observed.has_hidden_orders = true;
     assert_eq!(act(&desired, &mut observed, 4), None, "the first may still be there");
     observed.has_hidden_orders = false;
@@ -447,7 +449,7 @@ fn fence_ends_when_the_others_have_no_quorum_without_its_member() {
     assert_eq!(act(&desired, &mut observed, 9), None, "a leader may be elected");
     state_of(&mut observed, 0).leaderless = true;
     assert_eq!(act(&desired, &mut observed, 9), Some(fence_of(2, 2, false)));
-    // Both have a quorum again, and the order is over.
+    // The two members have a quorum again, and the request fails.
     (state_of(&mut observed, 2).phase, observed.configuration) = (MemberPhase::Running, configuration);
     observed.pods.get_mut(&2).unwrap().ready = true;
     let Some(Action::SetServing { serving: true, .. }) = act(&desired, &mut observed, 10) else { panic!("it is back") };
@@ -456,7 +458,8 @@ fn fence_ends_when_the_others_have_no_quorum_without_its_member() {
     assert_eq!((said(&observed).0, said(&observed).1), (OperationPhase::Failed, "QuorumAtRisk"));
 }
 
-/// A cluster of this size in which all members but the first ones lost their disks, and an order that names these members.
+/// A cluster of this size in which all but the first `left` members lost their disks, with a recovery request that
+/// lists `named`.
 fn without_quorum(replicas: u32, left: u32, named: &[u32]) -> (Desired, Observed) {
     let lost = |ordinal: &u32| LostMember { member: format!("main-{ordinal}"), id: fixture::member(*ordinal) };
     let (desired, mut observed) = asked(replicas, [Task::RecoverQuorum { lost: named.iter().map(lost).collect() }]);
@@ -483,7 +486,7 @@ fn written(observed: &mut Observed, action: Option<Action>) -> Record {
 }
 
 #[test]
-fn survivor_with_the_newest_log_goes_on_alone_and_another_one_is_replaced_last() {
+fn survivor_with_the_newest_log_continues_alone_and_the_other_is_replaced_last() {
     let (desired, mut observed) = without_quorum(5, 2, &[2, 3, 4]);
     state_of(&mut observed, 0).log_end = (2, 900);
     (state_of(&mut observed, 1).log_end, state_of(&mut observed, 1).revision) = ((3, 800), 70);
@@ -529,7 +532,7 @@ fn survivor_with_the_newest_log_goes_on_alone_and_another_one_is_replaced_last()
 }
 
 #[test]
-fn recovery_is_called_off_with_its_order_and_the_survivor_is_let_in_again_first() {
+fn deleting_the_request_unfences_the_survivor_and_cancels_the_recovery() {
     let (desired, mut observed) = without_quorum(3, 1, &[1, 2]);
     let begun = act(&desired, &mut observed, 0);
     assert!(written(&mut observed, begun).operation.is_some());
@@ -553,17 +556,17 @@ fn recovery_is_called_off_with_its_order_and_the_survivor_is_let_in_again_first(
 }
 
 #[test]
-fn quorum_that_could_come_back_is_not_given_up() {
+fn recovery_is_rejected_while_the_quorum_could_return() {
     let refused = |(desired, mut observed): (Desired, Observed)| {
         assert_eq!(act(&desired, &mut observed, 60), None);
         let (phase, reason, message) = said(&observed);
         (phase, reason.to_owned(), message.to_owned())
     };
     for (left, named, reason, expected) in [
-        (1, &[0, 1, 2][..], "MayReturn", "main-0 may come back, because its volume exists"),
-        (1, &[1][..], "NotConfirmed", "the disk of main-2 is gone as well: name it, too, as member 0000000000000102"),
+        (1, &[0, 1, 2][..], "MayReturn", "main-0 may return, because its volume exists"),
+        (1, &[1][..], "NotConfirmed", "the disk of main-2 is lost as well: also list it, as member 0000000000000102"),
         (2, &[2][..], "QuorumMayReturn", "main-0, main-1 have their disks and are a majority"),
-        (0, &[0, 1, 2][..], "NobodyLeft", "no member with sound data is left: restore a backup"),
+        (0, &[0, 1, 2][..], "NobodyLeft", "no member with intact data is left: restore a backup"),
     ] {
         let (phase, said, message) = refused(without_quorum(3, left, named));
         assert_eq!((phase, said.as_str()), (OperationPhase::Failed, reason));
@@ -577,7 +580,7 @@ fn quorum_that_could_come_back_is_not_given_up() {
     observed.members.insert(1, MemberSeen::Silent { reason: "refused".to_owned() });
     let (phase, _, message) = refused((desired, observed));
     assert_eq!(phase, OperationPhase::Waiting);
-    assert!(message.starts_with("main-1 has to answer, because its log may be the newest"), "{message}");
+    assert!(message.starts_with("main-1 must respond, because its log may be the newest"), "{message}");
 }
 
 #[test]

@@ -1,5 +1,5 @@
-//! What orders wait for that are not asked in a round, because something else comes first or nothing is done at all. Their status says it. That
-//! is no step of the plan: nothing depends on it.
+//! Writes the status of `QuorateOperation`s that a reconcile does not reach, because other work takes precedence or the
+//! cluster is inactive. This is not a step of the plan, because nothing depends on it.
 
 use jiff::Timestamp;
 
@@ -13,18 +13,18 @@ const PAUSED: &str = "Paused";
 const HIBERNATED: &str = "Hibernated";
 const LATER: &str = "Later";
 const NO_SUCH_CLUSTER: &str = "NoSuchCluster";
-/// What is said here alone. Any other reason is the answer to an order that was asked.
+/// The reasons that only this module writes. Any other reason comes from evaluating the request.
 const OWN: [&str; 4] = [PAUSED, HIBERNATED, LATER, NO_SUCH_CLUSTER];
-/// Orders whose status is written after one round; the others follow after the next ones.
+/// Maximum number of status writes after one reconcile. Later reconciles write the rest.
 const WRITES_MAX: usize = 16;
 
-/// The status of an order that names a cluster that does not exist.
+/// The status of a request for a cluster that does not exist.
 pub fn without_cluster(name: &str) -> OrderStatus {
-    let message = format!("there is no QuorateCluster {name} in this namespace; it begins when there is one");
+    let message = format!("QuorateCluster {name} does not exist in this namespace; the operation starts once it does");
     status(NO_SUCH_CLUSTER, message)
 }
 
-/// What is to be written after a round that does nothing, and why.
+/// The status writes, with their reasons, that follow a reconcile without an action.
 pub fn tell(desired: &Desired, observed: &Observed, decision: &Decision, now: Timestamp) -> Vec<(Action, String)> {
     if desired.deleting || matches!(decision.step, Step::Act { .. } | Step::Gone) {
         return Vec::new();
@@ -35,7 +35,7 @@ pub fn tell(desired: &Desired, observed: &Observed, decision: &Decision, now: Ti
     let is_outdated = |seen: &&OrderSeen| match &seen.status {
         None => true,
         Some(known) if known.phase != OperationPhase::Waiting || *known == wanted => false,
-        // Else it would be written with every answer that is missing.
+        // Otherwise every missed response would cause a status write.
         Some(known) if reason == LATER => OWN.contains(&known.reason.as_str()) && !misses_an_answer(context),
         Some(_) => true,
     };
@@ -57,31 +57,31 @@ fn status(reason: &str, message: String) -> OrderStatus {
     }
 }
 
-/// Reason and message. They name nothing that changes while one thing is waited for.
+/// Reason and message. Neither contains details that change during one wait.
 fn waits_for(context: Context<'_>, step: &Step) -> (&'static str, String) {
     let Context { desired, observed, .. } = context;
     if desired.paused {
-        return (PAUSED, "it begins when the cluster is not paused any more".to_owned());
+        return (PAUSED, "the operation starts when the cluster is no longer paused".to_owned());
     }
     if sleeps(desired, observed) {
-        return (HIBERNATED, "it begins when the cluster is not hibernated any more".to_owned());
+        return (HIBERNATED, "the operation starts when the cluster is no longer hibernated".to_owned());
     }
-    // A fence that stands holds up nobody.
-    let stands = |seen: &OrderSeen| seen.status.as_ref().is_some_and(|status| status.reason == fence::FENCED);
-    let running = observed.orders.iter().find(|seen| is_running(seen) && !stands(seen));
+    // An active fence blocks nothing.
+    let is_active_fence = |seen: &OrderSeen| seen.status.as_ref().is_some_and(|status| status.reason == fence::FENCED);
+    let running = observed.orders.iter().find(|seen| is_running(seen) && !is_active_fence(seen));
     let operation = observed.record.record().and_then(|record| record.operation.as_ref());
     let message = match (running, operation, step) {
-        (Some(running), ..) => format!("{} comes first", running.name),
+        (Some(running), ..) => format!("waiting for {}", running.name),
         (None, Some(operation), _) => {
-            format!("{} of {} comes first", operation.kind(), desired.pod(operation.ordinal))
+            format!("waiting for {} of {}", operation.kind(), desired.pod(operation.ordinal))
         }
         (None, None, Step::Stall(stall)) => {
-            format!("the cluster is stalled, and a person has to decide first: see {} in its conditions", stall.reason)
+            format!("the cluster is stalled and needs an administrator: see {} in its conditions", stall.reason)
         }
         (None, None, Step::Wait { reason, .. }) => {
-            format!("the cluster is not ready for it: see {reason} in its conditions")
+            format!("the cluster is not ready for this operation: see {reason} in its conditions")
         }
-        (None, None, _) => "the cluster is not ready for it: see its conditions".to_owned(),
+        (None, None, _) => "the cluster is not ready for this operation: see its conditions".to_owned(),
     };
     (LATER, message)
 }
@@ -106,8 +106,8 @@ mod tests {
         }
     }
 
-    /// Has the orders told what they wait for, and returns whom.
-    fn told(desired: &Desired, observed: &mut Observed) -> Vec<String> {
+    /// Applies the status writes, and returns the names of the affected requests.
+    fn write_statuses(desired: &Desired, observed: &mut Observed) -> Vec<String> {
         let decision = plan(desired, observed, Timestamp::UNIX_EPOCH, 7);
         let mut names = Vec::new();
         for (action, _) in tell(desired, observed, &decision, Timestamp::UNIX_EPOCH) {
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn order_for_a_cluster_that_is_paused_or_hibernated_is_told_so_once_and_goes_on_afterwards() {
+    fn request_for_a_paused_or_hibernated_cluster_reports_that_once_and_starts_later() {
         let awake = fixture::desired(3);
         let paused = Desired { paused: true, ..awake.clone() };
         let hibernated = Desired { hibernated: true, ..awake.clone() };
@@ -135,9 +135,9 @@ mod tests {
             let asked = OrderStatus { reason: "Waiting".to_owned(), ..without_cluster("main") };
             let begun = OrderStatus { phase: OperationPhase::Running, ..asked.clone() };
             observed.orders = vec![order("new", None), order("asked", Some(asked)), order("begun", Some(begun))];
-            assert_eq!(told(&desired, &mut observed), ["new", "asked"]);
+            assert_eq!(write_statuses(&desired, &mut observed), ["new", "asked"]);
             assert_eq!(reason(&observed), expected);
-            assert_eq!(told(&desired, &mut observed), [""; 0], "once");
+            assert_eq!(write_statuses(&desired, &mut observed), [""; 0], "once");
             let served = Observed { orders: vec![observed.orders.remove(0)], ..fixture::running(&awake, 3) };
             let Step::Act { action: Action::WriteOrderStatus { status, .. }, .. } =
                 plan(&awake, &served, Timestamp::UNIX_EPOCH, 7).step
@@ -149,15 +149,15 @@ mod tests {
     }
 
     #[test]
-    fn order_that_something_else_holds_up_says_what() {
+    fn blocked_request_reports_what_it_waits_for() {
         let desired = fixture::desired(5);
         let mut observed = fixture::running(&desired, 3);
         let RecordSeen::Present { record, .. } = &mut observed.record else { panic!("no record") };
         record.operation = Some(fixture::operation(3, Work::Join { disk: None }));
         observed.orders = vec![order("new", Some(without_cluster("main")))];
-        assert_eq!(told(&desired, &mut observed), ["new"], "there is a cluster now");
+        assert_eq!(write_statuses(&desired, &mut observed), ["new"], "there is a cluster now");
         let status = observed.orders[0].status.clone().unwrap();
-        assert_eq!((status.reason.as_str(), status.message.as_str()), (LATER, "ScaleOut of main-3 comes first"));
-        assert_eq!(told(&desired, &mut observed), [""; 0]);
+        assert_eq!((status.reason.as_str(), status.message.as_str()), (LATER, "waiting for ScaleOut of main-3"));
+        assert_eq!(write_statuses(&desired, &mut observed), [""; 0]);
     }
 }

@@ -1,4 +1,4 @@
-//! Pods that do not run, and what the StatefulSet makes pods of meanwhile.
+//! Tests of failing pods, rollbacks, and the StatefulSet's template during them.
 
 use jiff::Timestamp;
 
@@ -21,7 +21,7 @@ fn step(desired: &Desired, observed: &Observed) -> Step {
     step_at(desired, observed, 0)
 }
 
-/// Takes the next change of the record, which has to be what comes.
+/// Applies the next step, which must be a record write.
 fn write_at(desired: &Desired, observed: &mut Observed, seconds: i64) {
     match step_at(desired, observed, seconds) {
         Step::Act {
@@ -42,21 +42,21 @@ fn record(observed: &mut Observed) -> &mut Record {
     record
 }
 
-/// Its container ends again and again.
+/// Makes a pod crash-loop.
 fn fail(observed: &mut Observed, ordinal: u32, edition: u32) {
     let pod = PodSeen { ready: false, edition, trouble: "OOMKilled, 3 restarts".to_owned(), ..fixture::pod(ordinal) };
     observed.pods.insert(ordinal, pod);
     observed.members.insert(ordinal, MemberSeen::Silent { reason: "refused".to_owned() });
 }
 
-/// No node has its volume.
+/// Makes a pod unschedulable because its volume's node is gone.
 fn lose_node(observed: &mut Observed, ordinal: u32) {
     fail(observed, ordinal, 0);
     let pod = observed.pods.get_mut(&ordinal).unwrap();
     (pod.node, pod.trouble) = (None, "not scheduled: 1 node(s) had volume node affinity conflict".to_owned());
 }
 
-/// No node is as the spec wants it.
+/// The scheduler's message when no node matches the spec.
 const NO_SUCH_NODE: &str = "not scheduled: 3 node(s) didn't match Pod's node affinity/selector";
 
 /// The node was replaced, and the volume is still attached to the old one.
@@ -66,15 +66,15 @@ fn await_volume(observed: &mut Observed, ordinal: u32, edition: u32) {
     (pod.trouble, pod.awaits_volume) = ("its containers are not made: Multi-Attach error".to_owned(), true);
 }
 
-/// The pod that is deleted next, with the version that the next one gets.
-fn made_anew(desired: &Desired, observed: &Observed) -> (u32, String) {
+/// The pod that is deleted next, and the version that its successor gets.
+fn recreated(desired: &Desired, observed: &Observed) -> (u32, String) {
     let Step::Act { action: Action::DeletePod { ordinal, .. }, .. } = step(desired, observed) else {
         panic!("a pod was to be deleted, not {:?}", step(desired, observed))
     };
     (ordinal, in_force(desired, observed).1.version.clone())
 }
 
-/// So many members, of which the spec now asks for version 0.2.0, edition 1.
+/// A cluster whose spec now requests version 0.2.0, as revision 1.
 fn edited(replicas: u32) -> (Desired, Observed) {
     let mut desired = desired(replicas);
     let mut observed = running(&desired, replicas);
@@ -91,7 +91,7 @@ fn stopped_by(desired: &Desired, observed: &Observed) -> String {
 }
 
 #[test]
-fn joining_pod_that_cannot_run_is_made_anew_from_the_next_edit() {
+fn joining_pod_that_cannot_run_is_recreated_from_the_next_edit() {
     let mut desired = desired(3);
     let mut observed = running(&desired, 2);
     record(&mut observed).operation = Some(fixture::operation(2, Work::Join { disk: None }));
@@ -101,12 +101,12 @@ fn joining_pod_that_cannot_run_is_made_anew_from_the_next_edit() {
     write(&desired, &mut observed);
     assert_eq!(in_force(&desired, &observed).0, 0, "nothing is proven yet");
     write(&desired, &mut observed);
-    assert_eq!(made_anew(&desired, &observed), (2, "0.2.0".to_owned()));
+    assert_eq!(recreated(&desired, &observed), (2, "0.2.0".to_owned()));
     assert!(matches!(record(&mut observed).operation.as_ref().unwrap().work, Work::Join { .. }), "it goes on");
 }
 
 #[test]
-fn without_a_quorum_one_pod_that_cannot_run_is_made_anew_and_the_others_once_that_helped() {
+fn without_a_quorum_one_failing_pod_is_recreated_and_the_others_once_that_helped() {
     let mut desired = desired(3);
     let mut observed = running(&desired, 3);
     observed.configuration = None;
@@ -114,34 +114,34 @@ fn without_a_quorum_one_pod_that_cannot_run_is_made_anew_and_the_others_once_tha
     desired.template.version = "0.2.0".to_owned();
     write(&desired, &mut observed);
     write(&desired, &mut observed);
-    assert_eq!(made_anew(&desired, &observed), (0, "0.2.0".to_owned()));
+    assert_eq!(recreated(&desired, &observed), (0, "0.2.0".to_owned()));
     observed.pods.insert(0, PodSeen { edition: 1, ready: false, ..fixture::pod(0) });
     write(&desired, &mut observed);
     assert!(matches!(step(&desired, &observed), Step::Wait { reason: "AwaitQuorum", .. }), "nobody knows if it helps");
     observed.members.insert(0, fixture::answered(fixture::state(&desired, 0, 3)));
     write(&desired, &mut observed);
-    assert_eq!(made_anew(&desired, &observed), (1, "0.2.0".to_owned()));
-    // Its node is gone: the third one can bring the quorum back all the same.
+    assert_eq!(recreated(&desired, &observed), (1, "0.2.0".to_owned()));
+    // Its node is gone, but the third member can still restore the quorum.
     lose_node(&mut observed, 1);
     observed.pods.get_mut(&1).unwrap().edition = 1;
     write(&desired, &mut observed);
     write(&desired, &mut observed);
-    assert_eq!(made_anew(&desired, &observed), (2, "0.2.0".to_owned()));
+    assert_eq!(recreated(&desired, &observed), (2, "0.2.0".to_owned()));
 }
 
 #[test]
-fn pod_that_waits_for_a_node_says_nothing_of_what_it_is_made_of() {
+fn unscheduled_pod_does_not_count_as_a_test_of_its_revision() {
     let (desired, mut observed) = edited(3);
     observed.configuration = None;
     lose_node(&mut observed, 0);
     observed.pods.get_mut(&0).unwrap().edition = 1;
     (1..3).for_each(|ordinal| fail(&mut observed, ordinal, 0));
     write(&desired, &mut observed);
-    assert_eq!(made_anew(&desired, &observed), (1, "0.2.0".to_owned()));
+    assert_eq!(recreated(&desired, &observed), (1, "0.2.0".to_owned()));
 }
 
 #[test]
-fn pod_that_waits_for_its_volume_condemns_no_edit() {
+fn pod_that_waits_for_its_volume_does_not_fail_its_revision() {
     let (desired, mut observed) = edited(3);
     observed.pods.insert(2, PodSeen { edition: 1, ..fixture::pod(2) });
     record(&mut observed).prove(1);
@@ -153,7 +153,7 @@ fn pod_that_waits_for_its_volume_condemns_no_edit() {
 }
 
 #[test]
-fn registry_that_is_away_condemns_no_edit_that_another_member_runs_with() {
+fn registry_outage_does_not_fail_a_revision_that_another_member_runs() {
     let (desired, mut observed) = edited(3);
     observed.pods.insert(2, PodSeen { edition: 1, ..fixture::pod(2) });
     record(&mut observed).prove(1);
@@ -169,7 +169,7 @@ fn registry_that_is_away_condemns_no_edit_that_another_member_runs_with() {
 }
 
 #[test]
-fn pod_that_waits_for_its_volume_or_its_node_tries_nothing_that_another_one_shall_try() {
+fn pod_that_waits_for_its_volume_or_node_does_not_get_the_canary_revision() {
     for has_node in [true, false] {
         let (mut desired, mut observed) = edited(3);
         desired.strategy = UpdateStrategy::Canary;
@@ -181,7 +181,7 @@ fn pod_that_waits_for_its_volume_or_its_node_tries_nothing_that_another_one_shal
         }
         let stays = step(&desired, &observed);
         assert!(matches!(stays, Step::Wait { reason: "Canary", .. }), "{stays:?}");
-        // Other nodes may take it.
+        // Other nodes may match the new selector.
         observed.pods.get_mut(&1).unwrap().trouble = NO_SUCH_NODE.to_owned();
         desired.template.pods.node_selector.insert("disk".to_owned(), "fast".to_owned());
         record(&mut observed).editions.others[0].template = desired.template.clone();
@@ -191,7 +191,7 @@ fn pod_that_waits_for_its_volume_or_its_node_tries_nothing_that_another_one_shal
 }
 
 #[test]
-fn webhook_that_cannot_be_asked_and_quota_that_others_have_used_up_condemn_no_edit() {
+fn unreachable_webhook_or_exhausted_quota_does_not_fail_a_revision() {
     for why in ["Internal error occurred: failed calling webhook \"policy\"", "exceeded quota: few"] {
         let (desired, mut observed) = edited(3);
         record(&mut observed).editions.turn = Some(Turn { ordinal: 2, edition: 1, since: at(0), until: at(180) });
@@ -200,7 +200,7 @@ fn webhook_that_cannot_be_asked_and_quota_that_others_have_used_up_condemn_no_ed
         observed.refused_pods.insert(2, RefusedPod { why: why.to_owned(), since: at(1), at: at(170) });
         let waits = step_at(&desired, &observed, 179);
         assert!(matches!(waits, Step::Wait { reason: "AwaitPod", .. }), "{waits:?}");
-        // Whoever asks for more than before may have used it up.
+        // A revision with different resources may itself have exceeded the quota.
         let mut greedy = observed.clone();
         let resources = &mut record(&mut greedy).template.pods.resources;
         resources.requests.insert("memory".to_owned(), crate::crd::pods::QuantityText("1Gi".to_owned()));
@@ -216,20 +216,20 @@ fn webhook_that_cannot_be_asked_and_quota_that_others_have_used_up_condemn_no_ed
 }
 
 #[test]
-fn failing_pod_goes_back_to_what_others_run_with_when_the_quorum_needs_it() {
+fn failing_pod_is_rolled_back_when_the_quorum_needs_it() {
     let (desired, mut observed) = edited(3);
     fail(&mut observed, 2, 1);
     observed.pods.get_mut(&2).unwrap().readiness_since = Some(at(-60));
-    assert!(stopped_by(&desired, &observed).contains("main-2 does not run: OOMKilled"), "the others have a quorum");
+    assert!(stopped_by(&desired, &observed).contains("main-2 is not running: OOMKilled"), "the others have a quorum");
     lose_node(&mut observed, 1);
     observed.configuration = None;
     write(&desired, &mut observed);
-    assert_eq!(made_anew(&desired, &observed), (2, "0.1.0".to_owned()));
+    assert_eq!(recreated(&desired, &observed), (2, "0.1.0".to_owned()));
     assert!(record(&mut observed).other_edition(1).unwrap().failure.is_some(), "it is not tried again");
 }
 
 #[test]
-fn failing_pod_goes_back_after_a_while_where_its_disk_can_be_read_by_what_ran() {
+fn failing_pod_is_rolled_back_after_a_while_if_the_old_version_can_read_its_disk() {
     let (desired, mut observed) = edited(3);
     fail(&mut observed, 2, 1);
     observed.pods.get_mut(&2).unwrap().readiness_since = Some(at(0));
@@ -244,7 +244,7 @@ fn failing_pod_goes_back_after_a_while_where_its_disk_can_be_read_by_what_ran() 
     let stays = step_at(&desired, &newer, 240);
     assert!(matches!(stays, Step::Stall(_)), "the members use features of 0.2: {stays:?}");
     write_at(&desired, &mut observed, 240);
-    assert_eq!(made_anew(&desired, &observed), (2, "0.1.0".to_owned()));
+    assert_eq!(recreated(&desired, &observed), (2, "0.1.0".to_owned()));
     let mut recovered = observed.clone();
     recovered.pods.insert(2, PodSeen { edition: 1, ..fixture::pod(2) });
     write(&desired, &mut recovered);
@@ -256,7 +256,7 @@ fn failing_pod_goes_back_after_a_while_where_its_disk_can_be_read_by_what_ran() 
 }
 
 #[test]
-fn turn_of_a_failing_pod_outlasts_a_missing_answer_but_not_a_long_silence() {
+fn replacement_of_a_failing_pod_survives_a_missed_response_but_times_out() {
     let (desired, mut observed) = edited(3);
     fail(&mut observed, 2, 1);
     write(&desired, &mut observed);
@@ -264,18 +264,18 @@ fn turn_of_a_failing_pod_outlasts_a_missing_answer_but_not_a_long_silence() {
     unheard.members.insert(1, MemberSeen::Silent { reason: "cut off".to_owned() });
     let waits = step_at(&desired, &unheard, 29);
     assert!(matches!(waits, Step::Wait { reason: "AwaitMember", .. }), "{waits:?}");
-    assert_eq!(made_anew(&desired, &observed), (2, "0.1.0".to_owned()));
+    assert_eq!(recreated(&desired, &observed), (2, "0.1.0".to_owned()));
     write_at(&desired, &mut unheard, 30);
     assert_eq!(record(&mut unheard).editions.turn, None);
 }
 
 #[test]
-fn failing_pod_goes_back_also_while_the_next_version_is_refused() {
+fn failing_pod_is_rolled_back_even_while_the_next_version_is_rejected() {
     let (mut desired, mut observed) = edited(3);
     fail(&mut observed, 2, 1);
     desired.template.version = "0.9.0".to_owned();
     write(&desired, &mut observed);
-    assert_eq!(made_anew(&desired, &observed), (2, "0.1.0".to_owned()));
+    assert_eq!(recreated(&desired, &observed), (2, "0.1.0".to_owned()));
     let whole = running(&desired, 3);
     (observed.pods, observed.members) = (whole.pods, whole.members);
     write(&desired, &mut observed);
@@ -284,18 +284,18 @@ fn failing_pod_goes_back_also_while_the_next_version_is_refused() {
 }
 
 #[test]
-fn failing_pod_goes_back_also_when_another_one_runs_with_the_same() {
+fn failing_pod_is_rolled_back_even_if_another_pod_runs_its_revision() {
     let (desired, mut observed) = edited(3);
     observed.pods.insert(2, PodSeen { edition: 1, ..fixture::pod(2) });
     record(&mut observed).prove(1);
     fail(&mut observed, 1, 1);
     write(&desired, &mut observed);
     assert_eq!(record(&mut observed).editions.proven, 0);
-    assert_eq!(made_anew(&desired, &observed), (1, "0.1.0".to_owned()));
+    assert_eq!(recreated(&desired, &observed), (1, "0.1.0".to_owned()));
 }
 
 #[test]
-fn pod_without_a_node_goes_back_only_to_what_other_nodes_take() {
+fn unscheduled_pod_is_rolled_back_only_if_that_can_make_it_schedulable() {
     let (mut desired, mut observed) = edited(3);
     for ordinal in [1, 2] {
         lose_node(&mut observed, ordinal);
@@ -314,39 +314,39 @@ fn pod_without_a_node_goes_back_only_to_what_other_nodes_take() {
     );
     observed.pods.get_mut(&1).unwrap().trouble = NO_SUCH_NODE.to_owned();
     write(&desired, &mut observed);
-    assert_eq!(made_anew(&desired, &observed), (1, "0.1.0".to_owned()));
+    assert_eq!(recreated(&desired, &observed), (1, "0.1.0".to_owned()));
 }
 
 #[test]
-fn what_fails_after_it_was_proven_gives_way_to_what_was_proven_before() {
+fn last_known_good_revision_that_fails_is_rolled_back_to_the_previous_one() {
     let (desired, mut observed) = edited(3);
     record(&mut observed).prove(1);
     (1..3).for_each(|ordinal| fail(&mut observed, ordinal, 1));
     observed.configuration = None;
     write(&desired, &mut observed);
     assert_eq!(record(&mut observed).editions.proven, 0);
-    assert_eq!(made_anew(&desired, &observed), (1, "0.1.0".to_owned()));
+    assert_eq!(recreated(&desired, &observed), (1, "0.1.0".to_owned()));
     assert!(record(&mut observed).other_edition(1).unwrap().failure.is_some());
 }
 
 #[test]
-fn only_member_that_fails_for_a_while_goes_back_to_what_it_ran_with() {
+fn only_member_is_rolled_back_after_failing_for_a_while() {
     let (desired, mut observed) = edited(1);
     observed.configuration = None;
     fail(&mut observed, 0, 1);
     observed.pods.get_mut(&0).unwrap().readiness_since = Some(at(0));
     let Step::Stall(stall) = step_at(&desired, &observed, 59) else { panic!("an image may be there at the next try") };
-    assert!(stall.message.contains("does not run for 60 s, it gets its old settings back"), "{}", stall.message);
+    assert!(stall.message.contains("does not run for 60 s, it is rolled back"), "{}", stall.message);
     write_at(&desired, &mut observed, 60);
-    assert_eq!(made_anew(&desired, &observed), (0, "0.1.0".to_owned()));
+    assert_eq!(recreated(&desired, &observed), (0, "0.1.0".to_owned()));
     observed = Observed { record: observed.record, ..running(&desired, 1) };
     write(&desired, &mut observed);
     let message = stopped_by(&desired, &observed);
-    assert!(message.contains("main-0: OOMKilled") && message.contains("has its old settings again"), "{message}");
+    assert!(message.contains("main-0: OOMKilled") && message.contains("only member was rolled back"), "{message}");
 }
 
 #[test]
-fn pod_that_is_refused_gives_its_edition_up_and_comes_back_as_it_was() {
+fn rejected_pod_fails_its_revision_and_is_recreated_unchanged() {
     let (mut desired, mut observed) = edited(3);
     record(&mut observed).editions.turn = Some(Turn { ordinal: 2, edition: 1, since: at(0), until: Timestamp::MAX });
     observed.pods.remove(&2);
@@ -357,7 +357,7 @@ fn pod_that_is_refused_gives_its_edition_up_and_comes_back_as_it_was() {
     };
     awaits(&observed, 0);
     assert_eq!(in_force(&desired, &observed).0, 1);
-    // What an earlier edit was refused for, or a webhook that is restarted, speaks against nothing.
+    // Neither a rejection from before the replacement nor a brief one counts as a failure.
     let why = "the pod is refused: no PriorityClass with name high was found".to_owned();
     observed.refused_pods.insert(2, RefusedPod { why: why.clone(), since: at(-600), at: at(-1) });
     awaits(&observed, 90);
@@ -368,19 +368,19 @@ fn pod_that_is_refused_gives_its_edition_up_and_comes_back_as_it_was() {
     let whole = running(&desired, 3);
     (observed.pods, observed.members) = (whole.pods, whole.members);
     let message = stopped_by(&desired, &observed);
-    assert!(message.contains("main-2 cannot be made: the pod is refused: no PriorityClass"), "{message}");
-    // Another edit, or the old values, end that.
+    assert!(message.contains("main-2 cannot be created: the pod is refused: no PriorityClass"), "{message}");
+    // Another edit, or reverting the spec, ends the stall.
     desired.template.version = "0.1.0".to_owned();
     write(&desired, &mut observed);
     assert!(matches!(step(&desired, &observed), Step::Steady));
 }
 
 #[test]
-fn template_that_does_not_stay_as_written_is_given_up_and_who_was_sent_away_comes_back() {
+fn template_that_keeps_drifting_is_abandoned_and_the_drained_member_returns() {
     let (desired, mut observed) = edited(3);
     let drift = || vec![Drift { child: Child::StatefulSet, reason: ".spec differs".to_owned(), conflict: None }];
     for turn in 1..=NOT_TAKEN_MAX {
-        // The operation, its clients and its turn.
+        // Start the operation, drain the clients and start the replacement.
         write(&desired, &mut observed);
         observed.pods.get_mut(&2).unwrap().serving = false;
         observed.members.insert(2, {
@@ -394,7 +394,7 @@ fn template_that_does_not_stay_as_written_is_given_up_and_who_was_sent_away_come
         write_at(&desired, &mut observed, 30);
         assert_eq!(in_force(&desired, &observed).0, 0);
         assert_eq!(record(&mut observed).operation, None);
-        // It goes back to what was proven.
+        // The StatefulSet is reverted to the last known good revision.
         observed.drift.clear();
         let back = step(&desired, &observed);
         assert!(matches!(back, Step::Act { action: Action::Drain { ordinal: 2, draining: false }, .. }), "{back:?}");
@@ -402,7 +402,10 @@ fn template_that_does_not_stay_as_written_is_given_up_and_who_was_sent_away_come
         (observed.pods, observed.members) = (whole.pods, whole.members);
         assert_eq!(record(&mut observed).other_edition(1).unwrap().failure.is_some(), turn == NOT_TAKEN_MAX);
     }
-    assert!(stopped_by(&desired, &observed).contains("the StatefulSet is not as it is written (.spec differs)"));
+    assert!(
+        stopped_by(&desired, &observed)
+            .contains("the StatefulSet differs from what the operator applied (.spec differs)")
+    );
 }
 
 #[test]
@@ -412,7 +415,7 @@ fn members_that_an_earlier_release_adopted_stay_as_they_are_until_the_next_edit(
     record(&mut observed).adopted_from = Some("uid-0".to_owned());
     desired.template.version = "0.2.0".to_owned();
     write(&desired, &mut observed);
-    // From now on the StatefulSet says what it makes pods of.
+    // From now on the StatefulSet names its template revision.
     observed.statefulset.as_mut().unwrap().made_of = Some((0, String::new()));
     assert!(matches!(step(&desired, &observed), Step::Steady));
     assert_eq!(in_force(&desired, &observed).1.version, "0.1.0");
