@@ -1,11 +1,11 @@
-//! Exhaustive exploration of the planner in a small world, mostly of up to three members: every order of the operator's acts,
-//! Kubernetes' own steps, faults, changes of the spec, deletion and adoption, with a second operator that acts on what it
-//! saw earlier.
+//! A model checker for the planner. It explores a small world, mostly of up to three members, in every interleaving of
+//! the operator's actions, Kubernetes' own steps, faults, spec changes, deletion and adoption, with a second operator
+//! that acts on a stale observation.
 //!
-//! A crash of the operator may come after each of its requests. It keeps nothing between rounds, so "did not act" and
-//! "acted and forgot" are both states that are explored anyway; a step of its own have only the status that was written
-//! before an act that then did not come, and acts of two requests. For each guard that is planted away the exploration
-//! must find a violation; else it would prove nothing.
+//! The operator may crash after any of its requests. It keeps no state between reconciles, so "did not act" and "acted
+//! and forgot" are explored anyway. Only two cases need separate steps: a status write without the action that was to
+//! follow, and actions that consist of two requests. With any one guard disabled, the exploration must find a
+//! violation; otherwise it would prove nothing.
 
 mod copies;
 mod disruptions;
@@ -29,15 +29,15 @@ use super::guard::{Guard, planted};
 use super::{Step, plan};
 use world::{Node, Planned, VERSIONS, Violation, World};
 
-/// States that one exploration may visit. While the second operator holds a plan every version counts: who undoes what was done and does it
-/// again gets here, however small the world is.
+/// Maximum number of states in one exploration. While the second operator holds a plan, every resource version is a
+/// distinct state, so a planner that undoes and redoes its work reaches this limit in any world.
 const STATES_MAX: usize = 60_000;
-/// With a guard taken away the operator may go in circles for ever, and what goes wrong does so soon.
+/// With a guard disabled, the operator may loop indefinitely, and violations occur early.
 const PLANTED_STATES_MAX: usize = 20_000;
-/// Steps within which a world without further faults has to come to rest.
+/// A world without further faults must reach quiescence within this many steps.
 const REST_STEPS_MAX: usize = 400;
 
-/// What may still go wrong.
+/// The faults and changes that may still happen.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 struct Budget {
     pods: u8,
@@ -47,16 +47,16 @@ struct Budget {
     records: u8,
     /// Changes of timers and limits.
     tunings: u8,
-    /// Volumes that shall grow, and certificates that are about to end.
+    /// Volume expansions and expiring certificates.
     lanes: u8,
-    /// Changes of what pods are made of.
+    /// Changes of the pod template.
     edits: u8,
     deletions: u8,
-    /// Times that the object is created anew after a deletion.
+    /// Recreations of the object after a deletion.
     creations: u8,
-    /// Orders that people create, and times that they delete all.
+    /// Creations of a `QuorateOperation`, and deletions of all of them.
     orders: u8,
-    /// Times that the cluster is hibernated, or no more.
+    /// Changes of `spec.hibernated`.
     sleeps: u8,
     /// Granted evictions, deletions of PVCs that are in use, and nodes that fail permanently.
     evictions: u8,
@@ -87,7 +87,7 @@ impl State {
     }
 }
 
-/// What was found.
+/// The result of an exploration.
 struct Explored {
     states: usize,
     violation: Option<Violation>,
@@ -97,7 +97,7 @@ fn explore(first: World, budget: Budget, states_max: usize) -> Explored {
     explore_checking(first, budget, states_max, |_| Ok(()))
 }
 
-/// The same, with a further check of every state.
+/// Like `explore`, with an additional check of every state.
 fn explore_checking(
     first: World,
     budget: Budget,
@@ -130,7 +130,7 @@ fn successors(state: &State) -> Result<Vec<State>, Violation> {
     let mut push = |world: World, budget: Budget, held: Option<Planned>| next.push(State::new(world, budget, held));
     let evicted = if budget.evictions > 0 { world.evictions()? } else { Vec::new() };
     let after_eviction = Budget { evictions: budget.evictions.saturating_sub(1), ..*budget };
-    // The operator, seeing everybody or all but one.
+    // The operator, which reaches all members or all but one.
     let views = std::iter::once(None).chain(world.pods.keys().map(|ordinal| Some(*ordinal)));
     for silent in views {
         let Some(planned) = next_act(world, silent) else { continue };
@@ -224,7 +224,7 @@ fn next_act(world: &World, silent: Option<u32>) -> Option<Planned> {
     }
 }
 
-/// Lets Kubernetes and the operator run without faults until nothing moves, and returns how it ended.
+/// Runs Kubernetes and the operator without faults to quiescence, and returns the outcome.
 fn rest(mut world: World) -> Result<(World, Step), Violation> {
     for _ in 0..REST_STEPS_MAX {
         if let Some(next) = world.environment().into_iter().next() {
@@ -243,7 +243,7 @@ fn rest(mut world: World) -> Result<(World, Step), Violation> {
     Err(Violation("the world never comes to rest".to_owned()))
 }
 
-/// A world at rest of this size.
+/// A healthy, quiescent world of this size.
 fn whole(replicas: u32) -> World {
     at_rest(World::new(replicas))
 }
@@ -254,7 +254,7 @@ fn at_rest(world: World) -> World {
     world
 }
 
-/// A world at rest of this size, with the logs on volumes of their own.
+/// A healthy, quiescent world of this size, with separate WAL volumes.
 fn whole_with_logs(replicas: u32) -> World {
     at_rest(World::with_logs(replicas))
 }
@@ -277,7 +277,7 @@ const NONE: Budget = Budget {
     nodes: 0,
 };
 
-/// One that was three, with the volumes of the two that were removed.
+/// A cluster that was scaled in from three members to one, with the volumes of the two removed members.
 fn shrunk_and_retained(mut world: World) -> World {
     world.desired.storage.when_scaled = VolumePolicy::Retain;
     let (before, (world, _)) =
@@ -286,13 +286,13 @@ fn shrunk_and_retained(mut world: World) -> World {
     world
 }
 
-/// The same world, whose volumes go with the object.
+/// The same world, with volumes that are deleted with the object.
 fn without_retention(mut world: World) -> World {
     world.desired.storage.when_deleted = VolumePolicy::Delete;
     world
 }
 
-/// Explorations that must find nothing: from an empty world, and from whole ones under different mishaps.
+/// Scenarios that must have no violation: from an empty world, and from healthy ones under various faults.
 fn scenarios() -> Vec<(&'static str, World, Budget)> {
     vec![
         ("founding, two operators", World::new(1), Budget { pods: 1, disks: 1, stale: 1, ..NONE }),
@@ -386,7 +386,7 @@ fn scenarios() -> Vec<(&'static str, World, Budget)> {
 }
 
 #[test]
-fn no_order_of_acts_and_faults_breaks_an_invariant() {
+fn no_interleaving_of_actions_and_faults_breaks_an_invariant() {
     for (name, world, budget) in scenarios() {
         let Explored { states, violation } = explore(world, budget, STATES_MAX);
         println!("{name}: {states} states");
@@ -404,7 +404,7 @@ fn without_guards() -> [(Guard, World, Budget); 12] {
         (Guard::FoundSameDisk, World::new(1), Budget { disks: 1, ..NONE }),
         (Guard::DiskIdentity, whole(1).resized(3), Budget { disks: 1, ..NONE }),
         (Guard::Votes, whole(3), Budget { pods: 1, resizes: 1, ..NONE }),
-        // One answer that is missing is enough.
+        // One missed response is enough.
         (Guard::Evidence, whole(3), NONE),
         (Guard::Loss, whole(3).without_pod(1).without_pod(2), Budget { orders: 1, ..NONE }),
         (Guard::MemberGone, whole(3), Budget { resizes: 1, ..NONE }),
@@ -417,8 +417,8 @@ fn without_guards() -> [(Guard, World, Budget); 12] {
 }
 
 #[test]
-fn every_planted_removal_of_a_guard_is_caught() {
-    // The worlds are made while the guards are there.
+fn every_disabled_guard_causes_a_violation() {
+    // The worlds are built while all guards are enabled.
     for (guard, world, budget) in without_guards() {
         planted::REMOVED.with(|removed| removed.set(Some(guard)));
         let Explored { states, violation } = explore(world, budget, PLANTED_STATES_MAX);
@@ -429,7 +429,7 @@ fn every_planted_removal_of_a_guard_is_caught() {
 }
 
 #[test]
-fn world_without_further_faults_comes_to_rest_whole_or_says_why_not() {
+fn world_without_further_faults_becomes_healthy_or_reports_why_not() {
     let firsts = [
         World::new(1),
         World::new(3),
@@ -447,7 +447,7 @@ fn world_without_further_faults_comes_to_rest_whole_or_says_why_not() {
     let firsts = firsts.into_iter().chain(with_logs);
     let mut first: Vec<(World, u8)> = firsts.map(|world| (world, 0)).collect();
     let mut ends = std::collections::BTreeMap::<String, usize>::new();
-    // One mishap at every point of an undisturbed run; what was deleted is created again at every point of its going.
+    // One fault at every point of an undisturbed run. A deleted object is recreated at every point of its deletion.
     while let Some((world, faults)) = first.pop() {
         let (end, step) = rest(world.clone()).unwrap();
         let name = match step {
@@ -479,7 +479,8 @@ fn world_without_further_faults_comes_to_rest_whole_or_says_why_not() {
     assert!(ends["DisksLost"] > 0);
 }
 
-/// Every world on the way to rest, with each pod or disk or the record taken away, the size or the timers changed, or the object deleted.
+/// Every state on the way to quiescence, with one pod, disk or the record removed, the size or the timers changed, or
+/// the object deleted.
 fn along(mut world: World) -> Vec<World> {
     let mut disturbed = Vec::new();
     for _ in 0..REST_STEPS_MAX {
@@ -505,7 +506,7 @@ fn along(mut world: World) -> Vec<World> {
 }
 
 #[test]
-fn every_size_becomes_every_other() {
+fn cluster_scales_from_every_size_to_every_other() {
     let sizes = [1, 3, 5, 7];
     for (from, to) in sizes.into_iter().flat_map(|from| sizes.map(|to| (from, to))) {
         let (end, step) = rest(whole(from).resized(to)).unwrap();

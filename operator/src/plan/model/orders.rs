@@ -1,4 +1,4 @@
-//! Orders of people in the small world: whatever else happens, none costs a quorum that could come back.
+//! Model checks of `QuorateOperation`s: under any faults, no request gives up a quorum that could return.
 
 use crate::claim::Claim;
 use crate::crd::operation::OperationPhase;
@@ -10,7 +10,8 @@ use super::{
     Budget, Explored, NONE, REST_STEPS_MAX, STATES_MAX, Step, explore, next_act, rest, whole, whole_with_logs,
 };
 
-/// The same world after a majority of its voters has lost one volume each for ever: those of the highest ordinals.
+/// The same world after a majority of its voters, those with the highest ordinals, has permanently lost one volume
+/// each.
 fn without_majority(mut world: World, claim: Claim) -> World {
     let size = world.desired.replicas;
     for ordinal in size / 2..size {
@@ -20,7 +21,7 @@ fn without_majority(mut world: World, claim: Claim) -> World {
 }
 
 #[test]
-fn no_order_of_a_person_costs_a_quorum_that_could_come_back() {
+fn no_request_gives_up_a_quorum_that_could_return() {
     let lost = without_majority(whole(3), Claim::Data);
     for (name, world, budget) in [
         ("three are recovered, two operators", lost.clone(), Budget { orders: 1, stale: 1, ..NONE }),
@@ -43,7 +44,7 @@ fn no_order_of_a_person_costs_a_quorum_that_could_come_back() {
 }
 
 #[test]
-fn cluster_whose_quorum_is_lost_for_ever_comes_back_whole_when_a_person_says_so() {
+fn cluster_recovers_fully_from_permanent_quorum_loss_on_request() {
     for size in [3, 5] {
         for (first, claim) in
             [(whole(size), Claim::Data), (whole_with_logs(size), Claim::Data), (whole_with_logs(size), Claim::Wal)]
@@ -61,7 +62,7 @@ fn cluster_whose_quorum_is_lost_for_ever_comes_back_whole_when_a_person_says_so(
 }
 
 #[test]
-fn recovery_is_called_off_by_deleting_its_order_until_the_survivor_has_left_its_cluster() {
+fn deleting_the_request_cancels_a_recovery_until_the_survivor_has_left_its_cluster() {
     let cluster = |world: &World| world.raft.as_ref().map(|raft| raft.cluster_id);
     let (lost, _) = rest(without_majority(whole(3), Claim::Data)).unwrap();
     let called_off = |world: World, steps: usize| {
@@ -76,7 +77,7 @@ fn recovery_is_called_off_by_deleting_its_order_until_the_survivor_has_left_its_
     while cluster(&world) == cluster(&lost) {
         let end = called_off(world.without_orders(), steps);
         let act = next_act(&world, None);
-        // What another operator has planned before comes late.
+        // An action that another operator planned earlier arrives late.
         if let Some(late) = &act {
             called_off(end.act(late).unwrap(), steps);
         }
@@ -91,7 +92,7 @@ fn recovery_is_called_off_by_deleting_its_order_until_the_survivor_has_left_its_
     assert!(matches!(step, Step::Steady) && end.is_whole(), "{step:?}");
 }
 
-/// The moment before the survivor is asked to go on alone, and that request.
+/// The state just before the survivor receives `Recover`, and that action.
 fn about_to_recover(mut world: World) -> (World, Planned) {
     for _ in 0..REST_STEPS_MAX {
         if let Some(next) = world.environment().into_iter().next() {
@@ -108,7 +109,7 @@ fn about_to_recover(mut world: World) -> (World, Planned) {
 }
 
 #[test]
-fn recovery_that_was_called_off_and_ordered_anew_also_ends_with_the_late_request_for_the_first_order() {
+fn recovery_that_is_cancelled_and_requested_again_completes_despite_a_delayed_first_rpc() {
     let (lost, _) = rest(without_majority(whole(3), Claim::Data)).unwrap();
     let (first, late) = about_to_recover(lost.ordered(lost.confirmation()));
     let (called_off, _) = rest(first.without_orders()).unwrap();
@@ -126,7 +127,7 @@ fn recovery_that_was_called_off_and_ordered_anew_also_ends_with_the_late_request
 }
 
 #[test]
-fn fenced_member_serves_again_when_nobody_asks_for_the_fence_any_more() {
+fn fenced_member_serves_again_when_its_request_is_deleted() {
     let fence = Task::Fence { member: "main-1".to_owned() };
     let (fenced, _) = rest(whole(3).ordered(fence)).unwrap();
     assert!(fenced.decides() && !fenced.is_whole());

@@ -1,4 +1,5 @@
-//! What GitOps tools read in the status at every moment between a change of the spec and its end.
+//! Model checks of the health that GitOps tools derive from the status, at every moment between a spec change and its
+//! completion.
 
 use jiff::Timestamp;
 
@@ -10,7 +11,7 @@ use crate::desired::Desired;
 use crate::status::kstatus::{Verdict, judge_consistent};
 use crate::status::{View, view};
 
-/// The status that a round writes in this world.
+/// The status that a reconcile writes in this world.
 fn shown(world: &World, generation: i64, previous: Option<&QuorateClusterStatus>) -> QuorateClusterStatus {
     let desired = Desired { generation, ..world.desired.clone() };
     let (observed, now) = (world.observe(None), Timestamp::UNIX_EPOCH);
@@ -29,7 +30,7 @@ fn shown(world: &World, generation: i64, previous: Option<&QuorateClusterStatus>
     })
 }
 
-/// How it is judged on the way to rest, beginning with what was shown before the change.
+/// The health verdicts on the way to quiescence, starting with the status from before the change.
 fn verdicts(mut world: World, before: Option<QuorateClusterStatus>) -> Vec<Verdict> {
     let generation = before.as_ref().and_then(|status| status.observed_generation).unwrap_or(0) + 1;
     let (mut previous, mut verdicts) = (before, Vec::new());
@@ -49,14 +50,14 @@ fn verdicts(mut world: World, before: Option<QuorateClusterStatus>) -> Vec<Verdi
     panic!("the world never comes to rest")
 }
 
-/// Whether it was waited for until the end, and only then called this.
+/// Whether the cluster was in progress until the end, and only then got this verdict.
 fn ends_with(verdicts: &[Verdict], end: Verdict) -> bool {
     let (last, before) = verdicts.split_last().expect("there is a first moment");
     *last == end && before.iter().all(|verdict| *verdict == Verdict::InProgress)
 }
 
 #[test]
-fn cluster_is_waited_for_until_it_is_founded() {
+fn cluster_is_in_progress_until_it_is_bootstrapped() {
     for size in [1, 3] {
         let verdicts = verdicts(World::new(size), None);
         assert!(ends_with(&verdicts, Verdict::Current), "{size}: {verdicts:?}");
@@ -64,7 +65,7 @@ fn cluster_is_waited_for_until_it_is_founded() {
 }
 
 #[test]
-fn change_is_waited_for_until_it_is_carried_out() {
+fn change_is_in_progress_until_it_is_applied() {
     for size in [1, 3, 5] {
         let world = whole(size);
         let before = shown(&world, 1, None);
@@ -84,7 +85,7 @@ fn change_is_waited_for_until_it_is_carried_out() {
 }
 
 #[test]
-fn cluster_that_wakes_is_waited_for_until_all_members_serve() {
+fn cluster_that_resumes_from_hibernation_is_in_progress_until_all_members_serve() {
     let (asleep, _) = rest(whole(3).turned()).expect("nothing goes wrong without faults");
     let before = shown(&asleep, 1, None);
     assert_eq!(judge_consistent(1, &before), Verdict::Current);

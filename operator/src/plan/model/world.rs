@@ -1,7 +1,7 @@
-//! A small world that the planner acts in: Kubernetes, disks and a raft configuration, as far as decisions reach.
+//! The model that the planner acts in: Kubernetes, disks and a Raft configuration, in as much detail as decisions need.
 //!
-//! Every act is checked the moment it happens; what must never happen is returned as `Violation`, whether or not a
-//! server would have refused it.
+//! Every action is checked when it happens. A broken invariant is returned as a `Violation`, even if a server would
+//! have rejected the action.
 
 mod acts;
 mod disruptions;
@@ -26,13 +26,13 @@ use crate::render::Child;
 use disruptions::BudgetStatus;
 pub use disruptions::Node;
 
-/// The versions of the server in this world: the one that clusters are founded with, one that does not run, and one that does.
+/// The server versions in this world: the initial one, one that fails, and one that works.
 pub static VERSIONS: [&str; 3] = ["0.1.0", FAILING, "0.2.1"];
 pub const FAILING: &str = "0.2.0";
 /// The feature level of a new cluster.
 const LEVEL: u32 = 2;
 
-/// What must never happen.
+/// A broken invariant.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Violation(pub String);
 
@@ -40,7 +40,7 @@ fn violation<T>(text: impl Into<String>) -> Result<T, Violation> {
     Err(Violation(text.into()))
 }
 
-/// Which object of the name `main` it is: the first is 1, one that is created after that was deleted is 2.
+/// The incarnation of the object named `main`: 1 for the first, 2 for one that is created after the first was deleted.
 pub type Owner = u32;
 
 /// What a disk holds.
@@ -51,11 +51,11 @@ pub enum Content {
     Member(Id, Owner),
     /// The disk of a removed member, which still belongs to an object.
     Tombstone(Owner),
-    /// The directory is renamed, and a process that has opened it before still runs.
+    /// The directory is renamed, but a process that opened it earlier still runs.
     SetAside(Owner),
 }
 
-/// The object that stands for a volume.
+/// A PVC.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ClaimObject {
     pub uid: u32,
@@ -64,9 +64,9 @@ pub struct ClaimObject {
     /// The node that its volume is bound to.
     pub node: Node,
     pub mark: Option<(Id, Id, String)>,
-    /// The claim that was marked.
+    /// The PVC that was annotated.
     pub marked: u32,
-    /// In Gi: what was asked for, and what it holds.
+    /// The requested size and the capacity, in Gi.
     pub size: (u8, u8),
 }
 
@@ -76,33 +76,33 @@ impl ClaimObject {
     }
 }
 
-/// The volume of a log, where that has one of its own.
+/// A separate WAL volume.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Log {
     pub claim: ClaimObject,
-    /// The disk id of the directory that began it.
+    /// The disk id of the data directory that created the WAL.
     pub of: Option<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Volume {
     pub claim: ClaimObject,
-    /// Tells directories apart; a copy has that of its original.
+    /// Identifies the data directory; a copy has the same value as its original.
     pub disk: u32,
     pub content: Content,
-    /// What its member runs with and the generation of the last push; kept over restarts.
+    /// Its member's settings and the generation of the last push, which survive restarts.
     pub timers: (Option<u64>, Timers),
     pub limits: (Option<u64>, Limits),
 }
 
 impl Volume {
-    /// A directory's own id; every volume is born with another.
+    /// A data directory's id. Every new volume gets a different one.
     fn disk_id(&self) -> String {
         format!("disk-{}", self.disk)
     }
 }
 
-/// What a pod is made of.
+/// A pod template.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Made {
     pub edition: u32,
@@ -118,7 +118,7 @@ impl Made {
         self.version == FAILING
     }
 
-    /// The highest feature level that it knows. The later versions bring one.
+    /// The highest feature level that it supports. The later versions add one.
     fn level(self) -> u32 {
         if self.version == VERSIONS[0] { LEVEL } else { LEVEL + 1 }
     }
@@ -133,7 +133,7 @@ pub struct Set {
     pub owner: Owner,
 }
 
-/// A pod, made by the StatefulSet of this owner; it runs as soon as its volume is there.
+/// A pod of this owner's StatefulSet. It runs as soon as its volume exists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Pod {
     pub uid: u32,
@@ -146,26 +146,26 @@ pub struct Pod {
     pub node: Node,
 }
 
-/// The fence of a member, which its disk keeps.
+/// A member's fence, which is stored on its disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Fence {
     pub generation: u64,
     pub stands: bool,
-    /// Whether nobody led when it was put up.
+    /// Whether there was no leader when it was set.
     pub leaderless: bool,
 }
 
-/// Everything there is.
+/// The complete state of the model.
 #[derive(Clone)]
 pub struct World {
-    /// The object's spec; its UID says which object it is.
+    /// The object's spec. Its UID identifies the incarnation.
     pub desired: Desired,
     pub owner: Owner,
-    /// Whether the object is there, and whether our finalizer is on it.
+    /// Whether the object exists, and whether it has our finalizer.
     pub exists: bool,
     pub finalizer: bool,
     pub record: Option<(Record, u32)>,
-    /// How often one was created.
+    /// How many times the object was created.
     pub records: u32,
     pub set: Option<Set>,
     /// Pods that an eviction must leave.
@@ -174,12 +174,12 @@ pub struct World {
     pub budget_status: Option<BudgetStatus>,
     /// Secrets and Services.
     pub children: BTreeMap<Child, Owner>,
-    /// A certificate between members is about to end.
+    /// A peer certificate is about to expire.
     pub expires: bool,
     pub status: Option<Id>,
     pub pods: BTreeMap<u32, Pod>,
     pub volumes: BTreeMap<u32, Volume>,
-    /// Empty where logs lie beside the data.
+    /// Empty if the WAL is on the data volume.
     pub logs: BTreeMap<u32, Log>,
     pub raft: Option<Configuration>,
     pub leader: Option<Id>,
@@ -190,12 +190,12 @@ pub struct World {
     pub fences: BTreeMap<u32, Fence>,
     /// Whether the volumes are copies, which may be of different moments.
     pub copied: bool,
-    /// What people ask for once.
+    /// The `QuorateOperation`s.
     pub orders: Vec<OrderSeen>,
-    /// How many volumes and pods were made.
+    /// How many volumes and pods were created.
     pub next_uid: u32,
     pub pods_made: u32,
-    /// The smallest size that was ever asked for: members above it may be removed at will.
+    /// The smallest size that was ever requested. Members above it may be removed at any time.
     pub replicas_min: u32,
 }
 
@@ -215,7 +215,7 @@ impl Hash for World {
                 .hash(state);
             record.editions.finalized.hash(state);
         }
-        // Which uid comes next tells no worlds apart: it is a new one.
+        // The next uid does not distinguish states, because it is always new.
         (set, budget, children, status, pods, volumes, raft, leader, replicas_min).hash(state);
         (logs, self.records, self.expires, &desired.storage.size, &desired.template.version, self.level).hash(state);
         (&self.former, &self.fences, self.copied, desired.hibernated, desired.paused, &self.budget_status).hash(state);
@@ -223,7 +223,7 @@ impl Hash for World {
     }
 }
 
-/// An action with what it was planned on.
+/// An action with the state that it was planned on.
 #[derive(Clone, Debug)]
 pub struct Planned {
     pub action: Action,
@@ -231,12 +231,12 @@ pub struct Planned {
     set: Option<Set>,
     replicas: u32,
     made: Made,
-    /// Whether it is the turn of a pod.
+    /// Whether a pod replacement is in progress.
     is_turn: bool,
     budget: Option<u32>,
 }
 
-/// What the StatefulSet makes pods of.
+/// The StatefulSet's pod template.
 fn made(desired: &Desired, observed: &Observed) -> Made {
     let (edition, template) = in_force(desired, observed);
     let version = VERSIONS.into_iter().find(|version| *version == template.version);
@@ -244,7 +244,7 @@ fn made(desired: &Desired, observed: &Observed) -> Made {
 }
 
 impl World {
-    /// Nothing but an object.
+    /// A world that contains only the object.
     pub fn new(replicas: u32) -> Self {
         Self {
             desired: Desired { finalized_by_hand: true, ..fixture::desired(replicas) },
@@ -275,7 +275,7 @@ impl World {
         }
     }
 
-    /// The same, with the logs on volumes of their own.
+    /// The same world, with separate WAL volumes.
     pub fn with_logs(replicas: u32) -> Self {
         Self {
             desired: Desired { finalized_by_hand: true, ..fixture::desired_with_wal(replicas) },
@@ -283,7 +283,7 @@ impl World {
         }
     }
 
-    /// Keeps what the action was planned on beside it.
+    /// Pairs the action with the state that it was planned on.
     pub fn planned(&self, action: Action, observed: &Observed) -> Planned {
         Planned {
             action,
@@ -296,8 +296,8 @@ impl World {
         }
     }
 
-    /// The same world for somebody who has planned nothing before. Versions and the pods' uids only tell what moved on since: without them
-    /// the world is one that was there already after many a detour.
+    /// The same world for an operator without a stale plan. Resource versions and pod uids only detect intervening
+    /// changes, so without them many paths lead to a known state.
     pub fn without_history(mut self) -> Self {
         self.records = 0;
         if let Some((_, version)) = &mut self.record {
@@ -337,7 +337,8 @@ impl World {
         self.raft.as_ref()?.members.iter().find(|member| member.disk_id == disk_id)
     }
 
-    /// The member that runs on an ordinal's disk right now; none on the disk of another object, without its log, or behind a fence.
+    /// The member that currently runs on an ordinal's disk. There is none if the disk belongs to another object, lacks
+    /// its WAL, or is fenced.
     fn running(&self, ordinal: u32) -> Option<Id> {
         let pod = self.pods.get(&ordinal).filter(|pod| pod.node == Node::Up && !self.fence(ordinal).stands)?;
         let volume = self.volumes.get(&ordinal).filter(|_| !pod.made.fails())?;
@@ -351,18 +352,18 @@ impl World {
         self.fences.get(&ordinal).copied().unwrap_or_default()
     }
 
-    /// Whether the log that a member began is there.
+    /// Whether the member's own WAL exists.
     fn has_its_log(&self, ordinal: u32, volume: &Volume) -> bool {
         let begun = || self.logs.get(&ordinal).and_then(|log| log.of.clone());
         self.desired.storage.wal.is_none() || begun() == Some(volume.disk_id())
     }
 
-    /// Whether an empty disk is refused for the log of another.
+    /// Whether an empty disk is rejected because of another member's WAL.
     fn has_a_foreign_log(&self, ordinal: u32) -> bool {
         self.logs.get(&ordinal).is_some_and(|log| log.of.is_some())
     }
 
-    /// Writes a member on an empty disk, and begins its log.
+    /// Initializes a member and its WAL on an empty disk.
     fn begin(&mut self, ordinal: u32, content: Content) {
         let Some(volume) = self.volumes.get_mut(&ordinal) else { return };
         volume.content = content;
@@ -379,13 +380,13 @@ impl World {
         self.raft.iter().flat_map(Configuration::voters).map(|member| member.id).collect()
     }
 
-    /// Whether a majority of these voters is there.
+    /// Whether a majority of these voters is running.
     fn has_quorum(&self, voters: &[Id]) -> bool {
         let alive = self.alive();
         voters.iter().filter(|id| alive.contains(id)).count() >= quorum(voters.len())
     }
 
-    /// Whether everything is as the object asks.
+    /// Whether the cluster matches the spec.
     pub fn is_whole(&self) -> bool {
         if self.desired.hibernated {
             return self.pods.is_empty();
@@ -400,17 +401,17 @@ impl World {
             && self.is_looked_after()
     }
 
-    /// The smallest number of voters that was ever asked for.
+    /// The smallest number of voters that was ever requested.
     pub fn voters_min(&self) -> u32 {
         self.replicas_min
     }
 
-    /// Whether the members decide.
+    /// Whether the cluster has a quorum.
     pub fn decides(&self) -> bool {
         self.has_quorum(&self.voters())
     }
 
-    /// Whether all is done that needs no quorum.
+    /// Whether all work that needs no quorum is done.
     pub fn is_looked_after(&self) -> bool {
         let mut recorded = self.record.iter().flat_map(|(record, _)| &record.members).map(|member| member.ordinal);
         let grows = self.desired.storage.size != "1Gi";
@@ -421,7 +422,7 @@ impl World {
             && self.pods.keys().filter(|ordinal| self.running(**ordinal).is_some()).all(is_limited)
     }
 
-    /// Whether the object went and left what its policy says.
+    /// Whether the object is deleted, and left behind what its retention policy specifies.
     pub fn is_gone(&self) -> bool {
         let has_no_child = self.set.is_none() && self.budget.is_none() && self.pods.is_empty();
         let is_retained = |child: &Child| matches!(child, Child::Secret(kind) if kind.is_retained());
@@ -435,7 +436,7 @@ impl World {
         !self.exists && has_no_child && left
     }
 
-    /// Elects the lowest voter that is there whenever the leader is not.
+    /// Elects the lowest running voter whenever the leader is down.
     fn elect(&mut self) {
         let voters = self.voters();
         let alive = self.alive();

@@ -197,7 +197,7 @@ fn member_whose_disk_is_full_is_named_with_what_helps() {
     let mut state = fixture::state(&desired, 1, 3);
     (state.disk_full, state.no_space) = (true, vec![fixture::member(1)]);
     observed.members.insert(1, fixture::answered(state.clone()));
-    let full = is("False", "the disk of main-1 is full: raise spec.storage.size, or make room on it");
+    let full = is("False", "the disk of main-1 is full: raise spec.storage.size, or free up space on it");
     assert_eq!(said(&observed), [full.clone(), is("False", "every voter is healthy")]);
     (state.left_behind, state.no_space) = (true, Vec::new());
     observed.members.insert(1, fixture::answered(state.clone()));

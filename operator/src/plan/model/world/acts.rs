@@ -1,4 +1,4 @@
-//! What an action does to Kubernetes in the small world, and whether it breaks what must never break.
+//! The effect of actions on Kubernetes in the model, and the invariants that they must keep.
 
 use crate::claim::Claim;
 use crate::crd::VolumePolicy;
@@ -9,20 +9,20 @@ use crate::tls::{LeafKind, SecretKind};
 use super::environment::uid;
 use super::{ClaimObject, Owner, Planned, Pod, Set, Violation, Volume, World, violation};
 
-/// The certificate that ends first in this world.
+/// The certificate that expires first in this world.
 pub const ENDING: Child = Child::Secret(SecretKind::Leaf(LeafKind::Peer));
-/// Far more than an exploration writes of one record.
+/// Far more than the record writes of one exploration.
 const VERSIONS_MAX: u32 = 1_000;
 
 impl World {
-    /// Every round writes the status before it acts.
+    /// Every reconcile writes the status before it acts.
     pub fn with_status(&self) -> World {
         let record =
             self.record.as_ref().map(|(record, _)| record).filter(|record| record.owner_uid == self.desired.uid);
         World { status: record.map(|record| record.cluster_id).or(self.status), ..self.clone() }
     }
 
-    /// Performs an action as Kubernetes and the members would, or says what it broke.
+    /// Performs an action as Kubernetes and the members would, or returns the violation.
     pub fn act(&self, planned: &Planned) -> Result<World, Violation> {
         let mut world = if planned.owner == self.owner { self.with_status() } else { self.clone() };
         self.check_consent(planned)?;
@@ -47,7 +47,7 @@ impl World {
                 world.apply_child(child, planned.owner);
             }
             Action::CreateRecord(record) | Action::RestoreRecord(record) => {
-                // The API server never gives a version twice.
+                // The API server never reuses a resource version.
                 if self.record.is_none() {
                     world.records += 1;
                     world.record = Some(((**record).clone(), world.records * VERSIONS_MAX));
@@ -62,7 +62,7 @@ impl World {
             Action::DeleteRecord { resource_version } => {
                 if self.record_version(resource_version).is_some() {
                     self.check_deletion(planned, "the record")?;
-                    // The volumes went before: with their record the cluster is over.
+                    // The volumes were deleted earlier, so deleting the record ends the cluster.
                     (world.record, world.raft, world.leader) = (None, None, None);
                 }
             }
@@ -126,7 +126,7 @@ impl World {
         Ok(world)
     }
 
-    /// Acts of two requests, after the first of them.
+    /// The state after the first request of an action that consists of two.
     pub fn half(&self, planned: &Planned) -> Option<World> {
         let Action::SetAside { ordinal, owner_uid } = &planned.action else { return None };
         let mut world = self.with_status();
@@ -142,7 +142,7 @@ impl World {
         self.record.as_ref().map(|(_, version)| *version).filter(|version| version.to_string() == resource_version)
     }
 
-    /// What is retained of an earlier object is not touched before the record says that it was handed over.
+    /// Nothing retained from an earlier object is modified before the record shows its adoption.
     fn check_consent(&self, planned: &Planned) -> Result<(), Violation> {
         let Some((record, _)) = &self.record else { return Ok(()) };
         let touches = match &planned.action {
@@ -163,12 +163,12 @@ impl World {
         Ok(())
     }
 
-    /// Only the deletion of the very object whose policy says so may end a cluster.
+    /// A cluster may be destroyed only by deleting its own object, with a policy that allows it.
     fn check_deletion(&self, planned: &Planned, what: &str) -> Result<(), Violation> {
         let asked = self.is_that(planned.owner)
             && self.desired.deleting
             && self.desired.storage.when_deleted == VolumePolicy::Delete;
-        // Before anything was founded there is nothing to lose.
+        // Before bootstrap there is nothing to lose.
         if asked || self.raft.is_none() {
             return Ok(());
         }
@@ -177,7 +177,7 @@ impl World {
 
     fn apply_child(&mut self, child: &Child, owner: Owner) {
         let live = self.children.get(child).copied();
-        // A second controller is refused; what has no owner reference is taken over.
+        // A second controller reference is rejected; an object without an owner reference is taken over.
         let is_retained = matches!(child, Child::Secret(kind) if kind.is_retained());
         if live.is_none_or(|live| live == owner) || is_retained {
             self.children.insert(child.clone(), owner);
@@ -199,7 +199,7 @@ impl World {
     }
 
     fn apply_set(&mut self, planned: &Planned) -> Result<(), Violation> {
-        // Create and update both carry what they were planned on.
+        // Create and update both carry their preconditions.
         if self.set != planned.set {
             return Ok(());
         }
@@ -207,7 +207,7 @@ impl World {
         let cut = members
             .filter_map(|member| self.desired.ordinal(&member.name))
             .find(|ordinal| *ordinal >= planned.replicas);
-        // Without any replica all sleep, and of copies only one goes on.
+        // Zero replicas means hibernation, and only one of several copies continues.
         if let Some(ordinal) = cut.filter(|_| self.set.is_some() && planned.replicas > 0 && !self.copied) {
             return violation(format!("the StatefulSet is cut to {} below member {ordinal}", planned.replicas));
         }
@@ -254,7 +254,7 @@ impl World {
         if self.pods.get(&ordinal).is_some_and(is_it) {
             let (had, voters) = (self.has_quorum(&self.voters()), self.voters());
             *self = self.with_pod_deleted(ordinal);
-            // An only member cannot be made anew without being away.
+            // A single member cannot be recreated without downtime.
             let is_alone = planned.is_turn && voters.len() == 1;
             if had && !is_alone && !voters.is_empty() && !self.has_quorum(&voters) {
                 return violation(format!("deleting pod {ordinal} takes the quorum away"));

@@ -1,4 +1,4 @@
-//! What happens without the operator: Kubernetes' own steps, faults, and what a user does.
+//! Transitions of the model that do not involve the operator: Kubernetes' own steps, faults, and user actions.
 
 use crate::claim::Claim;
 use crate::crd::VolumePolicy;
@@ -31,7 +31,7 @@ impl World {
         next
     }
 
-    /// The driver gives a volume what it was asked for.
+    /// The driver expands a volume to its requested size.
     fn with_room(&self) -> Option<World> {
         let mut world = self.clone();
         let small = world.volumes.values_mut().map(|volume| &mut volume.claim).find(|one| one.size.0 > one.size.1)?;
@@ -43,7 +43,7 @@ impl World {
         self.exists && self.owner == owner
     }
 
-    /// The garbage collector takes what belongs to an object that is gone; authorities have no owner reference.
+    /// The garbage collector deletes the children of a deleted object. CA Secrets have no owner reference.
     fn without_orphans(&self) -> Option<World> {
         use crate::render::Child;
         let mut world = self.clone();
@@ -107,7 +107,7 @@ impl World {
         world
     }
 
-    /// Pod and one of its volumes are gone for good.
+    /// The pod and one of its volumes are permanently lost.
     pub fn without_disk(&self, claim: Claim, ordinal: u32) -> World {
         self.without_pod(ordinal).without_volume(claim, ordinal)
     }
@@ -124,18 +124,18 @@ impl World {
         world
     }
 
-    /// All volume claims, with whose they are.
+    /// All PVCs, with their ordinals.
     pub fn claims(&self) -> impl Iterator<Item = (Claim, u32, &ClaimObject)> {
         let data = self.volumes.iter().map(|(ordinal, volume)| (Claim::Data, *ordinal, &volume.claim));
         data.chain(self.logs.iter().map(|(ordinal, log)| (Claim::Wal, *ordinal, &log.claim)))
     }
 
-    /// Somebody deleted the ConfigMap.
+    /// A user deletes the record's ConfigMap.
     pub fn without_record(&self) -> World {
         World { record: None, ..self.clone() }
     }
 
-    /// All volumes were restored from copies, with what was written on their claims.
+    /// All volumes are restored from copies, including their PVC annotations.
     pub fn restored(&self) -> World {
         let mut world = World { copied: true, ..self.clone() };
         let data = world.volumes.values_mut().map(|volume| &mut volume.claim);
@@ -146,7 +146,7 @@ impl World {
         world
     }
 
-    /// The object asks for another size.
+    /// The spec requests another size.
     pub fn resized(&self, replicas: u32) -> World {
         let mut world = self.clone();
         world.desired.replicas = replicas;
@@ -154,7 +154,7 @@ impl World {
         world
     }
 
-    /// The object asks for other timers and limits.
+    /// The spec requests other timers and limits.
     pub fn retuned(&self) -> World {
         let mut world = self.clone();
         let first = crate::plan::fixture::desired(1);
@@ -166,40 +166,40 @@ impl World {
         world
     }
 
-    /// The object asks for another version.
+    /// The spec requests another version.
     pub fn edited(&self, version: &str) -> World {
         let mut world = self.clone();
         world.desired.template.version = version.to_owned();
         world
     }
 
-    /// A person pauses the cluster, or ends that.
+    /// The user pauses or resumes the cluster.
     pub fn paused(&self) -> World {
         let mut world = self.clone();
         world.desired.paused = !self.desired.paused;
         world
     }
 
-    /// The object asks for hibernation, or for its end.
+    /// The user toggles `spec.hibernated`.
     pub fn turned(&self) -> World {
         let mut world = self.clone();
         world.desired.hibernated = !self.desired.hibernated;
         world
     }
 
-    /// The object asks for larger volumes.
+    /// The spec requests larger volumes.
     pub fn enlarged(&self) -> World {
         let mut world = self.clone();
         world.desired.storage.size = "2Gi".to_owned();
         world
     }
 
-    /// A certificate between members is about to end, if there is one.
+    /// The peer certificate, if there is one, is about to expire.
     pub fn ending(&self) -> World {
         World { expires: self.children.contains_key(&ENDING), ..self.clone() }
     }
 
-    /// The user deletes the object; without a finalizer it is gone at once.
+    /// The user deletes the object. Without a finalizer it disappears immediately.
     pub fn deleted(&self) -> World {
         let mut world = self.clone();
         world.desired.deleting = true;
@@ -207,7 +207,7 @@ impl World {
         world
     }
 
-    /// The user creates it again, and lets it take over what is retained, or not.
+    /// The user recreates the object, with or without adopting the retained volumes.
     pub fn created_again(&self, adopts: bool) -> World {
         let mut world = self.clone();
         world.owner += 1;

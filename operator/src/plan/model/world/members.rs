@@ -1,4 +1,4 @@
-//! What an action does to members in the small world, and whether it breaks what must never break.
+//! The effect of actions on the members in the model, and the invariants that they must keep.
 
 use crate::desired::{Limits, Timers};
 use crate::id::Id;
@@ -8,7 +8,7 @@ use crate::plan::{Action, MembershipChange};
 use super::environment::uid;
 use super::{Content, Owner, Planned, Violation, Volume, World, violation};
 
-/// An election timeout holds so many heartbeats at least, as the schema demands of one member's pair.
+/// Minimum number of heartbeats per election timeout, as the schema requires of one member's timers.
 const HEARTBEATS_MIN: u64 = 5;
 
 impl World {
@@ -55,7 +55,7 @@ impl World {
         }
     }
 
-    /// The leader does it only if all members are there and know the level.
+    /// The leader raises the feature level only if all members are running and support it.
     fn raise(&mut self, level: u32) -> Result<(), Violation> {
         let knows = |ordinal: u32| self.running(ordinal).is_some() && self.pods[&ordinal].made.level() >= level;
         let members = self.raft.iter().flat_map(|raft| &raft.members);
@@ -66,7 +66,7 @@ impl World {
         self.check_readable()
     }
 
-    /// Every pod that is made now can read its disk.
+    /// Checks that every pod that is created now can read its disk.
     pub(super) fn check_readable(&self) -> Result<(), Violation> {
         match self.set.filter(|set| set.made.level() < self.level) {
             Some(set) => violation(format!("pods are made of {} below level {}", set.made.version, self.level)),
@@ -93,7 +93,8 @@ impl World {
         }
     }
 
-    /// No voter waits for less than some heartbeats of any other, or it would call elections against a leader that lives.
+    /// Every voter's election timeout must span several heartbeats of every other voter, or it would start elections
+    /// against a live leader.
     fn check_timers(&self) -> Result<(), Violation> {
         let voters = self.voters();
         let votes = |content: &Content| matches!(content, Content::Member(id, _) if voters.contains(id));
@@ -162,7 +163,7 @@ impl World {
         Ok(())
     }
 
-    /// Renames the directory of a removed member; the process goes on with what it has opened.
+    /// Renames the directory of a removed member. The process continues with the files that it has open.
     pub(super) fn set_aside(&mut self, ordinal: u32, owner_uid: &str) {
         if let Some(volume) = self.volumes.get_mut(&ordinal)
             && let Content::Tombstone(owner) = volume.content
@@ -192,7 +193,7 @@ impl World {
             MembershipChange::Remove(id) => {
                 self.check_removal(*id)?;
                 members.retain(|member| member.id != *id);
-                // It learns of its removal if it runs; on a disk that is away it will when it is back.
+                // A running member learns of its removal now; one that is down learns of it when it returns.
                 for volume in self.volumes.values_mut() {
                     if let Content::Member(own, owner) = volume.content
                         && own == *id
@@ -212,7 +213,7 @@ impl World {
         self.check_timers()
     }
 
-    /// A voter goes when nobody asked for its place any more, when its disk is gone, or when its replacement was requested.
+    /// A voter may be removed only if its ordinal was scaled in, its disk is lost, or its replacement was requested.
     fn check_removal(&self, id: Id) -> Result<(), Violation> {
         let Some(member) = self.raft.iter().flat_map(Configuration::voters).find(|member| member.id == id) else {
             return Ok(());

@@ -1,4 +1,4 @@
-//! What people ask for once in the small world: to fence a member, and to recover a quorum that is lost for ever.
+//! `QuorateOperation`s in the model: fencing a member, and recovering from permanent quorum loss.
 
 use jiff::Timestamp;
 
@@ -10,7 +10,7 @@ use crate::record::Disk;
 use super::{Content, Fence, Violation, Volume, World, violation};
 
 impl World {
-    /// A person creates an order.
+    /// A user creates a request.
     pub fn ordered(&self, task: Task) -> World {
         let mut world = self.clone();
         let number = self.orders.len();
@@ -27,12 +27,13 @@ impl World {
         world
     }
 
-    /// A person deletes all orders.
+    /// A user deletes all requests.
     pub fn without_orders(&self) -> World {
         World { orders: Vec::new(), ..self.clone() }
     }
 
-    /// Confirms all who are lost for ever. While that is no majority the person is wrong, and names everybody but the first.
+    /// Requests a recovery that lists all permanently lost members. If these are not a majority, the user is mistaken
+    /// and lists all but the first.
     pub fn confirmation(&self) -> Task {
         let voters: Vec<_> = self.raft.iter().flat_map(Configuration::voters).collect();
         let lost = voters.iter().filter(|member| !self.has_disk(&member.disk_id)).count();
@@ -43,7 +44,7 @@ impl World {
         Task::RecoverQuorum { lost: named.collect() }
     }
 
-    /// Whether a member's disk is there, with its log.
+    /// Whether a member's disk and WAL exist.
     fn has_disk(&self, disk_id: &str) -> bool {
         let is_it = |(of, volume): (&u32, &Volume)| volume.disk_id() == disk_id && self.has_its_log(*of, volume);
         self.volumes.iter().any(is_it)
@@ -72,7 +73,7 @@ impl World {
         }
         let voters = self.voters();
         let had = self.has_quorum(&voters);
-        // One that does not run has heard of nobody, which proves nothing.
+        // A member that is not running has heard from no leader, which proves nothing.
         let leaderless = stands && self.leader.is_none() && self.running(ordinal).is_some();
         self.fences.insert(ordinal, Fence { generation, stands, leaderless });
         if had && !voters.is_empty() && !self.has_quorum(&voters) {
@@ -81,7 +82,7 @@ impl World {
         Ok(())
     }
 
-    /// The member checks what it can know; that the others do not come back is for whoever asks.
+    /// The member checks the preconditions that it can. The caller must ensure that the other members do not return.
     pub(super) fn recover(
         &mut self,
         ordinal: u32,

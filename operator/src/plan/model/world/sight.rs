@@ -1,4 +1,4 @@
-//! What an operator sees of the small world.
+//! Builds the operator's observation of the model.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ use super::environment::uid;
 use super::{ClaimObject, Content, FAILING, LEVEL, Node, Owner, Pod, Set, VERSIONS, World, made};
 
 impl World {
-    /// What an operator sees; one member may not answer it.
+    /// The observed state. One member may fail to respond.
     pub fn observe(&self, silent: Option<u32>) -> Observed {
         let mut observed = fixture::nothing();
         observed.finalizer = self.finalizer;
@@ -60,7 +60,7 @@ impl World {
             volumes.insert(ordinal, seen_volume(object));
         }
         let voters = self.voters();
-        // Of another cluster than the recorded one nobody is asked.
+        // Members of a cluster other than the recorded one are not queried.
         let recorded = self.record.as_ref().map(|(record, _)| record.cluster_id);
         let is_asked = |raft: &Configuration| recorded.is_none_or(|cluster| cluster == raft.cluster_id);
         observed.configuration = self.raft.clone().filter(|raft| is_asked(raft) && self.has_quorum(&voters));
@@ -75,13 +75,13 @@ impl World {
         observed
     }
 
-    /// Ordinals whose volume is on a deleted node, if the spec asks for their replacement.
+    /// Ordinals whose volume is on a deleted node, if the spec enables their replacement.
     pub(super) fn deleted_nodes(&self) -> BTreeMap<u32, String> {
         let lost = self.claims().filter(|(.., claim)| claim.node == Node::Absent && self.desired.lost_node.is_some());
         lost.map(|(_, ordinal, _)| (ordinal, format!("node{ordinal}"))).collect()
     }
 
-    /// Nobody looks at the fingerprint but who has lost the record.
+    /// The fingerprint matters only when the record is lost.
     fn made_of(&self, set: Set) -> (u32, String) {
         let template = || Template { version: set.made.version.to_owned(), ..self.desired.template.clone() };
         let fingerprint = if self.record.is_none() { template().fingerprint() } else { String::new() };
