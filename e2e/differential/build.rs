@@ -1,4 +1,4 @@
-//! Compiles the services' .proto files to descriptors, from which every request, option and answer is known by name.
+//! Compiles the services' .proto files to descriptors, which give the name of every request, option and response.
 
 use std::error::Error;
 use std::path::PathBuf;

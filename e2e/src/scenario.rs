@@ -1,5 +1,6 @@
-//! Runs scenarios that share something expensive to set up, and reports them like cargo's own test harness. Test targets that use it set
-//! `harness = false`. Beside the time of a scenario stands how busy the processors were meanwhile: that shows whether it works or waits.
+//! Runs scenarios that share something expensive to set up, and reports them like cargo's own test harness. Test
+//! targets that use it set `harness = false`. Each scenario's duration is shown with the CPU utilization during it,
+//! which shows whether it was working or waiting.
 
 use std::panic::AssertUnwindSafe;
 use std::process::ExitCode;

@@ -1,6 +1,8 @@
-//! etcd's database files: any pages behind a first one whose checksum is right, read to the end and taken over.
+//! Fuzzes the import of etcd's database files: arbitrary pages after a first page with a valid checksum are read to the
+//! end and imported.
 //!
-//! Input: number of the root page (one byte), then the pages from the third on. Each is told its number, else nothing behind would be reached.
+//! Input: the number of the root page (one byte), then the pages from the third on. Each page's number is patched in,
+//! because otherwise parsing would stop there.
 
 use bytes::Bytes;
 use prost::Message;

@@ -1,4 +1,4 @@
-//! Entries of the raft log: batches of commands, decoded and applied, and membership changes.
+//! Fuzzes Raft log entries: batches of commands, which are decoded and applied, and membership changes.
 
 use bytes::Bytes;
 use quorate_api::etcdserverpb as pb;
@@ -15,7 +15,7 @@ const TXN_OPS_MAX: usize = 128;
 /// An accepted input larger than this is not applied: the fuzzer would only find that work takes time.
 const COMMANDS_MAX: usize = 64;
 
-/// What a batch decodes to encodes to a batch that decodes to the same.
+/// A batch that decodes must round-trip.
 pub fn batch(data: &[u8]) {
     let Ok(commands) = command::decode(Bytes::copy_from_slice(data)) else { return };
     assert_eq!(command::decode(encode(&commands)).as_ref(), Ok(&commands));
@@ -54,7 +54,7 @@ fn is_valid(request: &Request) -> bool {
     }
 }
 
-/// What is read as a change encodes to what reads as the same, and can be checked against a membership.
+/// A change that decodes must round-trip, and must be checkable against a membership.
 pub fn change(data: &[u8]) {
     let Ok(proposed) = Proposed::decode(Bytes::copy_from_slice(data)) else { return };
     assert_eq!(Proposed::decode(proposed.encode()).as_ref(), Ok(&proposed));

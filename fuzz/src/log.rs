@@ -1,5 +1,5 @@
-//! Segments of the WAL. The checksums and the chain of the records are made right first, as far as their lengths lead, unless the
-//! first byte is odd: then the bytes are taken as they are.
+//! Fuzzes WAL segments. The checksums and the record chain are repaired first, as far as the record lengths allow. If
+//! the first byte is odd, the bytes are used unchanged.
 
 use bytes::Bytes;
 use quorate_core::log::{ConfState, Entry, EntryKind, HardState, SnapshotMeta};
@@ -11,7 +11,7 @@ use quorate_core::wal_format::{
 const IDENTITY: [u8; 16] = [7; 16];
 const NAME: SegmentName = SegmentName { seq: 1, base: 1 };
 const PREAMBLE_BYTES: usize = 16;
-/// Places in a record's head: length, crc of the record before, crc of this one.
+/// Offsets in a record header: length, CRC of the previous record, CRC of this one.
 const LENGTH_AT: usize = 24;
 const PREVIOUS_AT: usize = 32;
 const CRC_AT: usize = 36;

@@ -1,4 +1,4 @@
-//! What people write: the server's flags and environment, the member-local file, and transactions as text.
+//! Fuzzes user input: the server's flags and environment, the member-local file, and transactions as text.
 
 use quorate::config;
 use quorate::directory::Member;

@@ -1,7 +1,8 @@
-//! Rows of the database. A small store is made by real commands, one of its rows is replaced by the input, and everything that
-//! reads rows must end in an answer or an error.
+//! Fuzzes database rows. A small store is built with real commands, one of its rows is replaced by the input, and every
+//! reader of rows must return a response or an error.
 //!
-//! Input: number of the row (two bytes, little-endian), whether its key is replaced too (one byte: its length), key, value.
+//! Input: number of the row (two bytes, little-endian), whether its key is replaced too (one byte: its length), key,
+//! value.
 
 use bytes::Bytes;
 use quorate_api::etcdserverpb as pb;

@@ -1,5 +1,5 @@
-//! What a snapshot's sender says: the manifest (first byte even) and the chunks (odd). Checksums are made right first, else
-//! nothing behind them would ever be reached.
+//! Fuzzes snapshot transfers: the manifest (first byte even) and the chunks (odd). Checksums are repaired first,
+//! because otherwise the code after their check would never be reached.
 
 use bytes::Bytes;
 use quorate::snapshot::{Chunk, FORMAT, FileEntry, Manifest, Progress};

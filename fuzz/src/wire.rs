@@ -1,4 +1,4 @@
-//! What comes from another member: frames (with raft messages in them) and the handshake's hello.
+//! Fuzzes the peer protocol: frames, with the Raft messages in them, and the handshake's hello.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use quorate::peer::handshake::{self, Channel, Hello};
@@ -21,7 +21,7 @@ pub fn frame(data: &[u8]) {
     }
 }
 
-/// Any bytes in place of a hello end in a hello or an error, after a bounded number of them.
+/// Arbitrary bytes must yield a hello or an error after a bounded number of them is read.
 pub fn hello(data: &[u8]) {
     let mut stream = std::io::Cursor::new(data.to_vec());
     let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime without drivers");
@@ -71,7 +71,7 @@ pub fn frame_seeds() -> Vec<Vec<u8>> {
     frames.into_iter().map(encoded).collect()
 }
 
-/// A message of this kind on the wire, with two entries; the fields' places are part of the peer protocol.
+/// An encoded message of this kind with two entries. The field offsets are part of the peer protocol.
 fn raft_message(kind: u8) -> Message {
     let mut data = BytesMut::new();
     data.put_u8(kind);

@@ -1,5 +1,5 @@
-//! The short run that belongs to every test run: each target over its seeds, a fixed set of mutations of them, and every input
-//! that a fuzzer once found to break something (`findings/TARGET/*`).
+//! The short fuzz run in every test run: each target on its seeds, on a fixed set of mutations of them, and on every
+//! past finding (`findings/TARGET/*`).
 #![allow(clippy::unwrap_used)] // clippy's allow-unwrap-in-tests does not reach files in tests/
 
 use std::path::Path;

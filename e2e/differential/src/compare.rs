@@ -1,4 +1,4 @@
-//! Makes the answers of two servers comparable, by the rules of `exceptions` and no others.
+//! Normalizes the responses of two servers for comparison, using only the rules of `exceptions`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,7 +17,7 @@ pub type Used = BTreeMap<Rule, u64>;
 /// Rounds of seconds and of the way between two questions, in the time that a lease has left.
 const SLACK_SECONDS: i64 = 2;
 
-/// What of a sequence so far matters for the answers of one side.
+/// The state of the sequence so far that affects the responses of one side.
 pub struct View<'a> {
     pub names: &'a Names,
     /// One of the sides has three members.
@@ -43,7 +43,7 @@ impl View<'_> {
             self.value(value, used);
         }
         if has_sorted_members && let Some(members) = members(message) {
-            // The ids that the servers chose have other places on each side.
+            // Server-chosen ids sort differently on each side.
             members.sort_by_key(id);
         }
         match message.descriptor().name() {
@@ -138,7 +138,8 @@ impl View<'_> {
         }
     }
 
-    /// Invariant: only leases of one TTL change places; a list that does not rise in TTLs is left as it is.
+    /// Invariant: only leases with the same TTL are reordered. A list that is not in ascending TTL order is left
+    /// unchanged.
     fn leases(&self, leases: &mut DynamicMessage, used: &mut Used) {
         let Some(Value::List(leases)) = leases.get_field_by_name_mut("leases") else { return };
         let ttl = |lease: &Value| self.ttls.get(&id(lease).cast_signed()).copied();
@@ -175,7 +176,7 @@ fn alarms(response: &mut DynamicMessage, used: &mut Used) {
     }
 }
 
-/// What came over a watch stream, watcher by watcher: watchers of a stream are not ordered among each other.
+/// The messages of a watch stream by watcher, because there is no order between the watchers of a stream.
 pub type ByWatcher = BTreeMap<i64, Vec<DynamicMessage>>;
 
 /// Orders normalised messages by watcher.

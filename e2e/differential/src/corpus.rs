@@ -7,7 +7,7 @@
 //! KV.Put key: "a" value: "1"
 //! ```
 //!
-//! Lines that begin with `#` are for people; `flags:` (for both servers) and `members:` (of Quorate, 1 or 3) may be missing.
+//! Lines that begin with `#` are comments; `flags:` (for both servers) and `members:` (of Quorate, 1 or 3) may be missing.
 
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
@@ -17,15 +17,15 @@ use crate::generate::Sequence;
 use crate::server::Setting;
 use crate::step::Step;
 
-/// Where the findings stand in the sources.
+/// The directory of the findings in the source tree.
 pub fn folder() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("corpus")
 }
 
-/// Every sequence of a folder, in the order of their names.
+/// Loads every sequence in a directory, in name order.
 ///
 /// # Errors
-/// A file that cannot be read, or a line that is no step.
+/// A file cannot be read, or a line is not a valid step.
 pub fn load(folder: &Path) -> Result<Vec<(PathBuf, Sequence)>, Error> {
     let entries = std::fs::read_dir(folder).map_err(Error::io("read", folder))?;
     let mut paths: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();

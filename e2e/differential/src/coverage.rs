@@ -1,7 +1,8 @@
-//! What was reached: every RPC, every field and enum value of the requests, every field of the answers, and every error.
+//! Coverage of the comparison: every RPC, every field and enum value of the requests, every field of the responses, and
+//! every error.
 //!
-//! The list of everything comes from the descriptors and from the table of errors, so a new field or error is reported as missing until it
-//! is generated. What cannot be reached is listed here with the reason.
+//! The full list comes from the descriptors and the table of errors, so a new field or error is reported as missing
+//! until it is generated. Unreachable items are listed here with the reason.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
@@ -15,7 +16,7 @@ use crate::outcome::Outcome;
 use crate::step::{Act, METADATA, Step};
 use crate::wire;
 
-/// RPCs, fields and enum values that nobody reaches here, and why.
+/// RPCs, fields and enum values that are not covered here, and why.
 pub const NOT_REACHED: [(&str, &str); 12] = [
     ("Health.Watch", "it never ends while the server lives"),
     ("LeaseGrantResponse.error", "no server fills it"),
@@ -31,8 +32,8 @@ pub const NOT_REACHED: [(&str, &str); 12] = [
     ("AuthStatusResponse.enabled", "authentication is off here"),
 ];
 
-/// Errors of the table that are reached here; the others need users, a lost leader, a full disk or a member that is away, and
-/// have tests of their own.
+/// The errors that are covered here. The others need users, a lost leader, a full disk or a member that is down, and
+/// have separate tests.
 pub const ERRORS: [Known; 27] = [
     Known::EmptyKey,
     Known::KeyNotFound,
@@ -112,7 +113,7 @@ impl Coverage {
         rules.iter().for_each(|(rule, count)| *self.rules.entry(*rule).or_default() += count);
     }
 
-    /// What there is to reach and was not.
+    /// The items that should have been covered but were not.
     pub fn missing(&self) -> Vec<String> {
         let listed = |name: &String| NOT_REACHED.iter().any(|(known, _)| name.starts_with(known));
         let (mut calls, mut options, mut answers) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());

@@ -1,4 +1,4 @@
-//! What can go wrong with the judge itself; a difference between the servers is a `run::Divergence`.
+//! Errors of the comparison harness itself. A difference between the servers is a `run::Divergence`.
 
 use std::path::PathBuf;
 use std::time::Duration;

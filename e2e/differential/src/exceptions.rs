@@ -1,5 +1,5 @@
-//! Everything that the comparison leaves out. Each rule is a row of docs/compatibility.md ("What the comparison leaves out"); nothing else
-//! of an answer is changed, and no other request is held back.
+//! Everything that the comparison ignores. Each rule is a row of docs/compatibility.md ("What the comparison leaves
+//! out"). Nothing else in a response is changed, and no other request is withheld.
 
 /// A rule; see [`Rule::text`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -62,7 +62,7 @@ impl Rule {
         Rule::LongMessages,
     ];
 
-    /// What is left out, and why: the columns of its row.
+    /// The columns of the rule's row: what is ignored, and why.
     pub fn text(self) -> (&'static str, &'static str) {
         match self {
             Rule::ChosenIds => (

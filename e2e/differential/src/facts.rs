@@ -1,4 +1,4 @@
-//! What is known of the state that both servers are in, while a sequence runs.
+//! Tracks the state that both servers share while a sequence runs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
@@ -6,7 +6,7 @@ use std::time::Instant;
 use crate::compare::View;
 use crate::session::Session;
 
-/// What is known of the state that both servers are in.
+/// The known state of both servers.
 pub struct Facts {
     pub now: i64,
     pub compacted: i64,

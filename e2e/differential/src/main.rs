@@ -1,4 +1,4 @@
-//! `quorate-differential`: compares Quorate with etcd and says what they answered differently, as a small sequence to replay.
+//! `quorate-differential`: compares Quorate with etcd, and reports each difference as a small sequence to replay.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -58,7 +58,7 @@ async fn main() -> ExitCode {
 }
 
 async fn judge(arguments: &Arguments) -> Result<ExitCode, Error> {
-    // What is dropped ends its servers and removes its folders.
+    // Dropping the interrupted work stops its servers and removes its directories.
     let interrupt = Interrupt::listen().map_err(Error::io("wait for signals of", "this process"))?;
     let programs = Programs::find()?;
     if let Some(path) = &arguments.replay {

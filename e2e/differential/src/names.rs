@@ -1,8 +1,8 @@
-//! Words for numbers that are known only while a sequence runs: `now`, `now-3`, `compacted+1`, `lease2` (the second lease whose
-//! id the server chose), `self` (the member), `member1` (the first member that was added).
+//! Symbolic names for numbers that are known only while a sequence runs: `now`, `now-3`, `compacted+1`, `lease2` (the
+//! second lease whose id the server chose), `self` (the member), `member1` (the first member that was added).
 //!
-//! In a step's message such a word is a number of a range that nothing else uses; it is replaced just before the step is
-//! sent, to each server by its own, and the other way round in the answers.
+//! In a step's message, such a name is encoded as a number from a reserved range. It is replaced with each server's own
+//! value just before the step is sent, and mapped back in the responses.
 
 /// The distance from `now` and `compacted` that a word can say.
 const REACH: i64 = 1_000_000;
@@ -20,7 +20,7 @@ pub struct Names {
     pub leases: Vec<i64>,
     /// The members that were added, in order.
     pub members: Vec<u64>,
-    /// The members that the side was founded with; the first is `self`.
+    /// The members that this side was bootstrapped with. The first is `self`.
     pub founders: Vec<u64>,
     pub cluster: u64,
     pub client_urls: Vec<String>,
@@ -94,7 +94,7 @@ impl Word {
     }
 }
 
-/// A message's text with numbers in the place of words, as the text format's parser wants it.
+/// A message's text with the symbolic names replaced by numbers, for the text format parser.
 pub fn to_numbers(text: &str) -> String {
     outside_quotes(text, |word| Word::parse(word).map(|word| word.number().to_string()))
 }
@@ -104,7 +104,7 @@ pub fn to_words(text: &str) -> String {
     outside_quotes(text, |number| Word::of(number.parse().ok()?).map(Word::text))
 }
 
-/// Replaces runs of letters, digits and signs that stand outside quotes, where `with` knows something for them.
+/// Replaces unquoted runs of letters, digits and signs for which `with` returns a replacement.
 fn outside_quotes(text: &str, with: impl Fn(&str) -> Option<String>) -> String {
     let (mut out, mut word) = (String::with_capacity(text.len()), String::new());
     let (mut quoted, mut escaped) = (false, false);

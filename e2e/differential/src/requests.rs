@@ -1,4 +1,4 @@
-//! What a request is made of, as far as it decides whether it can be compared.
+//! Inspects the parts of a request that decide whether it can be compared.
 
 use quorate_api::etcdserverpb as pb;
 use quorate_api::etcdserverpb::compare::{CompareResult, TargetUnion};

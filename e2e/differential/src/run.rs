@@ -1,4 +1,4 @@
-//! Plays one sequence to a fresh Quorate and a fresh etcd, step by step, and compares each answer before the next step.
+//! Runs one sequence against a fresh Quorate and a fresh etcd, and compares each response before the next step.
 
 use std::time::{Duration, Instant};
 
@@ -44,7 +44,7 @@ impl std::fmt::Display for Divergence {
     }
 }
 
-/// What a sequence showed.
+/// The result of running a sequence.
 #[derive(Debug)]
 pub struct Played {
     pub coverage: Coverage,
@@ -180,7 +180,7 @@ impl Pair {
                 return Ok(Some(difference));
             }
         }
-        // What is sent too often comes now.
+        // Wait for any surplus messages.
         tokio::time::sleep(QUIET).await;
         self.drain().await
     }

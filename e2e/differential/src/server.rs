@@ -1,5 +1,5 @@
-//! Servers as processes: one etcd, and one or three `quorate`, each on ports and a folder of its own, ended with the value, and with the
-//! thread that blocks on the judge, which starts them.
+//! The server processes: one etcd, and one or three `quorate`, each with its own ports and directory. They are killed
+//! when the value is dropped, or when the thread that started them, which blocks on the comparison, exits.
 
 use std::collections::VecDeque;
 use std::net::{Ipv4Addr, TcpListener};
@@ -24,7 +24,7 @@ const READY: &str = "ready to serve client requests";
 /// The lines of a log that an error shows.
 const LOG_TAIL_LINES: usize = 30;
 
-/// The two programs that are compared.
+/// The two binaries that are compared.
 #[derive(Debug, Clone)]
 pub struct Programs {
     pub quorate: PathBuf,
@@ -79,7 +79,7 @@ fn cache() -> PathBuf {
     })
 }
 
-/// A port that is kept from everybody but servers started with `--socket-reuse-port`.
+/// A port that is reserved for servers started with `--socket-reuse-port`.
 struct Port {
     number: u16,
     _reserved: TcpSocket,
@@ -108,12 +108,12 @@ struct Peer {
 }
 
 impl Peer {
-    /// Nobody speaks to a single member: a fixed URL gives both programs the same ids.
+    /// The peer address of a single member, which is never dialled. A fixed URL gives both servers the same ids.
     fn lonely() -> Peer {
         Peer { listening: "http://127.0.0.1:0".to_owned(), advertised: "http://127.0.0.1:1".to_owned() }
     }
 
-    /// Free ports of a loopback address that is drawn, so that nobody else takes them before the members do.
+    /// Free ports on a random loopback address, so that no other process takes them before the members do.
     fn free(count: usize) -> Result<Vec<Peer>, Error> {
         let mut rng = rand::rng();
         let host = Ipv4Addr::new(127, rng.random_range(64..128), rng.random_range(1..255), rng.random_range(1..255));
@@ -190,7 +190,7 @@ impl Server {
         self.port.url()
     }
 
-    /// Whether the process has ended by itself.
+    /// Whether the process has exited.
     pub fn has_ended(&mut self) -> bool {
         matches!(self.child.try_wait(), Ok(Some(_)))
     }
@@ -201,7 +201,7 @@ impl Server {
         log.iter().map(|line| format!("{line}\n")).collect()
     }
 
-    /// Kills the process and starts it again on the same folder and ports.
+    /// Kills the process and starts it again on the same directory and ports.
     ///
     /// # Errors
     /// It does not come back in time.

@@ -1,4 +1,4 @@
-//! One side of the comparison: its servers, connections and watch streams, and what it calls things by numbers of its own.
+//! One side of the comparison: its servers, connections and watch streams, and its values for the symbolic names.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -34,7 +34,7 @@ const COMPACTED: &str = "etcd_debugging_mvcc_db_compaction_total_duration_millis
 const UNKNOWN_FIELD: [u8; 3] = [0xc0, 0x3e, 1];
 /// Field 1000, bytes, of which more are announced than follow.
 const CUT_FIELD: [u8; 4] = [0xc2, 0x3e, 9, 0];
-/// What a name stands for that nothing has yet.
+/// The value of a name that does not refer to anything yet.
 const UNKNOWN: i64 = 998;
 
 pub struct Session {
@@ -196,7 +196,7 @@ impl Session {
         self.streams.entry(number).or_insert_with(|| WatchStream::open(channel.clone(), method, with((), metadata)))
     }
 
-    /// Waits until no watcher is behind. From then on each revision comes in a message of its own.
+    /// Waits until no watcher is behind. From then on each revision arrives in a separate message.
     ///
     /// # Errors
     /// The metrics cannot be read.
@@ -204,8 +204,8 @@ impl Session {
         self.wait_while(BEHIND, |behind| behind > 0).await
     }
 
-    /// Waits until an etcd has carried out so many compactions since it was started. It does that after it has answered, and meanwhile
-    /// HashKV counts other rows from one moment to the next.
+    /// Waits until etcd has completed this many compactions since its start. It compacts after responding, and until it
+    /// finishes, the rows that HashKV covers keep changing.
     ///
     /// # Errors
     /// The metrics cannot be read.
@@ -224,7 +224,7 @@ impl Session {
         Ok(())
     }
 
-    /// Ends the streams, and kills and starts the servers again on what they have on disk, one after the other.
+    /// Ends the streams, and kills and starts the servers again on what they have on disk, one at a time.
     ///
     /// # Errors
     /// They do not come back.
@@ -236,13 +236,13 @@ impl Session {
         self.connect().await
     }
 
-    /// The end of the log of a server that has ended by itself.
+    /// The tail of the log of a server that has exited unexpectedly.
     pub fn ended(&mut self) -> Option<String> {
         self.servers.iter_mut().find_map(|server| server.has_ended().then(|| server.log_tail()))
     }
 }
 
-/// What a server says of a metric without labels that counts.
+/// The value of a server's counter metric without labels.
 async fn metric(server: &Server, name: &str) -> Result<u64, Error> {
     let url = server.url();
     let page =

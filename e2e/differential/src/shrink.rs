@@ -1,5 +1,5 @@
-//! Makes a sequence that shows a difference small: takes away steps, larger chunks first, and then fields of the steps that are left,
-//! each time on fresh servers, as long as the same RPC still differs.
+//! Shrinks a sequence that shows a difference. It removes steps, larger chunks first, and then fields of the remaining
+//! steps, each time on fresh servers, as long as the same RPC still differs.
 
 use std::time::{Duration, Instant};
 

@@ -19,9 +19,9 @@ use prost_reflect::{DynamicMessage, Value};
 use crate::names;
 use crate::wire::{self, Method};
 
-/// Clients of a server; each has a connection of its own.
+/// Number of clients per server, each with a dedicated connection.
 pub const CLIENTS: usize = 3;
-/// What a value or key starts with that stands for so many bytes.
+/// Prefix of a key or value that expands to the given number of bytes.
 const FILL: &[u8] = b"fill:";
 /// The most bytes that a fill makes.
 const FILL_MAX: usize = 4 << 20;
@@ -33,7 +33,7 @@ pub struct Step {
     pub act: Act,
 }
 
-/// What is unusual about how a request is sent: metadata that servers look at, or bytes behind the message.
+/// Unusual ways to send a request: metadata that servers inspect, or extra bytes after the message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Metadata {
     /// `hasleader: true`
@@ -42,9 +42,9 @@ pub enum Metadata {
     Version,
     /// A `client-api-version` that is not UTF-8.
     BadVersion,
-    /// A `token` that nobody issued.
+    /// A `token` that was never issued.
     Token,
-    /// The message and a field that nobody knows.
+    /// The message with an unknown field appended.
     UnknownField,
     /// The message and the beginning of a field, so that it cannot be decoded.
     Cut,
@@ -193,7 +193,7 @@ fn parse_act(word: &str, body: &str, racing: bool, line: &str) -> Result<Act, Er
     }
 }
 
-/// A message as text on one line, with words for the numbers that they stand for.
+/// A message as one line of text, with symbolic names instead of their numbers.
 pub fn show(message: &DynamicMessage) -> String {
     names::to_words(&message.to_text_format_with_options(&FormatOptions::new().skip_unknown_fields(false)))
 }
@@ -218,7 +218,7 @@ impl fmt::Display for Step {
     }
 }
 
-/// Puts bytes in the place of every `fill:N`.
+/// Expands every `fill:N` to N bytes.
 pub fn fill(message: &mut DynamicMessage) {
     wire::visit(message, &mut |_, value| {
         if let Value::Bytes(bytes) = value

@@ -1,4 +1,4 @@
-//! A watch stream: its requests, and what has come over it, which is taken off once both servers agree on it.
+//! A watch stream: its requests, and the received messages, which are dropped once both servers agree on them.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -28,7 +28,7 @@ struct Received {
     changed: Notify,
 }
 
-/// What has come since the servers last agreed.
+/// The messages received since the servers last agreed.
 #[derive(Default, Clone)]
 pub struct Taken {
     pub messages: Vec<DynamicMessage>,
@@ -46,7 +46,7 @@ impl WatchStream {
         WatchStream { requests, received, task }
     }
 
-    /// Sends a message; on a stream that has ended it goes nowhere, which the stream's end tells.
+    /// Sends a message. On a closed stream it is discarded, and the end of the stream shows that.
     pub async fn send(&self, message: Bytes) {
         let _ = self.requests.send(message).await;
     }

@@ -1,4 +1,4 @@
-//! Many sequences, several at a time, until there were enough or the time is over; and what they showed together.
+//! Runs many sequences concurrently, up to a count or a time limit, and collects their results.
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -38,7 +38,7 @@ pub struct Finding {
     pub divergence: Divergence,
 }
 
-/// What a run showed.
+/// The results of a run.
 #[derive(Debug, Default)]
 pub struct Report {
     pub sequences: u64,
@@ -50,7 +50,7 @@ pub struct Report {
     pub interrupted: Option<Interrupted>,
 }
 
-/// What the past findings showed.
+/// The results of replaying past findings.
 #[derive(Debug, Default)]
 pub struct Replayed {
     pub sequences: usize,
@@ -112,7 +112,7 @@ pub async fn run(programs: &Programs, options: &Options, interrupt: &Interrupt) 
 }
 
 impl Report {
-    /// What was run, on one line.
+    /// A one-line summary of the run.
     pub fn summary(&self) -> String {
         let seconds = self.took.as_secs_f64().max(1e-9);
         format!(

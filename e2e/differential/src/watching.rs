@@ -1,4 +1,4 @@
-//! The watch streams of both sides: what each should have been sent, when it must have been, and whether it was the same.
+//! Compares the watch streams of both sides: which messages are expected, by when, and whether they match.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -71,12 +71,12 @@ impl Watching {
         self.raced_steps > RACE_STEPS_MAX
     }
 
-    /// No watcher is behind any more. The events that came meanwhile are not compared yet.
+    /// Records that no watcher is behind any more. The events received while catching up are not compared yet.
     pub fn settled(&mut self) {
         self.streams.values_mut().for_each(|state| (state.settled, state.behind) = (true, false));
     }
 
-    /// The events that came meanwhile were compared.
+    /// Records that the events received so far were compared.
     pub fn agreed(&mut self) {
         self.streams.values_mut().for_each(|state| (state.racing, state.settled) = (false, false));
     }
@@ -231,7 +231,7 @@ fn part(request: &DynamicMessage) -> Option<(&'static str, DynamicMessage)> {
 fn compared(taken: &[Taken; 2], state: &State, both: [&Session; 2], facts: &Facts, used: &mut Used) -> [ByWatcher; 2] {
     let [ours, etcds] = [0, 1].map(|side| {
         let mut messages = taken[side].messages.clone();
-        // What the judge left out is counted on etcd's side.
+        // Applied exceptions are only counted on etcd's side.
         let mut none = Used::new();
         let used = if side == 1 { &mut *used } else { &mut none };
         messages.iter_mut().for_each(|message| facts.view(both[side]).message(message, used));

@@ -1,6 +1,7 @@
-//! The calls that exist, from the descriptors of the services, and a codec that leaves messages as they are on the wire.
+//! The available RPCs, from the service descriptors, and a codec that keeps messages as raw bytes.
 //!
-//! Nothing here knows a message by a Rust type: what a server sends beyond our .proto files is kept and compared too.
+//! No message is decoded into a Rust type here, so fields that a server sends beyond our .proto files are kept and
+//! compared too.
 
 use std::sync::LazyLock;
 

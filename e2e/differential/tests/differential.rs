@@ -1,5 +1,5 @@
-//! A real etcd and a real `quorate` beside each other: past findings and new sequences are answered the same, everything that there is
-//! to reach is reached, and servers that do differ are found out. QUORATE_DIFFERENTIAL_SEED repeats a run's first sequence.
+//! Compares a real etcd with a real `quorate`: past findings and new sequences get the same responses, coverage is
+//! complete, and real differences are detected. QUORATE_DIFFERENTIAL_SEED repeats a run's first sequence.
 #![allow(clippy::unwrap_used)] // clippy's allow-unwrap-in-tests does not reach files in tests/
 
 use std::time::Duration;
@@ -12,8 +12,8 @@ use quorate_differential::suite::{self, Options};
 use quorate_differential::{corpus, shrink};
 use quorate_harness::Interrupt;
 
-/// What `make test` gives to new sequences, which are the same in every run as far as the time goes; `make differential` draws others. A machine that
-/// has not reached everything in that time goes on, with a few sequences at a time.
+/// The budget of `make test` for new sequences, which are the same in every run; `make differential` draws others. If
+/// coverage is still incomplete after it, the test continues with a few sequences at a time.
 const SEQUENCES: u64 = 60;
 const MORE_SEQUENCES: u64 = 4;
 const DURATION: Duration = Duration::from_secs(100);
@@ -102,7 +102,7 @@ async fn a_server_that_sends_more_over_a_watch_stream_is_found_out() {
         "KV.Put key: \"a\" value: \"1\"",
         "Watch.Watch/1 create_request { key: \"a\" progress_notify: true }",
         "Lease.LeaseGrant ID: 5 TTL: 1",
-        // Takes two seconds, in which a server that tells progress does so.
+        // Takes two seconds, enough for a server to send a progress notification.
         "gone ID: 5",
         "KV.Put key: \"a\" value: \"2\"",
     ];

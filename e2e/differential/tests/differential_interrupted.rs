@@ -1,4 +1,5 @@
-//! `quorate-differential` ended in the middle of a run: asked to stop, it ends in order and says so; killed, its servers end with it.
+//! Stops `quorate-differential` in the middle of a run. When asked to stop, it shuts down cleanly and reports that.
+//! When killed, its servers die with it.
 #![allow(clippy::unwrap_used)] // clippy's allow-unwrap-in-tests does not reach files in tests/
 
 use std::fs;
@@ -14,7 +15,7 @@ use quorate_harness::Identity;
 /// Servers start within a second and end within milliseconds; a machine that is busy with other tests may need longer.
 const WITHIN: Duration = Duration::from_secs(60);
 
-/// A judge that would go on for ten minutes; it is killed with this value.
+/// A comparison that would run for ten minutes. It is killed when this value is dropped.
 struct Judge(Child);
 
 impl Judge {

@@ -1,4 +1,4 @@
-//! Which process it is: an id alone may be another's by now.
+//! Identifies a process by more than its id, which may have been reused.
 
 use std::fmt;
 use std::fs;
@@ -14,7 +14,7 @@ pub struct Identity {
 }
 
 impl Identity {
-    /// `None` if there is no such process, or only its remains.
+    /// `None` if there is no such process, or it is a zombie.
     pub fn of(pid: u32) -> Option<Self> {
         let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
         // The second field is the program's name in brackets and may hold anything, brackets too.
@@ -24,7 +24,7 @@ impl Identity {
         (state != "Z" && state != "X").then_some(Self { pid, started })
     }
 
-    /// Of the running program.
+    /// The identity of the current process.
     pub fn own() -> Self {
         Self::of(std::process::id()).expect("this process runs, and /proc is mounted on Linux")
     }
@@ -39,13 +39,13 @@ impl Identity {
         Self::parse(fs::read_to_string(file).ok()?.trim(), ' ')
     }
 
-    /// `PREFIX-PID-STARTED-REST`: the name of something that the process owns, from which others tell whose it is.
+    /// `PREFIX-PID-STARTED-REST`: a name for a resource of this process, from which others can determine the owner.
     pub fn name(&self, prefix: &str, rest: impl fmt::Display) -> String {
         let Self { pid, started } = self;
         format!("{prefix}-{pid}-{started}-{rest}")
     }
 
-    /// The owner of something with such a name; `None` if it is no name with this prefix.
+    /// The owner of a resource with such a name; `None` if the name does not have this form and prefix.
     pub fn owner(name: &str, prefix: &str) -> Option<Self> {
         let rest = name.strip_prefix(prefix)?.strip_prefix('-')?;
         let (end, _) = rest.match_indices('-').nth(1)?;

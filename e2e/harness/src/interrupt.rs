@@ -1,5 +1,5 @@
-//! SIGINT and SIGTERM as a future. Code that awaits it beside its work drops that work when the signal comes, and with it the processes
-//! that it started.
+//! SIGINT and SIGTERM as a future. Code that awaits it concurrently with its work drops that work on a signal, and with
+//! it the processes that it started.
 
 use std::io;
 use std::process::ExitCode;
@@ -14,7 +14,7 @@ use tokio::sync::watch;
 pub struct Interrupted(pub Signal);
 
 impl Interrupted {
-    /// The exit status by which shells tell that a signal ended a program: 130 for SIGINT, 143 for SIGTERM.
+    /// The shell's exit status for a process ended by this signal: 130 for SIGINT, 143 for SIGTERM.
     pub fn exit_code(self) -> ExitCode {
         ExitCode::from(128 + self.0 as u8)
     }
@@ -25,11 +25,11 @@ impl Interrupted {
 pub struct Interrupt(watch::Receiver<Option<Interrupted>>);
 
 impl Interrupt {
-    /// Takes SIGINT and SIGTERM for the rest of the process's life, which is the program's to decide and not a library's. A second signal
-    /// ends the process at once, and what is tied to it.
+    /// Handles SIGINT and SIGTERM for the rest of the process's life, so only a binary should call this, not a library.
+    /// A second signal immediately ends the process and the children tied to it.
     ///
     /// # Errors
-    /// The handlers or the thread that waits for them cannot be made.
+    /// The handlers, or the thread that waits for them, cannot be created.
     pub fn listen() -> io::Result<Interrupt> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let entered = runtime.enter();
@@ -66,10 +66,10 @@ impl Interrupt {
         }
     }
 
-    /// Does the work, unless the process is asked to stop before it is done: then the work is dropped where it stands.
+    /// Runs the work to completion, or drops it if the process is asked to stop first.
     ///
     /// # Errors
-    /// It was.
+    /// The process was asked to stop.
     pub async fn or<T>(&self, work: impl Future<Output = T>) -> Result<T, Interrupted> {
         tokio::select! {
             biased;

@@ -1,4 +1,4 @@
-//! How the machine's processors spend their time, by the first line of /proc/stat (proc_stat(5)).
+//! The machine's CPU times, from the first line of /proc/stat (proc_stat(5)).
 
 use std::{fs, io};
 
@@ -15,12 +15,12 @@ pub enum Error {
     Malformed,
 }
 
-/// How the time of all processors was spent since the machine started, in ticks.
+/// The time of all CPUs since boot, in ticks.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Processors {
-    /// For the programs of this machine and its kernel.
+    /// Spent in this machine's processes and kernel.
     pub used: u64,
-    /// With nothing to do, also while programs waited for a disk.
+    /// Idle time, including I/O wait.
     pub idle: u64,
     /// This is a virtual machine that had work, and its host ran something else.
     pub stolen: u64,

@@ -1,4 +1,4 @@
-//! Signals that have had their effect when the call returns.
+//! Sends signals, and returns only when they have taken effect.
 
 use std::fs;
 use std::time::{Duration, Instant};
@@ -22,8 +22,8 @@ pub fn stands_still(pid: Pid) -> bool {
     })
 }
 
-/// Sends a signal. After SIGSTOP it waits until no thread of the process runs: on a busy machine the others go on, and answer, until the one that
-/// takes the signal has its turn.
+/// Sends a signal. After SIGSTOP it waits until no thread of the process runs: on a busy machine, the other threads
+/// keep running and responding until the thread that handles the signal is scheduled.
 ///
 /// # Errors
 /// There is no such process, or it does not stop.

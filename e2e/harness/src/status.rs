@@ -1,4 +1,4 @@
-//! What /proc/PID/status says of a process (proc_pid_status(5)).
+//! Parses /proc/PID/status (proc_pid_status(5)).
 
 use std::fs;
 use std::io::ErrorKind;
@@ -39,10 +39,10 @@ pub struct Status {
 }
 
 impl Status {
-    /// Of the process with this id, now.
+    /// Reads the current status of the process with this id.
     ///
     /// # Errors
-    /// There is none, or it cannot be read.
+    /// There is no such process, or its status cannot be read.
     pub fn of(pid: u32) -> Result<Status, Error> {
         match fs::read_to_string(format!("/proc/{pid}/status")) {
             Ok(text) => Ok(Status { pid, text }),

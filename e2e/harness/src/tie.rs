@@ -1,4 +1,4 @@
-//! Servers that end with the harness that starts them, also when it is killed.
+//! Ties servers to the harness that starts them, so that they exit with it even if it is killed.
 
 use std::io;
 use std::os::unix::process::CommandExt;

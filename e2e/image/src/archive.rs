@@ -32,16 +32,16 @@ pub struct Config {
     pub environment: Vec<String>,
     /// Empty means `/`.
     pub working_folder: String,
-    /// The processor architecture, `amd64` or `arm64`; empty means that of this program.
+    /// The CPU architecture, `amd64` or `arm64`; empty means that of this binary.
     pub architecture: String,
 }
 
 /// The content of the layer.
 #[derive(Debug, Clone)]
 pub enum Content {
-    /// One program in the root folder, and an empty `/tmp`.
+    /// One program in the root directory, and an empty `/tmp`.
     Program(PathBuf),
-    /// A folder that becomes the root folder, with its owners and modes.
+    /// A directory that becomes the root directory, with its owners and modes.
     Root(PathBuf),
 }
 
@@ -82,7 +82,7 @@ fn append_program(builder: &mut Builder<impl Write>, program: &Path) -> io::Resu
     builder.append_data(&mut entry, program.file_name().unwrap_or_default(), file)
 }
 
-/// Appends a folder's entries in the order of their names.
+/// Appends a directory's entries in the order of their names.
 fn append_tree(builder: &mut Builder<impl Write>, root: &Path, below: &Path) -> Result<(), Error> {
     use std::os::unix::fs::MetadataExt;
     let folder = root.join(below);

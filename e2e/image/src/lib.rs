@@ -1,6 +1,8 @@
-//! Builds container images without a registry. A folder or a single program becomes an archive that containerd and docker can load.
+//! Builds container images without a registry. A directory or a single binary becomes an archive that containerd and
+//! docker can load.
 //!
-//! A crate of its own, because `make image` and `make packages` build it with what they pack, and it needs next to nothing.
+//! This is a separate crate with almost no dependencies, because `make image` and `make packages` build it along with
+//! what they pack.
 
 mod archive;
 mod pack;

@@ -1,11 +1,11 @@
-//! `quorate-image`: the last step of scripts/image.sh, which writes a folder as the archive of an image.
+//! `quorate-image`: the last step of scripts/image.sh, which writes a directory as the archive of an image.
 
 use std::process::ExitCode;
 
 use clap::Parser;
 use quorate_image::Pack;
 
-/// Pack a folder into an image archive that docker, podman and containerd load.
+/// Pack a directory into an image archive that docker, podman and containerd load.
 #[derive(Debug, Parser)]
 #[command(name = "quorate-image", version)]
 struct Cli {

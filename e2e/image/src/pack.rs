@@ -1,14 +1,14 @@
-//! The arguments of a command that packs a folder: `quorate-image`, and `quorate-local pack`.
+//! The arguments of a command that packs a directory: `quorate-image`, and `quorate-local pack`.
 
 use std::fs;
 use std::path::PathBuf;
 
 use crate::archive::{Config, Content, Error, at, write};
 
-// Not a comment for the documentation: clap would show it in the place of the command's own.
+// Not a doc comment, because clap would show it instead of the command's own description.
 #[derive(Debug, clap::Args)]
 pub struct Pack {
-    /// Folder that becomes the image's root.
+    /// Directory that becomes the image's root.
     #[arg(long)]
     pub root: PathBuf,
     /// Full name with tag, such as docker.io/library/quorate:0.1.0; may be given several times.
@@ -20,10 +20,10 @@ pub struct Pack {
     /// User and group that it runs as.
     #[arg(long, default_value = "65532:65532")]
     pub user: String,
-    /// Folder that it starts in; / if this is empty.
+    /// Working directory of the container; / if empty.
     #[arg(long, default_value = "")]
     pub working_folder: String,
-    /// What the programs run on, if not on what this one does.
+    /// CPU architecture of the image, if it differs from that of this binary.
     #[arg(long, value_parser = ["amd64", "arm64"])]
     pub architecture: Option<String>,
     /// The archive to write.

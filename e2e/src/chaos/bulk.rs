@@ -20,7 +20,7 @@ const TTL_SECONDS: i64 = 3_600;
 /// The keepers' leases have lower IDs.
 const FIRST_LEASE: i64 = 0x1000_0000;
 /// Time limit of one large request.
-const PATIENCE: Duration = Duration::from_secs(10);
+const BULK_TIMEOUT: Duration = Duration::from_secs(10);
 /// Pause between two large requests, so that the other clients make progress, too.
 const PAUSE: Duration = Duration::from_secs(8);
 
@@ -32,7 +32,7 @@ impl Bulk {
         Bulk(tokio::spawn(run(endpoints.clone(), board.clone())))
     }
 
-    /// How many large requests were answered; it ends when the board is stopped.
+    /// Waits until the client ends after the board is stopped. Returns how many large requests succeeded.
     pub async fn end(self) -> u64 {
         self.0.await.expect("the client of large requests neither panics nor is aborted")
     }
@@ -49,10 +49,10 @@ async fn run(endpoints: Endpoints, board: Board) -> u64 {
         let member = usize::try_from(round).unwrap_or_default() % endpoints.len();
         let is_done = if lease == 0 {
             let all = DeleteRangeRequest { key: "bulk/".into(), range_end: "bulk0".into(), prev_kv: false };
-            timeout(PATIENCE, endpoints.kv(member).delete_range(all)).await.is_ok_and(|answer| answer.is_ok())
+            timeout(BULK_TIMEOUT, endpoints.kv(member).delete_range(all)).await.is_ok_and(|answer| answer.is_ok())
         } else {
             let revoke = LeaseRevokeRequest { id: lease };
-            timeout(PATIENCE, endpoints.lease(member).lease_revoke(revoke)).await.is_ok_and(|answer| answer.is_ok())
+            timeout(BULK_TIMEOUT, endpoints.lease(member).lease_revoke(revoke)).await.is_ok_and(|answer| answer.is_ok())
         };
         answered += u64::from(is_done);
         tokio::select! {

@@ -34,7 +34,7 @@ const FILL_VALUE_BYTES: usize = 128;
 const FILL_KEYS: u64 = 1_000_000;
 
 /// Time between two checks of the follower's progress.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A follower that needs longer has failed.
 const BACK_WITHIN: Duration = Duration::from_secs(600);
@@ -148,7 +148,7 @@ async fn fill(endpoints: &Endpoints, leader: usize, revisions: u64) {
                     let request = PutRequest { key: key.into(), value: value.into(), ..PutRequest::default() };
                     if client.put(request).await.is_err() {
                         left.fetch_add(1, Ordering::Relaxed);
-                        tokio::time::sleep(LOOK_EVERY).await;
+                        tokio::time::sleep(POLL_INTERVAL).await;
                     }
                 }
             })
@@ -177,7 +177,7 @@ async fn caught_up(cluster: &mut Cluster, leader: usize, follower: usize, starte
         {
             return Ok(());
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     Err(cluster.late("the catching up of a follower", BACK_WITHIN))
 }

@@ -1,4 +1,4 @@
-//! Runs the harness's clients in a network namespace of their own.
+//! Runs the harness's clients in a separate network namespace.
 
 use std::fs::File;
 

@@ -31,7 +31,7 @@ use crate::history::Violation;
 pub const BACK_WITHIN: Duration = Duration::from_secs(120);
 
 /// Time between two checks of a state that is waited for.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Time limit of one call by the harness.
 const CALL_TIMEOUT: Duration = Duration::from_secs(3);
@@ -41,14 +41,14 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 pub enum Network {
     /// Each member has its own network namespace and its own disk. A switch between them can lose and delay packets.
     Switched,
-    /// All members are in the clients' namespace, and each has a folder on the machine's disk. There is no switch, because it costs
-    /// processor time.
+    /// All members are in the clients' namespace, and each has a directory on the machine's disk. There is no switch,
+    /// because it costs CPU time.
     Shared,
     /// Like `Shared`, but each member has its own disk, which can stall or be slow.
     SharedWithDisks,
 }
 
-/// A running cluster. The fields are dropped in this order: members, network, folder.
+/// A running cluster. The fields are dropped in this order: members, network, directory.
 pub struct Cluster {
     pub members: Vec<Member>,
     /// None where the network is shared.
@@ -70,12 +70,12 @@ impl Cluster {
         let workspace = Workspace::create()?;
         let tls = if plan.tls { Some(Tls::make(workspace.path().join("pki"), plan.members)?) } else { None };
         let initial: Vec<String> =
-            (0..plan.members).map(|place| format!("m{}={}", place + 1, peer_url(place, plan.tls))).collect();
+            (0..plan.members).map(|index| format!("m{}={}", index + 1, peer_url(index, plan.tls))).collect();
         let tag = workspace.path().file_name().unwrap_or_default().to_string_lossy().into_owned();
         let mut members = Vec::new();
         let mut holders = Vec::new();
-        for place in 0..plan.members {
-            let name = format!("m{}", place + 1);
+        for index in 0..plan.members {
+            let name = format!("m{}", index + 1);
             let namespace = Arc::new(match network {
                 Network::Switched => Namespace::create_with_network()?,
                 Network::Shared | Network::SharedWithDisks => Namespace::create()?,
@@ -89,10 +89,10 @@ impl Cluster {
             let mut flags = vec![
                 format!("--initial-cluster={}", initial.join(",")),
                 format!("--initial-cluster-token=chaos-{:x}", plan.seed),
-                format!("--listen-client-urls={}", client_url(place, plan.tls)),
-                format!("--advertise-client-urls={}", client_url(place, plan.tls)),
-                format!("--listen-peer-urls={}", peer_url(place, plan.tls)),
-                format!("--initial-advertise-peer-urls={}", peer_url(place, plan.tls)),
+                format!("--listen-client-urls={}", client_url(index, plan.tls)),
+                format!("--advertise-client-urls={}", client_url(index, plan.tls)),
+                format!("--listen-peer-urls={}", peer_url(index, plan.tls)),
+                format!("--initial-advertise-peer-urls={}", peer_url(index, plan.tls)),
             ];
             if network == Network::Switched {
                 // So low that a member which was stopped or cut off sometimes needs a snapshot.
@@ -111,8 +111,8 @@ impl Cluster {
         let switch = match network {
             Network::Switched => Some(Switch::start(&holders, plan.seed)?),
             Network::Shared | Network::SharedWithDisks => {
-                for place in 0..plan.members {
-                    let own = format!("{}/32", address(place));
+                for index in 0..plan.members {
+                    let own = format!("{}/32", address(index));
                     run(clients.command("ip").args(["addr", "add", &own, "dev", "lo"]))?;
                 }
                 None
@@ -138,7 +138,7 @@ impl Cluster {
     /// Starts the long-lived clients. The calling thread must be in the clients' network; the clients end when it ends.
     pub fn long_lived(&self) -> Result<LongLived, Error> {
         let members: Vec<String> =
-            (0..self.members.len()).map(|place| format!("{}:{CLIENT_PORT}", address(place))).collect();
+            (0..self.members.len()).map(|index| format!("{}:{CLIENT_PORT}", address(index))).collect();
         LongLived::start(&members, self.certificate.as_ref())
     }
 
@@ -168,7 +168,7 @@ impl Cluster {
         self.workspace.path().to_owned()
     }
 
-    /// Copies the members' logs to a folder that stays after the run, and returns its path.
+    /// Copies the members' logs to a directory that outlives the run, and returns its path.
     pub fn keep_logs(&self) -> Result<PathBuf, Error> {
         let run = self.workspace.path().file_name().unwrap_or_default().to_string_lossy().into_owned();
         let folder = env::temp_dir().join(format!("logs-of-{run}"));
@@ -183,8 +183,8 @@ impl Cluster {
     /// Waits until every member answers a linearizable read and there is no alarm. Returns how long that took.
     pub async fn all_back(&mut self) -> Result<Duration, Violation> {
         let started = Instant::now();
-        for place in 0..self.members.len() {
-            self.back(place, started).await?;
+        for index in 0..self.members.len() {
+            self.back(index, started).await?;
         }
         self.without_alarm(started).await?;
         Ok(started.elapsed())
@@ -195,31 +195,31 @@ impl Cluster {
     /// may take longer than the whole time limit.
     async fn without_alarm(&self, started: Instant) -> Result<(), Violation> {
         let mut last = "nothing was asked".to_owned();
-        for place in (0..self.members.len()).cycle().take_while(|_| started.elapsed() < BACK_WITHIN) {
-            let mut client = self.endpoints.maintenance(place);
+        for index in (0..self.members.len()).cycle().take_while(|_| started.elapsed() < BACK_WITHIN) {
+            let mut client = self.endpoints.maintenance(index);
             let alarms = AlarmRequest { action: AlarmAction::Get.into(), ..AlarmRequest::default() };
             match within(client.alarm(alarms)).await {
                 Ok(answer) if answer.alarms.is_empty() => return Ok(()),
                 Ok(answer) => last = format!("{:?}", answer.alarms),
                 Err(why) => last = why,
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         let reason = format!("an alarm stays for {BACK_WITHIN:?}: {last};\n{}", self.stands().await);
         Err(Violation::NotBack { member: "the cluster".to_owned(), reason })
     }
 
-    async fn back(&mut self, place: usize, started: Instant) -> Result<(), Violation> {
+    async fn back(&mut self, index: usize, started: Instant) -> Result<(), Violation> {
         let mut last = "nothing was asked".to_owned();
         while started.elapsed() < BACK_WITHIN {
-            self.alive(place)?;
-            match read(&self.endpoints, place, false).await {
+            self.alive(index)?;
+            match read(&self.endpoints, index, false).await {
                 Ok(()) => return Ok(()),
                 Err(why) => last = why,
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
-        let member = &self.members[place];
+        let member = &self.members[index];
         let stands = self.stands().await;
         let reason = format!("no linearizable read within {BACK_WITHIN:?} ({last});\n{stands}{}", log_end(member));
         Err(Violation::NotBack { member: member.name().to_owned(), reason })
@@ -233,8 +233,8 @@ impl Cluster {
             Err(error) => return format!("no new connections: {error}\n"),
         };
         let mut text = String::new();
-        for (place, member) in self.members.iter().enumerate() {
-            let asked = within(anew.maintenance(place).status(StatusRequest {})).await;
+        for (index, member) in self.members.iter().enumerate() {
+            let asked = within(anew.maintenance(index).status(StatusRequest {})).await;
             let stands = asked.map(|status| {
                 let StatusResponse { leader, raft_term, raft_index, raft_applied_index, errors, .. } = status;
                 let id = status.header.map_or(0, |header| header.member_id);
@@ -243,8 +243,8 @@ impl Cluster {
                 )
             });
             let outcome = |read: Result<(), String>| read.err().unwrap_or_else(|| "answered".to_owned());
-            let serializable = outcome(read(&anew, place, true).await);
-            let linearizable = outcome(read(&anew, place, false).await);
+            let serializable = outcome(read(&anew, index, true).await);
+            let linearizable = outcome(read(&anew, index, false).await);
             text += &format!(
                 "{} by a new connection: {}; serializable read: {serializable}; linearizable read: {linearizable}\n",
                 member.name(),
@@ -254,18 +254,18 @@ impl Cluster {
         text
     }
 
-    /// A violation if the process of this member has ended by itself.
-    pub fn alive(&mut self, place: usize) -> Result<(), Violation> {
-        let member = &mut self.members[place];
+    /// A violation if this member's process has exited unexpectedly.
+    pub fn alive(&mut self, index: usize) -> Result<(), Violation> {
+        let member = &mut self.members[index];
         let Some(status) = member.ended() else { return Ok(()) };
         let reason = format!("the process ended by itself with {status}; {}", log_end(member));
         Err(Violation::NotBack { member: member.name().to_owned(), reason })
     }
 
     /// Removes a member, wipes its disk, and adds it as a learner. Promotes it when it has caught up, which may take at most `limit`.
-    pub async fn replace(&mut self, place: usize, limit: Duration) -> Result<(), Error> {
-        let url = peer_url(place, self.tls);
-        let helper = (place + 1) % self.members.len();
+    pub async fn replace(&mut self, index: usize, limit: Duration) -> Result<(), Error> {
+        let url = peer_url(index, self.tls);
+        let helper = (index + 1) % self.members.len();
         let list = self.retry("listing the members", |cluster| {
             let mut client = cluster.endpoints.cluster(helper);
             async move { within(client.member_list(MemberListRequest { linearizable: true })).await }
@@ -279,8 +279,8 @@ impl Cluster {
             })
             .await?;
         }
-        self.members[place].kill();
-        self.members[place].wipe()?;
+        self.members[index].kill();
+        self.members[index].wipe()?;
         let added = self.retry("the addition of a learner", |cluster| {
             let mut client = cluster.endpoints.cluster(helper);
             let url = url.clone();
@@ -295,7 +295,7 @@ impl Cluster {
             }
         });
         let (id, began) = (added.await?, SystemTime::now());
-        self.members[place].start()?;
+        self.members[index].start()?;
         self.retry_for(limit, "the promotion of a learner", |cluster| {
             let mut client = cluster.endpoints.cluster(helper);
             async move { promoted(within(client.member_promote(MemberPromoteRequest { id })).await) }
@@ -324,7 +324,7 @@ impl Cluster {
                 Err(why) if started.elapsed() > limit => {
                     return Err(self.late(format!("{what} ({why})"), limit));
                 }
-                Err(_) => tokio::time::sleep(LOOK_EVERY).await,
+                Err(_) => tokio::time::sleep(POLL_INTERVAL).await,
             }
         }
     }
@@ -335,44 +335,44 @@ impl Cluster {
         Error::Late { what: what.to_string(), waited, logs: logs.display().to_string() }
     }
 
-    /// The place of the leader, once there is one: a busy machine can make members elect at any time.
+    /// The index of the leader, once there is one. A busy machine can cause an election at any time.
     pub async fn leader(&self) -> Result<usize, Error> {
         let started = Instant::now();
         while started.elapsed() < BACK_WITHIN {
             if let Some(leader) = self.leader_now().await {
                 return Ok(leader);
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         Err(self.late("an election", BACK_WITHIN))
     }
 
-    /// The place of the member that reports itself as the leader.
+    /// The index of the member that reports itself as the leader.
     async fn leader_now(&self) -> Option<usize> {
-        for place in 0..self.members.len() {
-            let status = within(self.endpoints.maintenance(place).status(StatusRequest {})).await;
+        for index in 0..self.members.len() {
+            let status = within(self.endpoints.maintenance(index).status(StatusRequest {})).await;
             if status.is_ok_and(|status| status.leader == status.header.map_or(0, |header| header.member_id)) {
-                return Some(place);
+                return Some(index);
             }
         }
         None
     }
 
-    /// The place of the leader according to `member`; `None` if that one does not answer or knows no leader.
+    /// The index of the leader according to `member`; `None` if that member does not respond or knows no leader.
     pub async fn leads(&self, member: usize) -> Option<usize> {
         let status = within(self.endpoints.maintenance(member).status(StatusRequest {})).await.ok()?;
         let mut client = self.endpoints.cluster(member);
         let list = within(client.member_list(MemberListRequest { linearizable: false })).await.ok()?;
         let leader = list.members.into_iter().find(|member| member.id == status.leader)?;
-        (0..self.members.len()).find(|place| leader.peer_ur_ls.contains(&peer_url(*place, self.tls)))
+        (0..self.members.len()).find(|index| leader.peer_ur_ls.contains(&peer_url(*index, self.tls)))
     }
 
     /// The answers of all members to HashKV at one revision.
     pub async fn hashes(&self, revision: i64) -> Result<Vec<(String, u32, i64)>, Error> {
         let mut hashes = Vec::new();
-        for (place, member) in self.members.iter().enumerate() {
+        for (index, member) in self.members.iter().enumerate() {
             let hash = self.retry("HashKV", |cluster| {
-                let mut client = cluster.endpoints.maintenance(place);
+                let mut client = cluster.endpoints.maintenance(index);
                 async move { within(client.hash_kv(HashKvRequest { revision })).await }
             });
             let hash = hash.await?;
@@ -416,7 +416,7 @@ fn gone<T>(answer: Result<T, String>) -> Result<(), String> {
     }
 }
 
-/// If the member to promote is no learner, an earlier attempt has promoted it.
+/// If the member to promote is not a learner, an earlier attempt has promoted it.
 fn promoted<T>(answer: Result<T, String>) -> Result<(), String> {
     match answer {
         Err(why) if why.ends_with("can only promote a learner member") => Ok(()),
@@ -425,9 +425,9 @@ fn promoted<T>(answer: Result<T, String>) -> Result<(), String> {
 }
 
 /// Whether a member answers a read.
-async fn read(endpoints: &Endpoints, place: usize, serializable: bool) -> Result<(), String> {
+async fn read(endpoints: &Endpoints, index: usize, serializable: bool) -> Result<(), String> {
     let request = RangeRequest { key: "back".into(), serializable, ..Default::default() };
-    within(endpoints.kv(place).range(request)).await.map(|_| ())
+    within(endpoints.kv(index).range(request)).await.map(|_| ())
 }
 
 async fn within<T>(call: impl Future<Output = tonic::Result<tonic::Response<T>>>) -> Result<T, String> {

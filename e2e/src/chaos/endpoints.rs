@@ -27,7 +27,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_millis(800);
 const PING_TIMEOUT: Duration = Duration::from_millis(1_500);
 const PING_EVERY: Duration = Duration::from_millis(500);
 
-/// A channel to every member, by its place.
+/// A channel to every member, by index.
 #[derive(Debug, Clone)]
 pub struct Endpoints {
     channels: Vec<Channel>,
@@ -103,7 +103,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_member_that_accepts_and_says_nothing_is_given_up() {
+    async fn a_connection_to_a_member_that_accepts_but_never_responds_times_out() {
         let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let url = format!("https://{}", silent.local_addr().unwrap());
         let mut client = KvClient::new(channel(url, Some(&ClientTlsConfig::new())).unwrap());

@@ -22,9 +22,7 @@ pub enum Error {
     NoClients(PathBuf),
     #[error("{what} did not happen within {waited:?}; the members' logs are in {logs}")]
     Late { what: String, waited: Duration, logs: String },
-    #[error(
-        "{0} processor is not enough to give the follower one of its own: leave --apart out, or use a machine with two"
-    )]
+    #[error("{0} CPU is not enough to give the follower a dedicated one: omit --apart, or use a machine with two")]
     Processors(usize),
     #[error("system call {call}: {source}")]
     System { call: &'static str, source: nix::Error },

@@ -28,7 +28,7 @@ const STALL: Duration = Duration::from_secs(5);
 const STALL_MAX: Duration = Duration::from_secs(60);
 
 /// Time between two checks of who leads.
-const LOOK_EVERY: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Writes per second that a slow disk can do. With so few, a sync of the log takes most of an election timeout.
 const SLOW_WRITES: u32 = 3;
@@ -38,7 +38,7 @@ const SLOW_WRITES: u32 = 3;
 pub struct Scenario {
     /// How often a leader's disk stalls.
     pub stalls: u32,
-    /// Puts a second of the steady load.
+    /// Puts per second of the steady load.
     pub rate: u32,
     /// How long latencies are measured in each phase.
     pub phase: Duration,
@@ -125,12 +125,12 @@ pub fn run(
         let mut stalls = Vec::new();
         for number in 1..=part.stalls {
             progress(format!("stall {number} of {}", part.stalls));
-            let stall = leader_loses_disk(&mut cluster, &part, Trouble::Stall).await?;
+            let stall = leader_loses_disk(&mut cluster, &part, DiskFault::Stall).await?;
             progress(stall.to_string());
             stalls.push(stall);
         }
         let slow = match cluster.can_slow_disks() {
-            true => Some(leader_loses_disk(&mut cluster, &part, Trouble::Slow).await?),
+            true => Some(leader_loses_disk(&mut cluster, &part, DiskFault::Slow).await?),
             false => None,
         };
         Ok((stalls, slow))
@@ -148,38 +148,38 @@ fn plan(members: usize, seed: u64) -> Plan {
 }
 
 #[derive(Clone, Copy)]
-enum Trouble {
+enum DiskFault {
     Stall,
     Slow,
 }
 
-async fn leader_loses_disk(cluster: &mut Cluster, scenario: &Scenario, trouble: Trouble) -> Result<Outage, Error> {
+async fn leader_loses_disk(cluster: &mut Cluster, scenario: &Scenario, fault: DiskFault) -> Result<Outage, Error> {
     let leader = cluster.leader().await?;
     let others: Vec<usize> = (0..cluster.members.len()).filter(|member| *member != leader).collect();
     // These clients talk only to the other members. So they measure the cluster and not the member with the bad disk.
     let meter = Meter::start(&cluster.endpoints, &others, scenario.rate, scenario.seed);
     meter.measure(Duration::from_secs(1)).await;
-    match trouble {
-        Trouble::Stall => cluster.members[leader].disk().stall()?,
-        Trouble::Slow => cluster.members[leader].slow_disk(SLOW_WRITES)?,
+    match fault {
+        DiskFault::Stall => cluster.members[leader].disk().stall()?,
+        DiskFault::Slow => cluster.members[leader].slow_disk(SLOW_WRITES)?,
     }
     // Leadership need not leave a disk that is only slow.
-    let patience = match trouble {
-        Trouble::Stall => STALL_MAX,
-        Trouble::Slow => STALL,
+    let limit = match fault {
+        DiskFault::Stall => STALL_MAX,
+        DiskFault::Slow => STALL,
     };
     let started = Instant::now();
     let mut moved = None;
-    while started.elapsed() < patience && moved.is_none() {
-        tokio::time::sleep(LOOK_EVERY).await;
+    while started.elapsed() < limit && moved.is_none() {
+        tokio::time::sleep(POLL_INTERVAL).await;
         let leads = cluster.leads(others[0]).await;
         moved = leads.filter(|leads| *leads != leader).map(|_| started.elapsed());
     }
     tokio::time::sleep(STALL.saturating_sub(started.elapsed())).await;
     let lap = meter.lap();
-    match trouble {
-        Trouble::Stall => cluster.members[leader].disk().resume(),
-        Trouble::Slow => cluster.members[leader].slow_disk(0)?,
+    match fault {
+        DiskFault::Stall => cluster.members[leader].disk().resume(),
+        DiskFault::Slow => cluster.members[leader].slow_disk(0)?,
     }
     back(cluster).await?;
     Ok(Outage { moved, longest_gap: lap.longest_gap })

@@ -12,7 +12,7 @@ use super::endpoints::{Endpoints, REQUEST_TIMEOUT};
 use super::wire;
 use crate::history::{Answer, Operation, Outcome, Put, Request, Write};
 
-/// So many that they conflict on keys and that the server forms batches; so few that two processor cores still have time for the members.
+/// So many that they conflict on keys and that the server forms batches; so few that two CPU cores still have time for the members.
 const CLIENTS: u32 = 10;
 
 /// Keys `k/00` to `k/39`.

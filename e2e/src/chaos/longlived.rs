@@ -20,7 +20,7 @@ pub use judge::{Line, Summary, Treatment};
 const END_WITHIN: Duration = Duration::from_secs(90);
 
 /// Time between two checks whether a process has ended.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The certificate and key files of a client.
 #[derive(Debug, Clone)]
@@ -75,7 +75,7 @@ impl LongLived {
         drop(self.process.stdin.take());
         let asked = Instant::now();
         while asked.elapsed() < END_WITHIN && matches!(self.process.try_wait(), Ok(None)) {
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         self.stop()
     }

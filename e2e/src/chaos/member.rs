@@ -17,7 +17,7 @@ use crate::crash::disk::Disk;
 use crate::crash::namespace::Namespace;
 use crate::crash::process::{Process, server_binary, tail};
 
-/// Time limit after a SIGTERM: the member hands leadership over, ends its streams and flushes its database.
+/// Time limit after a SIGTERM: the member transfers leadership, ends its streams and flushes its database.
 const TERMINATE_WITHIN: Duration = Duration::from_secs(60);
 
 /// The member's data directory, relative to its disk.
@@ -35,7 +35,7 @@ pub fn server_is_etcd() -> bool {
     server_binary().is_ok_and(|binary| binary.ends_with("etcd"))
 }
 
-/// The settings of a member, except its folder.
+/// The settings of a member, except its directory.
 #[derive(Debug, Clone)]
 pub struct Settings {
     pub name: String,
@@ -55,12 +55,12 @@ pub struct Member {
     clock_offset: i64,
     /// It was added to an existing cluster.
     joins: bool,
-    /// The processor that only this member uses, if it has one.
+    /// The CPU that only this member uses, if it has one.
     processor: Option<usize>,
 }
 
 impl Member {
-    /// Creates a member without starting it. `group` is the group of the kernel that limits the speed of its disk.
+    /// Creates a member without starting it. `group` is the cgroup that limits the speed of its disk.
     pub fn new(
         settings: Settings,
         disk: Disk,
@@ -98,7 +98,7 @@ impl Member {
         self.process.is_some()
     }
 
-    /// The exit status if the process has ended by itself. After that the member counts as stopped.
+    /// The exit status if the process has exited on its own. After that the member counts as stopped.
     pub fn ended(&mut self) -> Option<ExitStatus> {
         let status = self.process.as_mut().and_then(Process::ended)?;
         self.process = None;
@@ -182,7 +182,7 @@ impl Member {
         self.clock_offset = seconds;
     }
 
-    /// From its next start on, it runs on this processor only.
+    /// From its next start on, it runs on this CPU only.
     pub fn set_processor(&mut self, processor: usize) {
         self.processor = Some(processor);
     }

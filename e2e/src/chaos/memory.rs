@@ -10,7 +10,7 @@ use tokio::task::JoinHandle;
 use super::cluster::Cluster;
 
 /// Time between two samples.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Resident memory in MiB: before the follower returns, and the maximum while it catches up.
 #[derive(Debug, Clone, Copy, Default)]
@@ -36,7 +36,7 @@ impl MemoryWatch {
         let task = tokio::spawn(async move {
             while let Some(Ok(mib)) = process.map(resident_mib) {
                 seen.fetch_max(mib, Ordering::Relaxed);
-                tokio::time::sleep(LOOK_EVERY).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         });
         MemoryWatch { before, peak, task }

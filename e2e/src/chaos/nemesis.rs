@@ -104,23 +104,23 @@ impl Cluster {
         self.start_all()
     }
 
-    /// Starts every stopped member. It is a violation if one of them ended by itself.
+    /// Starts every stopped member. It is a violation if one of them exited unexpectedly.
     pub fn start_all(&mut self) -> Struck {
-        for place in 0..self.members.len() {
-            if let Err(violation) = self.alive(place) {
+        for index in 0..self.members.len() {
+            if let Err(violation) = self.alive(index) {
                 return Ok(Err(violation));
             }
-            if !self.members[place].runs() {
-                self.members[place].start()?;
+            if !self.members[index].runs() {
+                self.members[index].start()?;
             }
         }
         Ok(Ok(()))
     }
 
     /// SIGTERM must end in exit status 0.
-    pub(super) async fn terminate(&mut self, place: usize) -> Result<(), Violation> {
-        self.alive(place)?;
-        let member = &mut self.members[place];
+    pub(super) async fn terminate(&mut self, index: usize) -> Result<(), Violation> {
+        self.alive(index)?;
+        let member = &mut self.members[index];
         if !member.runs() {
             return Ok(());
         }

@@ -138,7 +138,7 @@ impl FromStr for Kind {
     }
 }
 
-/// A drawn fault. Members are given by their places in the cluster, from 0.
+/// A drawn fault. Members are given by their index in the cluster, from 0.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Fault {
     /// The group that is cut off from all other members.

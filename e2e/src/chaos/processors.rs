@@ -1,11 +1,12 @@
-//! Gives a follower a processor of its own, so that its work does not slow the leader down: in a real cluster they run on two machines.
+//! Gives a follower a dedicated CPU, so that its work does not slow the leader down: in a real cluster they run on two
+//! machines.
 
 use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
 use nix::unistd::Pid;
 
 use super::Error;
 
-/// Sets one processor aside: the calling thread, and whatever it starts from now on, uses the others. Returns its number.
+/// Reserves one CPU: the calling thread, and whatever it starts from now on, uses the others. Returns its number.
 ///
 /// # Errors
 /// There is only one, or a system call failed.
@@ -24,7 +25,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_set_aside_is_not_used_by_who_did_it() {
+    fn the_calling_thread_no_longer_uses_the_reserved_cpu() {
         let usable = || {
             let set = sched_getaffinity(Pid::from_raw(0)).unwrap();
             (0..CpuSet::count()).filter(|one| set.is_set(*one).unwrap()).collect::<Vec<_>>()

@@ -25,7 +25,7 @@ const CATCH_UP_WITHIN: Duration = Duration::from_secs(120);
 const AFTER_FAILURE: Duration = Duration::from_millis(50);
 
 /// Time between two checks of how far the history is recorded.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 pub struct Recorder {
     task: JoinHandle<Vec<Event>>,
@@ -47,7 +47,7 @@ impl Recorder {
                 let what = format!("recording the history from revision {} to {revision}", self.board.recorded());
                 return Err(Error::Late { what, waited: CATCH_UP_WITHIN, logs: "the members' folder".into() });
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         self.board.record(i64::MAX);
         Ok(self.task.await.expect("the recorder neither panics nor is aborted"))

@@ -33,7 +33,7 @@ pub struct Report {
     /// The totals of the programs with etcd's Go client; `None` if they were not started, or if the run ended before they did.
     pub go_clients: Option<Summary>,
     pub violations: Vec<Violation>,
-    /// The folder with the members' logs, if there was a violation.
+    /// The directory with the members' logs, if there was a violation.
     pub logs: Option<PathBuf>,
     /// Set if the run was asked to stop. Then the records of the clients are not judged.
     pub interrupted: Option<Interrupted>,

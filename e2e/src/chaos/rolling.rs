@@ -1,5 +1,6 @@
-//! Restarts as in an upgrade or a change of flags: one member after the other, and all serve before the next restart. The clients run
-//! longer than any member. Their watches, sessions and locks must not end, and no event may be missing, repeated or old.
+//! Rolling restarts, as in an upgrade or a change of flags: one member at a time, and all serve before the next
+//! restart. The clients outlive every member. Their watches, sessions and locks must not end, and no event may be
+//! missing, repeated or stale.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -30,7 +31,7 @@ pub struct Report {
     pub slowest: Duration,
     pub clients: Summary,
     pub violations: Vec<Violation>,
-    /// The folder with the members' logs, if there was a violation.
+    /// The directory with the members' logs, if there was a violation.
     pub logs: Option<PathBuf>,
     /// Set if the run was asked to stop. Then the records of the clients are not judged.
     pub interrupted: Option<Interrupted>,
@@ -84,11 +85,11 @@ async fn under_clients(
             break;
         }
         // The number of members is odd, so each member gets both signals over time.
-        let (place, gently) = (turn % cluster.members.len(), turn % 2 == 0);
-        match restart(cluster, place, gently).await? {
+        let (index, gently) = (turn % cluster.members.len(), turn % 2 == 0);
+        match restart(cluster, index, gently).await? {
             Ok(took) => {
                 report.slowest = report.slowest.max(took);
-                let (name, signal) = (cluster.members[place].name(), if gently { "SIGTERM" } else { "SIGKILL" });
+                let (name, signal) = (cluster.members[index].name(), if gently { "SIGTERM" } else { "SIGKILL" });
                 progress(format!(
                     "{:7.2} s  {signal} to {name}, all served {took:.1?} later",
                     report.lasted.as_secs_f64()
@@ -110,15 +111,15 @@ async fn under_clients(
 }
 
 /// Ends a member, starts it again and waits until all members serve. Returns how long that took.
-async fn restart(cluster: &mut Cluster, place: usize, gently: bool) -> Result<Result<Duration, Violation>, Error> {
+async fn restart(cluster: &mut Cluster, index: usize, gently: bool) -> Result<Result<Duration, Violation>, Error> {
     if gently {
-        if let Err(violation) = cluster.terminate(place).await {
+        if let Err(violation) = cluster.terminate(index).await {
             return Ok(Err(violation));
         }
     } else {
-        cluster.members[place].kill();
+        cluster.members[index].kill();
     }
-    cluster.members[place].start()?;
+    cluster.members[index].start()?;
     Ok(cluster.all_back().await)
 }
 

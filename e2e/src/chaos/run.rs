@@ -40,7 +40,7 @@ const KEPT_REVISIONS: i64 = 400;
 const COMPACT_MS_MAX: u64 = 4_000;
 
 /// Time between two checks of a state that is waited for.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Everything that runs while faults are applied.
 struct Activity {
@@ -99,7 +99,7 @@ async fn run_inside(
         report.violations.push(violation);
         return Ok(());
     }
-    // In reality a cluster is old when its first power cut comes. So the files of the founding are made durable now.
+    // A real cluster is old when its first power cut comes, so the files from the bootstrap are made durable now.
     for member in &cluster.members {
         member.disk().settle()?;
     }
@@ -142,7 +142,7 @@ async fn strike_and_come_back(
     report.struck_for = board.now();
     if let Err(violation) = struck {
         report.violations.push(violation);
-        // The records until then are judged all the same, if the remaining members can be made to serve.
+        // The records so far are still checked, if the remaining members can be made to serve.
         let _ = cluster.start_all()?;
     }
     // The load continues until all members serve, so that the cluster proves itself to clients and not only to the harness.
@@ -260,7 +260,7 @@ async fn judge(cluster: &Cluster, seen: Seen, report: &mut Report) -> Result<(),
     let Seen { board, recorder, last_asked, observed } = seen;
     let deadline = Instant::now() + TTL_MAX + EXPIRY_SLACK;
     while !cluster.is_empty("lease/", "lease0").await? && Instant::now() < deadline {
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     let revision = cluster.revision().await?;
     let ended = board.now();

@@ -1,4 +1,4 @@
-//! A watch on a stream of its own to one member.
+//! A watch on a dedicated stream to one member.
 
 use bytes::Bytes;
 use quorate_api::etcdserverpb::watch_request::RequestUnion;

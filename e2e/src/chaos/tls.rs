@@ -1,5 +1,5 @@
-//! The certificates of a run. There is one authority for peers and one for clients. Every member has a certificate of each, and the clients
-//! have one.
+//! The certificates of a run. There is one CA for peers and one for clients. Every member has a certificate from each,
+//! and the clients have one.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -19,7 +19,7 @@ pub struct Tls {
 }
 
 impl Tls {
-    /// Creates the folder and writes the files for `members` members into it.
+    /// Creates the directory and writes the files for `members` members into it.
     pub fn make(folder: PathBuf, members: usize) -> Result<Tls, Error> {
         fs::create_dir(&folder).map_err(crate::crash::Error::io("create", &folder))?;
         let (peers, clients) = (Authority::new("chaos peers")?, Authority::new("chaos clients")?);

@@ -115,7 +115,7 @@ impl Watcher {
     async fn follow(&mut self, mut stream: Stream, session: &mut Session) -> i64 {
         let short = Duration::from_millis(self.rng.random_range(100..SHORT_MS_MAX));
         let end = if self.short { self.board.now() + short } else { Duration::MAX };
-        // etcd's header of events may be ahead of others that are still to come.
+        // In etcd, the header of an event message may be ahead of events that are still to come.
         let events_tell = !server_is_etcd();
         while self.board.now() < end {
             let response = tokio::select! {

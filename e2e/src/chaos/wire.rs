@@ -75,8 +75,8 @@ fn row_of(row: mvccpb::KeyValue) -> Row {
     }
 }
 
-/// Whether an error means that the request was not executed and never will be. Either its form or the state at its place in the log forbids
-/// it, or the member refused it before proposing it.
+/// Whether an error means that the request was not executed and never will be: it is invalid, the state at its log
+/// position forbids it, or the member rejected it before proposing it.
 pub fn promises_nothing_was_done(status: &Status) -> bool {
     matches!(
         status.code(),

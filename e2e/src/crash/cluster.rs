@@ -1,4 +1,4 @@
-//! One or three members on the loopback interface, each with its own disk, founded by static flags.
+//! One or three members on the loopback interface, each with its own disk, bootstrapped with static flags.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use super::workspace::Workspace;
 /// Limit of rows in one answer when the check reads all data.
 const PAGE_ROWS: i64 = 2_000;
 
-/// A running cluster. The members are dropped before their folder.
+/// A running cluster. The members are dropped before their directory.
 pub struct Cluster {
     pub members: Vec<Member>,
     _workspace: Workspace,

@@ -1,4 +1,5 @@
-//! The disk of a member: a plain folder, or an ext4 file system of its own. The power of the latter can be cut, and it can fail.
+//! The disk of a member: a plain directory, or a dedicated ext4 file system on which power cuts and disk errors can be
+//! simulated.
 
 use std::ffi::OsStr;
 use std::fs::{self, File};
@@ -52,7 +53,7 @@ pub enum Disk {
 }
 
 impl Disk {
-    /// A folder on the machine's own disk.
+    /// A directory on the machine's own disk.
     pub fn folder(path: PathBuf) -> Result<Disk, Error> {
         fs::create_dir(&path).map_err(Error::io("create", &path))?;
         Ok(Disk::Folder(path))
@@ -92,7 +93,7 @@ impl Disk {
         run(self.command("sync").arg("--file-system").arg(mount))
     }
 
-    /// Cuts the power: from now on every write fails, and everything that was not synced is lost. Does nothing for a plain folder.
+    /// Cuts the power: from now on every write fails, and everything that was not synced is lost. Does nothing for a plain directory.
     pub fn cut_power(&self) -> Result<(), Error> {
         let Disk::Ext4 { mount, namespace, .. } = self else { return Ok(()) };
         let point = File::open(namespace.seen(mount)).map_err(Error::io("open", mount))?;
@@ -107,7 +108,7 @@ impl Disk {
     }
 
     /// Makes the file system read-only, as ext4 does when its disk reports an error. Everything that was not synced is lost. Does nothing
-    /// for a plain folder.
+    /// for a plain directory.
     pub fn turn_read_only(&self) -> Result<(), Error> {
         let Disk::Ext4 { mount, .. } = self else { return Ok(()) };
         run(self.command("mount").args(["-o", "remount,errors=remount-ro"]).arg(mount))?;
@@ -118,7 +119,7 @@ impl Disk {
         fs::write(&trigger, "a test's").map_err(Error::io("write", &trigger))
     }
 
-    /// Makes every write wait, as on a disk that does not answer. Does nothing for a plain folder.
+    /// Makes every write wait, as on a disk that does not answer. Does nothing for a plain directory.
     pub fn stall(&self) -> Result<(), Error> {
         let Disk::Ext4 { mount, namespace, .. } = self else { return Ok(()) };
         let point = File::open(namespace.seen(mount)).map_err(Error::io("open", mount))?;
@@ -139,7 +140,7 @@ impl Disk {
         }
     }
 
-    /// The block device of the file system as "MAJOR:MINOR"; `None` for a plain folder.
+    /// The block device of the file system as "MAJOR:MINOR"; `None` for a plain directory.
     pub fn device(&self) -> Result<Option<String>, Error> {
         let Disk::Ext4 { mount, namespace, .. } = self else { return Ok(None) };
         let metadata = fs::metadata(namespace.seen(mount)).map_err(Error::io("look at", mount))?;
@@ -167,7 +168,7 @@ pub(super) fn thaw_abandoned(folder: &Path) {
     }
 }
 
-/// The loop devices of images in a folder.
+/// The loop devices of images in a directory.
 fn loop_devices(folder: &Path) -> Vec<PathBuf> {
     let devices = fs::read_dir("/sys/block").into_iter().flatten().flatten();
     let image = |device: &Path| fs::read_to_string(device.join("loop/backing_file")).unwrap_or_default();
@@ -192,7 +193,7 @@ mod tests {
     use crate::crash::workspace::Workspace;
 
     #[test]
-    fn a_disk_that_stalls_is_let_go_on_when_the_namespace_of_its_run_is_gone() {
+    fn a_stalled_disk_is_thawed_after_the_namespace_of_its_run_is_gone() {
         let workspace = Workspace::create().unwrap();
         let namespace = Arc::new(Namespace::create().unwrap());
         let disk = Disk::ext4(workspace.path().join("disk"), Arc::clone(&namespace)).unwrap();

@@ -14,7 +14,7 @@ use tonic::transport::Channel;
 
 use super::Error;
 
-/// Number of writers: enough to fill the group commit on two processor cores.
+/// Number of writers: enough to fill the group commit on two CPU cores.
 const WRITERS: usize = 12;
 
 /// One in this many puts of a writer goes to its hot key, which it overwrites again and again.

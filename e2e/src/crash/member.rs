@@ -28,7 +28,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(25);
 /// The lowest port of a member, above those that tests choose by number.
 const PORT_MIN: u16 = 20_000;
 
-/// The highest one, below those that the kernel gives to whoever asks for any.
+/// The highest port, below the kernel's ephemeral range.
 const PORT_MAX: u16 = 32_000;
 
 /// The next port. The kernel may give the same free port twice before a member listens there, so they are counted.

@@ -79,7 +79,7 @@ impl Process {
     /// Pauses the process. When this returns, none of its threads runs, so it sends no further answer. A system call that has begun may
     /// still end, but the process does not see the result.
     pub async fn freeze(&self) -> Result<(), Error> {
-        // A process that has ended by itself cannot be paused, and this is not needed either.
+        // A process that has exited on its own cannot be paused, and this is not needed either.
         if kill(self.pid(), Signal::SIGSTOP).is_err() {
             return Ok(());
         }
@@ -109,7 +109,7 @@ impl Process {
     }
 
     fn end(&mut self) {
-        // An error means that the process has ended by itself (its disk may have lost power).
+        // An error means that the process has exited on its own (its disk may have lost power).
         let _ = self.child.kill();
         let _ = self.child.wait();
     }

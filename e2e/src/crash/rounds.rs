@@ -68,8 +68,8 @@ pub async fn run(plan: Plan) -> Result<Report, Error> {
         report.violations.push(Violation::Refused(refusal));
         return Ok(report);
     }
-    // In reality a cluster is old when its first fault comes. So the files of the founding are made durable now. Otherwise a server that
-    // never syncs would not start again, and the run could not show that the checker finds a lost write.
+    // A real cluster is old when its first fault comes, so the files from the bootstrap are made durable now. Otherwise
+    // a server that never syncs would not start again, and the run could not show that the checker finds a lost write.
     for member in &cluster.members {
         member.disk.settle()?;
     }

@@ -1,4 +1,4 @@
-//! The folder of one run. It is removed at the end of the run, or at the start of the next one if the run was killed. The servers end with
+//! The directory of one run. It is removed at the end of the run, or at the start of the next one if the run was killed. The servers end with
 //! the run (`Process`). Their namespaces end with the last process in them, and the mounts and loop devices with the namespaces.
 
 use std::ffi::OsStr;
@@ -15,10 +15,10 @@ use super::disk::thaw_abandoned;
 /// Start of the names of everything that a run creates outside of its namespaces.
 const PREFIX: &str = "quorate-crash";
 
-/// Number of runs that this process has started, so that parallel tests have different folders.
+/// Number of runs that this process has started, so that parallel tests have different directories.
 static RUNS: AtomicU32 = AtomicU32::new(0);
 
-/// A folder `quorate-crash-PID-STARTED-N` (of the harness) below the system's temporary folder.
+/// A directory `quorate-crash-PID-STARTED-N` (of the harness) below the system's temporary directory.
 pub struct Workspace {
     path: PathBuf,
     host: IpAddr,
@@ -53,7 +53,7 @@ impl Drop for Workspace {
     }
 }
 
-/// The files that dead runs left in a folder: every entry whose name starts with the name of a workspace whose process is gone.
+/// The files that dead runs left in a directory: every entry whose name starts with the name of a workspace whose process is gone.
 pub(crate) fn abandoned(folder: &Path) -> impl Iterator<Item = PathBuf> {
     let entries = fs::read_dir(folder).into_iter().flatten().flatten();
     let of_the_dead = |name: &OsStr| {
@@ -63,11 +63,11 @@ pub(crate) fn abandoned(folder: &Path) -> impl Iterator<Item = PathBuf> {
     entries.filter(move |entry| of_the_dead(&entry.file_name())).map(|entry| entry.path())
 }
 
-/// Removes the folders of dead runs. Their servers are gone, except one that waits for a stalled disk.
+/// Removes the directories of dead runs. Their servers are gone, except one that waits for a stalled disk.
 fn sweep() {
     for folder in abandoned(&std::env::temp_dir()) {
         thaw_abandoned(&folder);
-        // If a folder cannot be removed now, the next run tries again.
+        // If a directory cannot be removed now, the next run tries again.
         let _ = fs::remove_dir_all(&folder);
     }
 }

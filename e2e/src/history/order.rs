@@ -11,7 +11,7 @@ use super::record::{Answer, Operation, Outcome, Request};
 use super::truth::Truth;
 use super::verdict::{Judged, Violation};
 
-/// The place of an operation in the order.
+/// The position of an operation in the order.
 struct Point {
     client: u32,
     start: Duration,

@@ -20,7 +20,7 @@ pub struct Attached {
 }
 
 impl Attached {
-    /// Opens the cluster of a folder. It is an error if no live harness runs a ready cluster there.
+    /// Opens the cluster of a directory. It is an error if no live harness runs a ready cluster there.
     pub fn open(root: &Path) -> Result<Self> {
         let not_running = || Error::NotRunning { root: root.into() };
         if !root.exists() {

@@ -1,4 +1,4 @@
-//! What one user asks of the API server, by the API server's own account: its audit log.
+//! One user's requests to the API server, read from its audit log.
 
 use std::fs::{self, File};
 use std::io::{Read as _, Seek as _, SeekFrom};
@@ -70,7 +70,7 @@ impl AuditLog {
     }
 }
 
-/// Flags of an API server that logs the requests of this user, and of nobody else. Each is in the log before it is answered.
+/// API server flags that audit only this user's requests. Each request is logged before its response is sent.
 pub(super) fn arguments(layout: &Layout, user: Option<&str>) -> Result<Vec<String>> {
     let Some(user) = user else { return Ok(Vec::new()) };
     let policy = layout.root().join("run/audit-policy.yaml");
@@ -79,7 +79,7 @@ pub(super) fn arguments(layout: &Layout, user: Option<&str>) -> Result<Vec<Strin
         format!("--audit-policy-file={}", policy.display()),
         format!("--audit-log-path={}", layout.log("audit").display()),
         "--audit-log-mode=blocking".to_owned(),
-        // In megabytes: far more than a test needs, so that the log never goes on in another file.
+        // In megabytes: far more than a test needs, so that the log is never rotated.
         "--audit-log-maxsize=100000".to_owned(),
     ])
 }

@@ -92,7 +92,7 @@ impl Cgroup {
                 return Err(Error::Unkillable { pids, limit: KILL_LIMIT });
             }
             for pid in pids.into_iter().filter(|&pid| self.holds(pid)) {
-                // An error means that the process has ended by itself.
+                // An error means that the process has exited on its own.
                 let _ = kill(Pid::from_raw(pid), Signal::SIGKILL);
             }
             std::thread::sleep(KILL_POLL);
@@ -126,7 +126,7 @@ impl Cgroup {
     }
 }
 
-/// The folder of each hierarchy: the single one of v2, or all of v1 and the empty v2 hierarchy beside them, because runc creates groups
+/// The directory of each hierarchy: the single one of v2, or all of v1 and the empty v2 hierarchy beside them, because runc creates groups
 /// there, too.
 fn hierarchies() -> Vec<PathBuf> {
     let mount = PathBuf::from(MOUNT);

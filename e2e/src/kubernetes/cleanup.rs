@@ -1,4 +1,4 @@
-//! Removes a cluster. It needs only the cluster's folder, so it works for the harness that made the cluster, after this harness was killed,
+//! Removes a cluster. It needs only the cluster's directory, so it works for the harness that made the cluster, after this harness was killed,
 //! and from another process. It first ends the processes, which also ends their namespaces and mounts; then it deletes cgroups and files.
 
 use std::path::Path;
@@ -16,8 +16,8 @@ use super::wait::Deadline;
 /// Time limit for a harness that was asked to stop. It needs a few seconds to end its processes and delete its files.
 const STOP_LIMIT: Duration = Duration::from_secs(180);
 
-/// Ends the remaining processes of this folder's cluster and deletes its files, if there are any. The caller must hold the lock, which
-/// proves that no harness uses the folder.
+/// Ends the remaining processes of this directory's cluster and deletes its files, if there are any. The caller must hold the lock, which
+/// proves that no harness uses the directory.
 pub fn clean(layout: &Layout, _lock: &Lock) -> Result<()> {
     let cgroup = Cgroup::named(layout.id());
     cgroup.kill()?;
@@ -25,7 +25,7 @@ pub fn clean(layout: &Layout, _lock: &Lock) -> Result<()> {
     layout.clear()
 }
 
-/// Stops the cluster of a folder, whichever process runs it, and removes everything. Returns whether there was one.
+/// Stops the cluster of a directory, whichever process runs it, and removes everything. Returns whether there was one.
 pub fn down(root: &Path) -> Result<bool> {
     if !root.exists() {
         return Ok(false);

@@ -28,7 +28,7 @@ const STORE_LIMIT: Duration = Duration::from_secs(180);
 /// seconds after its start.
 const NODE_LIMIT: Duration = Duration::from_secs(300);
 
-/// A running cluster. It runs until [`Cluster::stop`]. Dropping it also ends the processes, but keeps the folder with the logs.
+/// A running cluster. It runs until [`Cluster::stop`]. Dropping it also ends the processes, but keeps the directory with the logs.
 pub struct Cluster {
     pub(super) fabric: Arc<Fabric>,
     pub(super) cgroup: Cgroup,
@@ -96,18 +96,18 @@ impl Cluster {
         self.fabric.lan.holder_id()
     }
 
-    /// What the user of [`Builder::audited`](super::Builder::audited) asks for from now on.
+    /// The requests of the user given to [`Builder::audited`](super::Builder::audited), from now on.
     pub fn audit_log(&self) -> Result<AuditLog> {
         AuditLog::from_now(self.layout())
     }
 
-    /// Runs `kubectl` with the admin's rights to its end and returns what it printed.
+    /// Runs `kubectl` as the cluster admin, waits for it, and returns its output.
     pub fn kubectl<'a>(&self, arguments: impl IntoIterator<Item = &'a str>) -> Result<String> {
         let kubectl = self.fabric.tools.program("kubectl")?;
         run(Command::new(kubectl).arg("--kubeconfig").arg(self.kubeconfig()).args(arguments))
     }
 
-    /// Applies YAML documents one after the other on the server's side.
+    /// Applies YAML documents one at a time with server-side apply.
     pub async fn apply(&self, text: &str) -> Result<()> {
         manifests::apply(&self.client, text).await
     }
@@ -217,7 +217,7 @@ impl Cluster {
         }
     }
 
-    /// An error if a program has ended by itself; it names the first one.
+    /// Returns an error that names the first process that has exited unexpectedly, if any.
     pub fn check_running(&self) -> Result<()> {
         let mut parts = self.parts();
         let Parts { store, control_plane, nodes, cut: _ } = &mut *parts;
@@ -226,7 +226,7 @@ impl Cluster {
         self.fabric.lan.check_running()
     }
 
-    /// Ends every process and removes the folder.
+    /// Ends every process and removes the directory.
     pub async fn stop(mut self) -> Result<()> {
         if let Some((relay, provisioner)) = self.services.take() {
             provisioner.stop().await;
@@ -272,7 +272,7 @@ impl Drop for Cluster {
     fn drop(&mut self) {
         if !self.stopped {
             self.services = None;
-            // An error cannot be reported here. The next start in this folder cleans up, and reports why if it cannot.
+            // An error cannot be reported here. The next start in this directory cleans up, and reports why if it cannot.
             let _ = self.end_processes();
         }
     }

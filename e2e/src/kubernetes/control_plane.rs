@@ -61,7 +61,7 @@ pub fn controller_manager(tools: &Tools, layout: &Layout) -> Result<Program> {
         // Each of its forty controllers sends requests before it starts. With the default of 20 per second this takes five seconds.
         "--kube-api-qps=500".to_owned(),
         "--kube-api-burst=500".to_owned(),
-        // By default it would create a folder of the machine.
+        // By default it would create a directory of the machine.
         format!("--flex-volume-plugin-dir={}", layout.root().join("run/plugins").display()),
     ]))
 }

@@ -1,4 +1,5 @@
-//! The places of everything that belongs to one cluster: its folder, its name in the cgroup tree and its addresses.
+//! The locations of everything that belongs to one cluster: its directory, its name in the cgroup tree and its
+//! addresses.
 //!
 //! All clusters use the same addresses, because each has its own network namespaces.
 
@@ -24,12 +25,12 @@ pub const DNS_ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 96, 0, 10);
 pub const POD_SUBNETS: &str = "10.244.0.0/16";
 pub const CLUSTER_DOMAIN: &str = "cluster.local";
 
-/// This file marks the folder of a cluster. Nothing is ever deleted in a folder without it.
+/// This file marks the directory of a cluster. Nothing is ever deleted in a directory without it.
 const MARKER: &str = "quorate-local.cluster";
-/// The names of everything that a cluster writes into its folder. `remove` deletes only these.
+/// The names of everything that a cluster writes into its directory. `remove` deletes only these.
 const ENTRIES: [&str; 8] = ["pki", "log", "run", "store", "nodes", "kubeconfig", "cluster.json", "control.sock"];
 
-/// The folder of one cluster.
+/// The directory of one cluster.
 #[derive(Debug, Clone)]
 pub struct Layout {
     root: PathBuf,
@@ -37,7 +38,7 @@ pub struct Layout {
 }
 
 impl Layout {
-    /// Creates the folder if it does not exist. Returns an error if it has files that no cluster wrote.
+    /// Creates the directory if it does not exist. Returns an error if it has files that no cluster wrote.
     pub fn prepare(root: &Path) -> Result<Self> {
         fs::create_dir_all(root).map_err(io("make the folder", root))?;
         let layout = Self::open(root)?;
@@ -53,7 +54,7 @@ impl Layout {
         Ok(layout)
     }
 
-    /// The layout of an existing folder, with or without a cluster. Writes nothing.
+    /// The layout of an existing directory, with or without a cluster. Writes nothing.
     pub fn open(root: &Path) -> Result<Self> {
         let root = root.canonicalize().map_err(io("find the folder", root))?;
         let digest = Sha256::digest(root.as_os_str().as_encoded_bytes());
@@ -61,7 +62,7 @@ impl Layout {
         Ok(Self { root, id })
     }
 
-    /// Whether this folder was made by [`Layout::prepare`].
+    /// Whether this directory was made by [`Layout::prepare`].
     pub fn is_ours(&self) -> bool {
         self.root.join(MARKER).exists()
     }
@@ -74,7 +75,7 @@ impl Layout {
         Ok(())
     }
 
-    /// Deletes the files that clusters wrote here, except the marker, the lock and the output of the supervisor. The folder also stays.
+    /// Deletes the files that clusters wrote here, except the marker, the lock and the output of the supervisor. The directory also stays.
     pub fn clear(&self) -> Result<()> {
         for entry in ENTRIES {
             let path = self.root.join(entry);
@@ -87,7 +88,7 @@ impl Layout {
         Ok(())
     }
 
-    /// Deletes all files of clusters, and also the folder, unless it has other files.
+    /// Deletes all files of clusters, and also the directory, unless it has other files.
     pub fn remove(&self) -> Result<()> {
         self.clear()?;
         for file in [self.progress(), self.lock(), self.root.join(MARKER)] {
@@ -96,7 +97,7 @@ impl Layout {
                 _ => {}
             }
         }
-        // This fails if the folder has other files. They stay.
+        // This fails if the directory has other files. They stay.
         let _ = fs::remove_dir(&self.root);
         Ok(())
     }
@@ -105,7 +106,7 @@ impl Layout {
         &self.root
     }
 
-    /// Name of the cluster in the cgroup tree. It differs for each folder.
+    /// Name of the cluster in the cgroup tree. It differs for each directory.
     pub fn id(&self) -> &str {
         &self.id
     }
@@ -155,7 +156,7 @@ impl Layout {
         self.root.join("lock")
     }
 
-    /// The folder that is the disk of node `node`. The node sees it as `/var/lib`.
+    /// The directory that is the disk of node `node`. The node sees it as `/var/lib`.
     pub fn node_disk(&self, node: u32) -> PathBuf {
         self.root.join("nodes").join(node.to_string())
     }

@@ -10,7 +10,7 @@ use super::error::{Error, Result, kube as kube_error};
 /// The name of the harness as a field manager.
 const MANAGER: &str = "quorate-local";
 
-/// Applies the documents in `text` one after the other. Objects without a namespace go into `default`.
+/// Applies the documents in `text` one at a time. Objects without a namespace go into `default`.
 pub async fn apply(client: &Client, text: &str) -> Result<()> {
     for object in parse(text)? {
         apply_one(client, &object).await?;

@@ -8,8 +8,8 @@
 //!                              scheduler  bridge lan0 --cables--
 //! ```
 //!
-//! Invariant: everything that a cluster creates is in its folder or in its cgroup, or ends with a process of its cgroup. So [`down`] needs
-//! only the path of the folder.
+//! Invariant: everything that a cluster creates is in its directory or in its cgroup, or ends with a process of its cgroup. So [`down`] needs
+//! only the path of the directory.
 //!
 //! Reading order: [`Cluster`] (what tests call), `node` and `node_files`, `namespace`, `cgroup`, `cleanup`.
 

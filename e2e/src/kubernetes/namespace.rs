@@ -129,7 +129,7 @@ impl Inside {
         let network = open("net")?;
         let mounts = if self.with_mounts { Some(open("mnt")?) } else { None };
         if let Some(mounts) = mounts {
-            // A thread can only enter a mount namespace if it shares its root folder with no other thread.
+            // A thread can only enter a mount namespace if it shares its root directory with no other thread.
             unshare(CloneFlags::CLONE_FS).map_err(system("leave the process's root folder"))?;
             setns(mounts, CloneFlags::CLONE_NEWNS).map_err(system("enter the mount namespace"))?;
         }

@@ -1,4 +1,4 @@
-//! One node: a simulated machine with a network namespace, a mount namespace, a cgroup, and a folder as its disk. containerd, kubelet and
+//! One node: a simulated machine with a network namespace, a mount namespace, a cgroup, and a directory as its disk. containerd, kubelet and
 //! kube-proxy run in it. Killing its processes has the effect of a power cut: processes, mounts, network and `/run` are gone, and the disk
 //! stays.
 

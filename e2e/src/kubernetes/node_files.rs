@@ -1,6 +1,6 @@
 //! The first files on a node's disk, and the mounts in its namespace: the settings of containerd, kubelet and kube-proxy.
 //!
-//! The node's `/var/lib` is its folder, and its `/run` is an empty file system in memory. So every program can use its default paths, two
+//! The node's `/var/lib` is its directory, and its `/run` is an empty file system in memory. So every program can use its default paths, two
 //! nodes never use the same files, and a killed node leaves no mounts.
 
 use std::fs::{self, File, OpenOptions};
@@ -18,11 +18,11 @@ use super::layout::{
 };
 use super::tools::Tools;
 
-/// Folder of the settings, on the node.
+/// Directory of the settings, on the node.
 const SETTINGS: &str = "/var/lib/quorate-node";
-/// Folder of the programs that come from the cache, on the node.
+/// Directory of the programs that come from the cache, on the node.
 const PROGRAMS: &str = "/run/quorate-node";
-/// Folder of the local volumes, on the node.
+/// Directory of the local volumes, on the node.
 pub const VOLUMES: &str = "/var/lib/quorate-volumes";
 /// The tag of the sandbox image in the settings of containerd.
 pub const PAUSE_IMAGE: &str = "quorate.local/pause:1";
@@ -48,7 +48,7 @@ pub fn program(name: &str) -> PathBuf {
     Path::new(PROGRAMS).join(name)
 }
 
-/// The local volumes' folder of a node as this machine sees it.
+/// The local volumes' directory of a node as this machine sees it.
 pub fn volumes(layout: &Layout, node: u32) -> PathBuf {
     on_disk(&layout.node_disk(node), VOLUMES)
 }
@@ -127,7 +127,7 @@ fn bind(from: &File, to: &str) -> Result<()> {
     mount_call(Some(from.as_str()), to, none, MsFlags::MS_BIND, none).map_err(mounting(to))
 }
 
-/// Creates a file and its folders. It is the source or the target of a bind mount.
+/// Creates a file and its directories. It is the source or the target of a bind mount.
 fn place(path: PathBuf, text: &str) -> Result<String> {
     if let Some(folder) = path.parent() {
         fs::create_dir_all(folder).map_err(io("make the folder", folder))?;

@@ -1,4 +1,4 @@
-//! Creates new certificates and kubeconfigs for each cluster. There is one authority for Kubernetes and one for its store.
+//! Creates new certificates and kubeconfigs for each cluster. There is one CA for Kubernetes and one for its store.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -20,7 +20,7 @@ const USERS: [(&str, &str, Option<&str>); 4] = [
     ("proxy", "system:kube-proxy", None),
 ];
 
-/// Writes every certificate, key and kubeconfig of the cluster into its `pki` folder.
+/// Writes every certificate, key and kubeconfig of the cluster into its `pki` directory.
 pub fn write(layout: &Layout, nodes: u32) -> Result<()> {
     let kubernetes = Authority::new("kubernetes-ca")?;
     write_authority(layout, &kubernetes, "ca")?;

@@ -1,5 +1,6 @@
-//! Provisions local volumes. When the pod of a claim with the class `quorate-local` has a node, the provisioner creates a file system of
-//! the claimed size on that node's disk (`volume`) and a PersistentVolume for that node. When the claim grows, the volume grows.
+//! Provisions local volumes. When the pod of a PVC with the class `quorate-local` has a node, the provisioner creates a
+//! file system of the requested size on that node's disk (`volume`) and a PersistentVolume for that node. When the PVC
+//! grows, the volume grows.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,7 +27,7 @@ use super::volume::{self, Volume};
 pub const PROVISIONER: &str = "quorate.io/local";
 pub const STORAGE_CLASS: &str = "quorate-local";
 
-/// The scheduler sets this annotation when it has chosen a node for the claim's pod.
+/// The scheduler sets this annotation when it has chosen a node for the PVC's pod.
 const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
 /// This annotation tells the controller manager which provisioner made the volume. The controller manager then leaves the deletion to it.
 const PROVISIONED_BY: &str = "pv.kubernetes.io/provisioned-by";
@@ -103,7 +104,7 @@ async fn claim_changed(claim: Arc<PersistentVolumeClaim>, context: Arc<Context>)
     Ok(Action::await_change())
 }
 
-/// Records an event on the claim with the reason why it gets no volume.
+/// Records an event on the PVC with the reason why it gets no volume.
 async fn refuse(claim: &PersistentVolumeClaim, node: &str, note: String, context: &Context) -> Result<()> {
     let reporter = Reporter { controller: PROVISIONER.into(), instance: Some(node.to_owned()) };
     let event = Event {
@@ -118,7 +119,7 @@ async fn refuse(claim: &PersistentVolumeClaim, node: &str, note: String, context
 }
 
 async fn provision(claim: &PersistentVolumeClaim, node: &str, size: Quantity, context: &Context) -> Result<()> {
-    // This is no node of this cluster. The scheduler will choose again.
+    // The node is not part of this cluster. The scheduler will choose again.
     let Some(number) = (1..=NODES_MAX).find(|&number| node_name(number) == node) else { return Ok(()) };
     let name = format!("pvc-{}", claim.uid().unwrap_or_default());
     let Some(bytes) = volume::bytes(&size.0).filter(|bytes| *bytes >= volume::BYTES_MIN) else {
@@ -179,7 +180,8 @@ fn persistent_volume(claim: &PersistentVolumeClaim, name: &str, node: &str, size
     }
 }
 
-/// Expands the volume, and records the new size first on the volume and then on the claim. The API server never lets a claim shrink.
+/// Expands the volume, and records the new size first on the volume and then on the PVC. The API server never lets a
+/// PVC shrink.
 async fn expand(claim: &PersistentVolumeClaim, volume: &str, requested: Quantity, context: &Context) -> Result<()> {
     let status = claim.status.clone().unwrap_or_default();
     let present = status.capacity.and_then(|capacity| capacity.get("storage").cloned());
@@ -199,7 +201,7 @@ async fn expand(claim: &PersistentVolumeClaim, volume: &str, requested: Quantity
     patched.map(drop).map_err(kube_error(format!("expand the claim {}", claim.name_any())))
 }
 
-/// Deletes a volume whose claim is gone, unless its policy is to retain it.
+/// Deletes a volume whose PVC is gone, unless its policy is to retain it.
 async fn volume_changed(volume: Arc<PersistentVolume>, context: Arc<Context>) -> Result<Action> {
     let ours = volume.annotations().get(PROVISIONED_BY).is_some_and(|by| by == PROVISIONER);
     let released = volume.status.as_ref().and_then(|status| status.phase.as_deref()) == Some("Released");

@@ -70,7 +70,7 @@ impl Relay {
         Self::follow(dialer, move || std::future::ready(Ok(target)), port).await
     }
 
-    /// Like `start`, but asks `find` for each connection where it leads: a Service that is made anew has another address.
+    /// Like `start`, but calls `find` for the target of each connection, because a recreated Service has a new address.
     pub async fn follow<Find, Found>(dialer: Dialer, find: Find, port: u16) -> Result<Self>
     where
         Find: Fn() -> Found + Send + 'static,
@@ -112,7 +112,8 @@ where
         let (dialer, target) = (dialer.clone(), find());
         connections.spawn(async move {
             let _place = place;
-            // If nobody is found, or the connection inside is refused or breaks, the client's connection is closed, too.
+            // If no target is found, or the inner connection is refused or breaks, the client's connection is closed
+            // too.
             if let Ok(Ok(target)) = tokio::time::timeout(CONNECT_LIMIT, target).await
                 && let Ok(mut inside) = dialer.connect(target).await
             {
@@ -131,7 +132,7 @@ mod tests {
 
     use super::*;
 
-    /// One that stays in this network.
+    /// A dialer that stays in this network namespace.
     fn dialer() -> Dialer {
         let (requests, mut queue) = mpsc::channel::<oneshot::Sender<io::Result<TcpSocket>>>(DIALER_QUEUE);
         tokio::spawn(async move {

@@ -45,7 +45,7 @@ pub struct Builder {
 }
 
 impl Cluster {
-    /// A builder of a cluster in the folder `root`. The folder is created if needed, and files of a dead cluster are removed.
+    /// A builder of a cluster in the directory `root`. The directory is created if needed, and files of a dead cluster are removed.
     pub fn builder(root: impl Into<PathBuf>) -> Builder {
         Builder::new(root.into())
     }
@@ -86,7 +86,7 @@ impl Builder {
     }
 
     /// Starts the cluster. Returns when every node is Ready, pods can be created and DNS answers. After an error, no process is left, and
-    /// the logs are in the folder.
+    /// the logs are in the directory.
     pub async fn start(self) -> Result<Cluster> {
         if !nix::unistd::geteuid().is_root() {
             return Err(Error::NotRoot);
@@ -117,7 +117,7 @@ impl Builder {
     }
 }
 
-/// Reports the progress to the caller, and to other processes by a file in the folder.
+/// Reports the progress to the caller, and to other processes by a file in the directory.
 struct Status {
     layout: Layout,
     builder: Builder,

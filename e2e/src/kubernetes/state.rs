@@ -1,4 +1,4 @@
-//! A file in the cluster's folder that tells other processes which harness runs the cluster, and its phase. A lock beside it shows whether
+//! A file in the cluster's directory that tells other processes which harness runs the cluster, and its phase. A lock beside it shows whether
 //! that is still true, because the kernel releases it when the harness dies.
 
 use std::fs::{self, File, OpenOptions};
@@ -37,7 +37,7 @@ pub enum Phase {
 }
 
 impl State {
-    /// Reads the file. `None` if the folder has no cluster, or if a dead harness wrote the file only partly.
+    /// Reads the file. `None` if the directory has no cluster, or if a dead harness wrote the file only partly.
     pub fn read(layout: &Layout) -> Option<Self> {
         serde_json::from_slice(&fs::read(layout.state()).ok()?).ok()
     }
@@ -50,7 +50,7 @@ impl State {
     }
 }
 
-/// The lock of a cluster's folder. Only its holder may run the cluster. The kernel releases it when the process ends.
+/// The lock of a cluster's directory. Only its holder may run the cluster. The kernel releases it when the process ends.
 #[derive(Debug)]
 pub struct Lock(#[allow(dead_code, reason = "held, never read")] Flock<File>);
 

@@ -28,11 +28,11 @@ const PACKAGED: [(&str, &str); 6] = [
 const CNI_FOLDERS: [&str; 2] = ["/usr/lib/cni", "/opt/cni/bin"];
 const CNI_PLUGINS: [&str; 4] = ["ptp", "host-local", "portmap", "loopback"];
 
-/// The folders with the programs of a cluster.
+/// The directories with the programs of a cluster.
 #[derive(Debug, Clone)]
 pub struct Tools {
     cached: PathBuf,
-    /// Folder of the CNI plugins.
+    /// Directory of the CNI plugins.
     pub cni: PathBuf,
 }
 
@@ -58,7 +58,7 @@ impl Tools {
         Ok(Self { cached, cni: cni.into() })
     }
 
-    /// The real path of a cached program, because the cache has links to versioned folders.
+    /// The real path of a cached program, because the cache has links to versioned directories.
     pub fn program(&self, name: &str) -> Result<PathBuf> {
         let link = self.cached.join(name);
         link.canonicalize().map_err(|_| Error::ToolMissing { program: name.into(), folder: self.cached.clone() })
@@ -72,7 +72,7 @@ pub fn on_path(program: &str) -> Option<PathBuf> {
     std::env::split_paths(&path).chain(system).map(|folder| folder.join(program)).find(|file| file.is_file())
 }
 
-/// Finds a program of this workspace, in the folder where cargo put the running program.
+/// Finds a program of this workspace, in the directory where cargo put the running program.
 pub fn workspace_program(name: &str) -> Result<PathBuf> {
     let own = std::env::current_exe().unwrap_or_default();
     // Tests are in target/PROFILE/deps/, programs in target/PROFILE/.
@@ -81,7 +81,7 @@ pub fn workspace_program(name: &str) -> Result<PathBuf> {
     found.ok_or(Error::NotBuilt { program: name.into(), folders })
 }
 
-/// `$QUORATE_CACHE`, or the same default below the user's cache folder as in scripts/env.sh.
+/// `$QUORATE_CACHE`, or the same default below the user's cache directory as in scripts/env.sh.
 pub fn cache_folder() -> PathBuf {
     if let Some(folder) = std::env::var_os("QUORATE_CACHE") {
         return folder.into();

@@ -20,7 +20,7 @@ pub struct Deadline {
 }
 
 impl Deadline {
-    /// A deadline after `limit` from now. Its error names `what` and the folder with the cluster's logs.
+    /// A deadline after `limit` from now. Its error names `what` and the directory with the cluster's logs.
     pub fn after(limit: Duration, what: impl Into<String>, layout: &Layout) -> Self {
         Self { start: Instant::now(), limit, what: what.into(), logs: layout.logs() }
     }

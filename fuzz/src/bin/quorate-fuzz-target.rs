@@ -1,4 +1,4 @@
-//! One fuzz target under libFuzzer: which, says the variable QUORATE_FUZZ_TARGET. Run by `quorate-fuzz`.
+//! Runs the fuzz target named by QUORATE_FUZZ_TARGET under libFuzzer. Started by `quorate-fuzz`.
 #![no_main]
 
 use std::sync::OnceLock;

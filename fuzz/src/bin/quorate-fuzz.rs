@@ -1,4 +1,4 @@
-//! Runs the fuzz targets under libFuzzer, one after the other, each for a time, and says what they found.
+//! Runs the fuzz targets under libFuzzer, one at a time with a time limit each, and reports their findings.
 
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
@@ -8,7 +8,7 @@ use anyhow::{Context, Result};
 use clap::Parser;
 use quorate_fuzz::{TARGETS, Target};
 
-/// A target may not take more memory than this: an input that makes it allocate by a length that it claims is a finding.
+/// Memory limit of a target. An input that makes it allocate based on an unchecked length counts as a finding.
 const MEMORY_MIB_MAX: u32 = 1024;
 /// Nor longer than this for one input.
 const INPUT_SECONDS_MAX: u32 = 10;
@@ -37,7 +37,7 @@ fn known(name: &str) -> Result<String, String> {
     quorate_fuzz::target(name).map(|_| name.to_owned()).ok_or_else(|| format!("no such target; there are {}", names()))
 }
 
-/// What one target came to.
+/// The result of one target.
 struct Outcome {
     runs: u64,
     corpus: usize,

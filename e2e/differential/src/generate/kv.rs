@@ -1,4 +1,4 @@
-//! Ranges, puts, deletes, transactions and compactions, as lines.
+//! Generates steps for ranges, puts, deletes, transactions and compactions.
 
 use std::fmt::Write;
 
@@ -156,7 +156,7 @@ impl Draw {
         match self.below(100) {
             0..30 => format!("request_range {{ {} }}", self.range_fields()),
             30..65 => format!("request_put {{ {} }}", self.put_fields(ignores)),
-            // What etcd panics at is drawn now and then, to see that it is kept back.
+            // Occasionally generates a request that makes etcd panic, to check that it is withheld.
             65..85 if !ignores || self.percent(4) => format!("request_delete_range {{ {} }}", self.delete_fields()),
             85..99 if depth > 0 => format!("request_txn {{ {} }}", self.txn_fields(depth - 1, ignores)),
             99 => String::new(),

@@ -1,4 +1,5 @@
-//! Leases. One that could expire while the sequence runs is revoked or awaited at once, so that its end is the same on both sides.
+//! Generates lease steps. A lease that could expire during the sequence is revoked or awaited immediately, so that it
+//! ends at the same point on both sides.
 
 use super::Draw;
 

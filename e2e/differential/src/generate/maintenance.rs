@@ -1,4 +1,4 @@
-//! Cluster, maintenance, health, and what of auth there is while it is off.
+//! Generates cluster, maintenance and health steps, and the auth calls that work while auth is disabled.
 
 use super::{Draw, Kind};
 

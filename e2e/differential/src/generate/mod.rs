@@ -1,8 +1,8 @@
-//! Makes a sequence of steps, a function of its seed alone: revisions and ids are words (`now-2`, `lease1`), so that a step means
-//! the same when others before it are taken away.
+//! Generates a sequence of steps deterministically from a seed. Revisions and ids are symbolic (`now-2`, `lease1`), so
+//! that a step keeps its meaning when earlier steps are removed.
 //!
-//! Few keys and few values, so that requests meet; every option at a rate at which it is reached within a minute; about one
-//! request in ten invalid.
+//! There are few keys and values, so that requests conflict. Every option is frequent enough to be covered within a
+//! minute, and about one request in ten is invalid.
 
 mod kv;
 mod lease;
@@ -117,7 +117,7 @@ impl Draw {
         let sent = !line.starts_with("gone") && line != "restart" && !line.starts_with("end/");
         if sent && self.percent(2) {
             let (name, metadata) = self.one(&METADATA);
-            // A stream is not damaged: it would end, and with it what was to be compared.
+            // Messages on a stream are not corrupted, because that would end the stream and its comparison.
             let damages = matches!(metadata, Metadata::Cut | Metadata::UnknownField);
             if !(damages && line.contains("Watch.Watch")) && line != lease::REVOKE_SHORT {
                 *line = format!("%{name} {line}");
@@ -144,7 +144,7 @@ impl Draw {
         }
     }
 
-    /// A key as it stands in quotes.
+    /// A key as it is written between quotes.
     fn key(&mut self) -> String {
         const KEYS: [&str; 12] = ["a", "aa", "ab", "b", "ba", "c", "d", "\\000", "a\\000", "\\377", "\\377\\377", "e"];
         if self.kind == Kind::Many && self.percent(60) {
@@ -181,7 +181,7 @@ impl Draw {
     }
 }
 
-/// A seed that nobody chose.
+/// A random seed.
 pub fn fresh_seed() -> u64 {
     rand::rng().next_u64() % 1_000_000_000
 }

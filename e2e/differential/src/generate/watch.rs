@@ -1,4 +1,4 @@
-//! Watches: several watchers on a stream, several streams, from every revision and with every option.
+//! Generates watch steps: several streams with several watchers each, from any revision and with every option.
 
 use std::fmt::Write;
 

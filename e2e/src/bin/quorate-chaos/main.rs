@@ -1,4 +1,5 @@
-//! `quorate-chaos`: breaks clusters of real members and judges what their clients saw. See `quorate_e2e::chaos`.
+//! `quorate-chaos`: injects faults into clusters of real members and checks what their clients observed. See
+//! `quorate_e2e::chaos`.
 
 use std::process::ExitCode;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -9,7 +10,9 @@ use quorate_e2e::crash;
 use quorate_harness::Interrupt;
 
 #[derive(Parser)]
-#[command(about = "Break clusters of real quorate members and judge what their clients saw (needs root)")]
+#[command(
+    about = "Inject faults into clusters of real quorate members and check what their clients observed (needs root)"
+)]
 struct Arguments {
     #[command(subcommand)]
     command: Command,
@@ -17,23 +20,23 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Strike a cluster with faults drawn from a seed, under load, and judge its history
+    /// Inject faults drawn from a seed into a cluster under load, and check its history
     Run(Run),
-    /// Restart one member after the other, by SIGTERM and by SIGKILL in turn, below clients that hold watches, locks and elections
+    /// Restart members one at a time, alternating SIGTERM and SIGKILL, while clients hold watches, locks and elections
     Rolling {
         /// Members of the cluster: 3 or 5
         #[arg(long, default_value_t = 3)]
         members: usize,
-        /// Seconds for which members are restarted
+        /// How long to keep restarting members, in seconds
         #[arg(long, default_value_t = 60)]
         seconds: u64,
     },
-    /// Measure how a follower catches up under load: one that was away, and one that lost its disk
+    /// Measure how a follower catches up under load: after downtime, and after losing its disk
     CatchUp {
-        /// Revisions that are written while the follower is away
+        /// Revisions to write while the follower is down
         #[arg(long, default_value_t = 1_000_000)]
         revisions: u64,
-        /// Puts a second of the steady load at the leader
+        /// Puts per second of the steady load on the leader
         #[arg(long, default_value_t = 500)]
         rate: u32,
         /// Seconds for which each phase is measured
@@ -41,26 +44,26 @@ enum Command {
         seconds: u64,
         #[arg(long, default_value_t = 1)]
         seed: u64,
-        /// Bytes of the log that members keep for one that is away, so that it comes back by the log
+        /// Bytes of log that members keep for a follower that is down, so that it can catch up without a snapshot
         #[arg(long)]
         wal_keep_bytes: Option<u64>,
-        /// How fast members send what another misses; 0 is as fast as it goes
+        /// Rate limit for sending missing data to a follower; 0 is unlimited
         #[arg(long)]
         catch_up_bytes_per_second: Option<u64>,
-        /// Give the follower a processor of its own and the others the rest, as if it ran on another machine. With TMPDIR in memory
-        /// it does not share a disk either
+        /// Give the follower a dedicated CPU and the others the rest, as if it ran on another machine. With TMPDIR in
+        /// memory it does not share a disk either
         #[arg(long)]
         apart: bool,
-        /// How often each way back is measured
+        /// How many times each kind of catch-up is measured
         #[arg(long, default_value_t = 1)]
         rounds: u32,
     },
-    /// Measure how soon leadership leaves a stalled or slow disk, and five members with two of them dead
+    /// Measure failover from a leader with a stalled or slow disk, and latency with two of five members down
     Liveness {
         /// How often a leader's disk stalls
         #[arg(long, default_value_t = 5)]
         stalls: u32,
-        /// Puts a second of the steady load
+        /// Puts per second of the steady load
         #[arg(long, default_value_t = 300)]
         rate: u32,
         /// Seconds for which latencies are measured
@@ -69,7 +72,7 @@ enum Command {
         #[arg(long, default_value_t = 1)]
         seed: u64,
     },
-    /// Print what all runs on this machine came to
+    /// Print the totals of all runs on this machine
     Hours,
 }
 
@@ -78,22 +81,22 @@ struct Run {
     /// Members of the cluster: 3 or 5
     #[arg(long, default_value_t = 3)]
     members: usize,
-    /// Seconds for which faults strike; about half a minute comes on top
+    /// How long to inject faults, in seconds; the run takes about half a minute more
     #[arg(long, default_value_t = 60)]
     seconds: u64,
-    /// Draws the same faults again; a random one when left out
+    /// Seed that reproduces the same faults (default: random)
     #[arg(long)]
     seed: Option<u64>,
-    /// Plain connections instead of TLS with certificates of clients and peers
+    /// Use plaintext connections instead of mTLS for clients and peers
     #[arg(long)]
     no_tls: bool,
-    /// Leave out the programs on etcd's Go client that hold watches, locks and elections
+    /// Do not run the etcd Go clients that hold watches, locks and elections
     #[arg(long)]
     no_go_clients: bool,
     /// Draw only these kinds of faults (separated by commas)
     #[arg(long, value_delimiter = ',', value_name = "KINDS")]
     faults: Vec<Kind>,
-    /// Say nothing of the single steps
+    /// Do not print the individual steps
     #[arg(long, short)]
     quiet: bool,
 }
@@ -114,7 +117,7 @@ fn main() -> ExitCode {
 
 /// Whether nothing was violated.
 fn perform(command: Command) -> Result<bool, Error> {
-    // Before anything is made that would have to be removed.
+    // Listen before creating anything that needs cleanup.
     let interrupt = Interrupt::listen().map_err(crash::Error::io("wait for signals of", "this process"))?;
     match command {
         Command::Run(arguments) => strike(arguments, &interrupt),
@@ -176,7 +179,7 @@ fn strike(arguments: Run, interrupt: &Interrupt) -> Result<bool, Error> {
         }
     })?;
     if let Some(interrupted) = report.interrupted {
-        // Hours are those of runs that were judged.
+        // Only checked runs count towards the log of hours.
         println!("{report}");
         return Err(interrupted.into());
     }

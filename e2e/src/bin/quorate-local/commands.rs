@@ -1,4 +1,4 @@
-//! One function for each command.
+//! The subcommands of `quorate-local`, one function each.
 
 use std::io::Write;
 use std::net::SocketAddr;
@@ -19,40 +19,40 @@ use super::{control, supervisor};
 pub type Outcome = Fallible<ExitCode>;
 
 /// Starts a cluster unless one is up.
-pub fn start(up: &Up, folder: &Path) -> Fallible<()> {
-    if let Ok(attached) = Attached::open(folder) {
+pub fn start(up: &Up, dir: &Path) -> Fallible<()> {
+    if let Ok(attached) = Attached::open(dir) {
         println!("A cluster of {} node(s) is up in {} already.", attached.nodes(), attached.layout().root().display());
         return Ok(());
     }
-    println!("Starting a Kubernetes of {} node(s) in {}", up.nodes, folder.display());
-    supervisor::start(up, folder)
+    println!("Starting a Kubernetes of {} node(s) in {}", up.nodes, dir.display());
+    supervisor::start(up, dir)
 }
 
-pub fn start_and_explain(up: &Up, folder: &Path) -> Outcome {
-    start(up, folder)?;
+pub fn start_and_explain(up: &Up, dir: &Path) -> Outcome {
+    start(up, dir)?;
     println!(
         "\nGo on with\n  export KUBECONFIG={}\n  kubectl get nodes        or: quorate-local kubectl get nodes\n  \
-         quorate-local kill 1     pulls a node's plug (restart, partition and heal: see --help)\n  \
+         quorate-local kill 1     powers off a node (restart, partition and heal: see --help)\n  \
          quorate-local down       removes it all",
-        Attached::open(folder)?.layout().kubeconfig().display()
+        Attached::open(dir)?.layout().kubeconfig().display()
     );
     Ok(ExitCode::SUCCESS)
 }
 
-pub fn down(folder: &Path) -> Outcome {
+pub fn down(dir: &Path) -> Outcome {
     let start = Instant::now();
-    if kubernetes::down(folder)? {
-        println!("Stopped the cluster and removed {} in {:.1} s", folder.display(), start.elapsed().as_secs_f32());
+    if kubernetes::down(dir)? {
+        println!("Stopped the cluster and removed {} in {:.1} s", dir.display(), start.elapsed().as_secs_f32());
     } else {
-        println!("There is no cluster in {}", folder.display());
+        println!("There is no cluster in {}", dir.display());
     }
     Ok(ExitCode::SUCCESS)
 }
 
-pub fn status(folder: &Path) -> Outcome {
-    let state = if folder.exists() { State::read(&Layout::open(folder)?) } else { None };
+pub fn status(dir: &Path) -> Outcome {
+    let state = if dir.exists() { State::read(&Layout::open(dir)?) } else { None };
     let Some(state) = state else {
-        println!("No cluster in {}. Start one with: quorate-local up", folder.display());
+        println!("No cluster in {}. Start one with: quorate-local up", dir.display());
         return Ok(ExitCode::FAILURE);
     };
     if !state.harness.is_alive() {
@@ -64,7 +64,7 @@ pub fn status(folder: &Path) -> Outcome {
         Phase::Ready => "ready".to_owned(),
         Phase::Failed(why) => format!("failed: {why}"),
     };
-    let attached = Attached::open(folder);
+    let attached = Attached::open(dir);
     let programs = attached.as_ref().map_or_else(|_| Ok(Vec::new()), Attached::programs)?;
     let nodes = match &attached {
         Ok(attached) => control::nodes(attached).unwrap_or_else(|_| state.nodes.to_string()),
@@ -72,26 +72,26 @@ pub fn status(folder: &Path) -> Outcome {
     };
     let mut text = format!(
         "Cluster     {phase}\nFolder      {}\nNodes       {nodes}\nStore       {}\nSupervisor  process {}\n",
-        folder.display(),
+        dir.display(),
         format!("{:?}", state.store).to_lowercase(),
         state.harness.pid
     );
     for (name, alive) in &programs {
         text.push_str(&format!("  {name:28} {}\n", if *alive { "running" } else { "dead" }));
     }
-    // Into `head`, which closes its end, too.
+    // Ignore a closed pipe, as when piped into `head`.
     let _ = std::io::stdout().write_all(text.as_bytes());
     let whole = attached.is_ok() && programs.iter().all(|(_, alive)| *alive);
     Ok(if whole { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-pub fn kubeconfig(folder: &Path) -> Outcome {
-    println!("{}", Attached::open(folder)?.layout().kubeconfig().display());
+pub fn kubeconfig(dir: &Path) -> Outcome {
+    println!("{}", Attached::open(dir)?.layout().kubeconfig().display());
     Ok(ExitCode::SUCCESS)
 }
 
-pub fn kubectl(arguments: &[String], folder: &Path) -> Outcome {
-    let attached = Attached::open(folder)?;
+pub fn kubectl(arguments: &[String], dir: &Path) -> Outcome {
+    let attached = Attached::open(dir)?;
     let program = Tools::find()?.program("kubectl")?;
     attached.lan().move_thread()?;
     // This process becomes kubectl, with its terminal and its exit code.
@@ -100,8 +100,8 @@ pub fn kubectl(arguments: &[String], folder: &Path) -> Outcome {
 }
 
 /// Puts images onto every node.
-pub fn load(archives: &[std::path::PathBuf], folder: &Path) -> Fallible<()> {
-    let attached = Attached::open(folder)?;
+pub fn load(archives: &[std::path::PathBuf], dir: &Path) -> Fallible<()> {
+    let attached = Attached::open(dir)?;
     for archive in archives {
         let start = Instant::now();
         attached.import_image(archive)?;
@@ -111,11 +111,11 @@ pub fn load(archives: &[std::path::PathBuf], folder: &Path) -> Fallible<()> {
     Ok(())
 }
 
-/// How often `forward` looks whether its cluster still runs.
+/// How often `forward` checks whether its cluster is still running.
 const FORWARD_CHECK: Duration = Duration::from_millis(500);
 
-pub fn forward(target: &str, port: u16, folder: &Path) -> Outcome {
-    let attached = Attached::open(folder)?;
+pub fn forward(target: &str, port: u16, dir: &Path) -> Outcome {
+    let attached = Attached::open(dir)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
         let dialer = Dialer::start(attached.lan_holder())?;
@@ -137,13 +137,13 @@ pub fn forward(target: &str, port: u16, folder: &Path) -> Outcome {
     })
 }
 
-/// Leads each connection to the Service that has this name by then.
+/// Forwards each connection to the Service that has this name at that time.
 async fn to_service(attached: &Attached, dialer: Dialer, target: &str, port: u16) -> Fallible<Relay> {
     let (service, service_port) = target.rsplit_once(':').ok_or("the target has no port")?;
     let (name, namespace) = service.split_once('.').unwrap_or((service, "default"));
     let (name, namespace, service_port) = (name.to_owned(), namespace.to_owned(), service_port.parse::<u16>()?);
     let client = attached.client().await?;
-    // A wrong name is told at once.
+    // Report a wrong name immediately.
     service_address(&client, &namespace, &name, service_port).await?;
     let find = move || {
         let (client, namespace, name) = (client.clone(), namespace.clone(), name.clone());
@@ -166,6 +166,6 @@ pub async fn service_address(client: &Client, namespace: &str, name: &str, port:
     let service = service
         .ok_or_else(|| format!("there is no Service {namespace}/{name}: `kubectl get services -A` lists them"))?;
     let address = service.spec.and_then(|spec| spec.cluster_ip).unwrap_or_default();
-    let address = address.parse().map_err(|_| format!("Service {namespace}/{name} has no address of its own"))?;
+    let address = address.parse().map_err(|_| format!("Service {namespace}/{name} has no cluster IP"))?;
     Ok(SocketAddr::new(address, port))
 }

@@ -1,5 +1,5 @@
-//! Faults on demand: `partition`, `heal`, `kill` and `restart` are done by the process that runs the cluster, which listens
-//! on a socket in the cluster's folder. One line asks, one line answers.
+//! Faults on demand: `partition`, `heal`, `kill` and `restart` are performed by the supervisor, which listens on a
+//! socket in the cluster's directory. Requests and responses are one line each.
 
 use std::path::Path;
 use std::str::FromStr;
@@ -37,7 +37,7 @@ impl Fault {
 /// A request.
 #[derive(Debug, PartialEq, Eq)]
 enum Request {
-    /// How the nodes are.
+    /// Query the state of the nodes.
     Nodes,
     Node(Fault, u32),
 }
@@ -55,8 +55,9 @@ impl FromStr for Request {
     type Err = String;
 
     fn from_str(line: &str) -> Result<Self, String> {
-        let unknown =
-            || format!("{line:?} is no request of this version: run `down` and `up` with the same quorate-local");
+        let unknown = || {
+            format!("{line:?} is not a valid request in this version: run `down` and `up` with the same quorate-local")
+        };
         if line == "nodes" {
             return Ok(Self::Nodes);
         }
@@ -66,15 +67,15 @@ impl FromStr for Request {
     }
 }
 
-/// Answers requests, one after the other, for as long as the cluster runs.
+/// Serves requests one at a time for as long as the cluster runs.
 pub async fn serve(cluster: &Cluster, socket: &Path) -> Fallible<()> {
-    // A supervisor that was killed left its own.
+    // Remove the socket of a supervisor that was killed.
     let _ = std::fs::remove_file(socket);
     let listener = UnixListener::bind(socket)
         .map_err(|error| format!("listen on {}: {error}; a shorter --state-dir may help", socket.display()))?;
     loop {
         let (stream, _) = listener.accept().await?;
-        // Whoever asked may be gone again.
+        // The client may have disconnected.
         if let Err(error) = answer(cluster, stream).await {
             eprintln!("a request was not answered: {error}");
         }
@@ -126,26 +127,26 @@ async fn ask(attached: &Attached, request: &Request) -> Fallible<String> {
     }
 }
 
-/// How the nodes are, in words.
+/// The state of the nodes, as text.
 pub fn nodes(attached: &Attached) -> Fallible<String> {
     runtime()?.block_on(ask(attached, &Request::Nodes))
 }
 
-/// Does it and says what to expect and how to undo it.
-pub fn fault(fault: Fault, node: u32, folder: &Path) -> Fallible<()> {
-    let attached = Attached::open(folder)?;
+/// Applies the fault, and prints what to expect and how to undo it.
+pub fn fault(fault: Fault, node: u32, dir: &Path) -> Fallible<()> {
+    let attached = Attached::open(dir)?;
     runtime()?.block_on(ask(&attached, &Request::Node(fault, node)))?;
     let name = node_name(node);
     match fault {
         Fault::Partition => println!(
-            "{name} is cut off: its pods run on and nobody reaches them. It is NotReady in about 10 s.\nMend its cable with: quorate-local heal {node}"
+            "{name} is cut off: its pods keep running but are unreachable. It is NotReady in about 10 s.\nReconnect it with: quorate-local heal {node}"
         ),
         Fault::Heal => println!("{name} has its network again; it is Ready in a few seconds"),
         Fault::Kill => println!(
             "{name} has no power: its pods are dead, its disk stays. It is NotReady in about 10 s.\nSwitch it on with: quorate-local restart {node}"
         ),
         Fault::Restart => {
-            println!("{name} has booted; it is Ready in a few seconds, and its pods come back by themselves")
+            println!("{name} has booted; it is Ready in a few seconds, and its pods restart automatically")
         }
     }
     Ok(())
@@ -160,7 +161,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn requests_survive_the_line() {
+    fn requests_round_trip_through_their_text_form() {
         for request in [
             Request::Nodes,
             Request::Node(Fault::Partition, 1),

@@ -1,5 +1,5 @@
-//! `quorate-local demo`: from nothing to a `QuorateCluster` that answers. Starts Kubernetes, loads the images, applies the
-//! definitions, the operator and the sample, waits, and shows a put, a linearizable get and a watch.
+//! `quorate-local demo`: from nothing to a working `QuorateCluster`. Starts Kubernetes, loads the images, applies the
+//! CRDs, the operator and the sample, waits, and shows a put, a linearizable get and a watch.
 
 use std::fs;
 use std::net::Ipv4Addr;
@@ -23,20 +23,20 @@ use super::arguments::{Demo, default_folder};
 use super::commands::{self, service_address};
 use super::error::Fallible;
 
-/// The operator starts in seconds; founding three members takes a few more. Builds beside it slow both down.
+/// The operator starts in seconds, and bootstrapping three members takes a few more. Concurrent builds slow both down.
 const WAIT_LIMIT: Duration = Duration::from_secs(600);
 const CLIENT_PORT: u16 = 2379;
 
 /// Runs the whole demonstration; the cluster stays up after it.
-pub fn run_demo(demo: &Demo, folder: &Path) -> Fallible<()> {
+pub fn run_demo(demo: &Demo, dir: &Path) -> Fallible<()> {
     let archives = ["quorate", "quorate-operator"].map(|name| demo.images.join(format!("{name}.tar")));
     if let Some(missing) = archives.iter().find(|archive| !archive.exists()) {
         return Err(format!("{} is missing: build it with scripts/image.sh", missing.display()).into());
     }
-    commands::start(&demo.up, folder)?;
-    let attached = Attached::open(folder)?;
+    commands::start(&demo.up, dir)?;
+    let attached = Attached::open(dir)?;
     println!();
-    commands::load(&archives, folder)?;
+    commands::load(&archives, dir)?;
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     runtime.block_on(async {
         let client = attached.client().await?;
@@ -49,7 +49,7 @@ pub fn run_demo(demo: &Demo, folder: &Path) -> Fallible<()> {
     })
 }
 
-/// Applies definitions, operator and sample; returns the clusters of the sample.
+/// Applies the CRDs, the operator and the sample. Returns the sample's clusters.
 async fn deploy(client: &Client, sources: &Path) -> Fallible<Vec<DynamicObject>> {
     let start = Instant::now();
     let mut definitions: Vec<PathBuf> =
@@ -62,11 +62,8 @@ async fn deploy(client: &Client, sources: &Path) -> Fallible<Vec<DynamicObject>>
     }
     let all = Api::<CustomResourceDefinition>::all(client.clone());
     for definition in all.list(&ListParams::default()).await? {
-        limited(
-            "an established definition",
-            await_condition(all.clone(), &definition.name_any(), is_crd_established()),
-        )
-        .await??;
+        limited("an established CRD", await_condition(all.clone(), &definition.name_any(), is_crd_established()))
+            .await??;
     }
     let operator = fs::read_to_string(sources.join("config/operator.yaml"))?;
     apply(client, &operator).await?;
@@ -89,19 +86,19 @@ fn clusters(client: &Client, namespace: Option<&str>) -> Api<DynamicObject> {
     }
 }
 
-/// Waits for the condition Ready and tells what changes until then.
+/// Waits for the condition Ready, and prints the progress.
 async fn await_ready(client: &Client, cluster: &DynamicObject) -> Fallible<()> {
     let start = Instant::now();
     let name = cluster.name_any();
     let api = clusters(client, cluster.namespace().as_deref());
-    let told = std::cell::RefCell::new(String::new());
+    let printed = std::cell::RefCell::new(String::new());
     let ready = await_condition(api, &name, |cluster: Option<&DynamicObject>| {
         let Some(status) = cluster.and_then(|cluster| cluster.data.get("status")) else { return false };
         let wanted = cluster.map(|cluster| cluster.data["spec"]["replicas"].to_string()).unwrap_or_default();
         let now = progress(status, &wanted);
-        if *told.borrow() != now {
+        if *printed.borrow() != now {
             println!("{:6.1} s  {name}: {now}", start.elapsed().as_secs_f32());
-            told.replace(now);
+            printed.replace(now);
         }
         condition(status, "Ready").is_some_and(|ready| ready["status"] == "True")
     });
@@ -116,7 +113,7 @@ fn condition<'a>(status: &'a Value, kind: &str) -> Option<&'a Value> {
 /// The progress of a cluster: its voters, joining members, and the reason for a delay.
 fn progress(status: &Value, wanted: &str) -> String {
     let mut text = match status["voters"].as_u64().unwrap_or(0) {
-        0 => "the first member is being founded".to_owned(),
+        0 => "the first member is being bootstrapped".to_owned(),
         voters => format!("{voters} of {wanted} members vote, {} ready", status["readyReplicas"]),
     };
     if let Some(target) = status["operation"]["target"].as_str() {
@@ -155,7 +152,7 @@ async fn show(attached: &Attached, client: &Client, cluster: &DynamicObject) -> 
     print_until(&mut lines, "hello again").await?;
     watch.kill().await?;
 
-    // What they name belongs to root, and the user's own shell cannot read it.
+    // The files in these hints belong to root, so the user's own shell cannot read them.
     let shell = if std::env::var_os("SUDO_USER").is_some() { " (in a shell of root: sudo -s)" } else { "" };
     println!("\nGo on with{shell}");
     for line in hints(attached, &format!("{name}.{namespace}"), scheme, &tls)? {
@@ -164,7 +161,7 @@ async fn show(attached: &Attached, client: &Client, cluster: &DynamicObject) -> 
     Ok(())
 }
 
-/// What to do with the cluster, as lines for a shell: each works as it stands, pasted alone or all of them in turn.
+/// Suggested next steps as shell commands. Each works unmodified, pasted alone or in sequence.
 fn hints(attached: &Attached, service: &str, scheme: &str, tls: &[String]) -> Fallible<Vec<String>> {
     let local = std::env::current_exe()?;
     let (local, root, port) = (local.display(), attached.layout().root(), free_port()?);
@@ -182,19 +179,19 @@ fn hints(attached: &Attached, service: &str, scheme: &str, tls: &[String]) -> Fa
         format!("{} get qc -A", kubectl.display()),
         format!("{local} forward {service}:{CLIENT_PORT} --port {port}{elsewhere} &"),
         format!("{} {flags} get greeting", quoratectl.display()),
-        format!("{local} kill {node}{elsewhere}    # pulls a node's plug; `restart {node}` switches it on again"),
+        format!("{local} kill {node}{elsewhere}    # powers off a node; `restart {node}` switches it on again"),
         format!("{local} down{elsewhere}    # removes it all"),
     ])
 }
 
-/// The port that clients know on this machine's loopback, or another one where somebody listens there already.
+/// The standard client port on this machine's loopback, or a free one if that is in use.
 fn free_port() -> std::io::Result<u16> {
     let listen = |port| std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, port));
     Ok(listen(CLIENT_PORT).or_else(|_| listen(0))?.local_addr()?.port())
 }
 
-/// Writes a client's certificates into the folder and returns quoratectl's flags for them: none where the cluster serves
-/// without TLS.
+/// Writes a client's certificates into the state directory, and returns quoratectl's flags for them. There are none if
+/// the cluster serves without TLS.
 async fn write_certificates(
     attached: &Attached,
     client: &Client,
@@ -229,7 +226,11 @@ async fn print_until(lines: &mut Lines<BufReader<ChildStdout>>, value: &str) -> 
 }
 
 async fn limited<T>(what: &str, future: impl Future<Output = T>) -> Fallible<T> {
-    let late =
-        |_| format!("{what} did not come within {} s: see `quorate-local kubectl get events -A`", WAIT_LIMIT.as_secs());
+    let late = |_| {
+        format!(
+            "timed out waiting for {what} after {} s: see `quorate-local kubectl get events -A`",
+            WAIT_LIMIT.as_secs()
+        )
+    };
     Ok(tokio::time::timeout(WAIT_LIMIT, future).await.map_err(late)?)
 }

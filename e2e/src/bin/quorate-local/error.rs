@@ -1,3 +1,3 @@
-//! How a command fails: a person reads the error, nothing decides by it.
+//! The result type of the commands. Errors are only printed, never matched on.
 
 pub type Fallible<T> = Result<T, Box<dyn std::error::Error>>;

@@ -1,5 +1,5 @@
-//! `quorate-local`: a real Kubernetes on this machine for people and for `make up`. A supervisor process runs the
-//! cluster in the background; the commands talk to it through the files of the cluster's folder.
+//! `quorate-local`: a real Kubernetes on this machine, for interactive use and for `make up`. A supervisor process runs
+//! the cluster in the background, and the commands talk to it through files in the cluster's directory.
 
 mod arguments;
 mod commands;
@@ -28,21 +28,21 @@ fn main() -> ExitCode {
     }
 }
 
-fn run(command: Command, folder: &Path) -> Outcome {
+fn run(command: Command, dir: &Path) -> Outcome {
     match command {
-        Command::Up(up) => commands::start_and_explain(&up, folder),
-        Command::Demo(arguments) => demo::run_demo(&arguments, folder).map(|()| ExitCode::SUCCESS),
-        Command::Down => commands::down(folder),
-        Command::Status => commands::status(folder),
-        Command::Kubeconfig => commands::kubeconfig(folder),
-        Command::Kubectl { arguments } => commands::kubectl(&arguments, folder),
-        Command::Partition(one) => control::fault(Fault::Partition, one.node, folder).map(|()| ExitCode::SUCCESS),
-        Command::Heal(one) => control::fault(Fault::Heal, one.node, folder).map(|()| ExitCode::SUCCESS),
-        Command::Kill(one) => control::fault(Fault::Kill, one.node, folder).map(|()| ExitCode::SUCCESS),
-        Command::Restart(one) => control::fault(Fault::Restart, one.node, folder).map(|()| ExitCode::SUCCESS),
-        Command::Load { archives } => commands::load(&archives, folder).map(|()| ExitCode::SUCCESS),
-        Command::Forward { target, port } => commands::forward(&target, port, folder),
+        Command::Up(up) => commands::start_and_explain(&up, dir),
+        Command::Demo(arguments) => demo::run_demo(&arguments, dir).map(|()| ExitCode::SUCCESS),
+        Command::Down => commands::down(dir),
+        Command::Status => commands::status(dir),
+        Command::Kubeconfig => commands::kubeconfig(dir),
+        Command::Kubectl { arguments } => commands::kubectl(&arguments, dir),
+        Command::Partition(one) => control::fault(Fault::Partition, one.node, dir).map(|()| ExitCode::SUCCESS),
+        Command::Heal(one) => control::fault(Fault::Heal, one.node, dir).map(|()| ExitCode::SUCCESS),
+        Command::Kill(one) => control::fault(Fault::Kill, one.node, dir).map(|()| ExitCode::SUCCESS),
+        Command::Restart(one) => control::fault(Fault::Restart, one.node, dir).map(|()| ExitCode::SUCCESS),
+        Command::Load { archives } => commands::load(&archives, dir).map(|()| ExitCode::SUCCESS),
+        Command::Forward { target, port } => commands::forward(&target, port, dir),
         Command::Pack(pack) => commands::write_image(pack),
-        Command::Supervise(up) => supervisor::run(&up, folder),
+        Command::Supervise(up) => supervisor::run(&up, dir),
     }
 }

@@ -13,17 +13,17 @@ use tokio::signal::unix::{SignalKind, signal};
 use super::arguments::{StoreName, Up};
 use super::control;
 
-/// Longer than every wait of a start together; a start that hangs ends by its own, shorter limits.
+/// Longer than all startup waits together. A startup that hangs hits its own, shorter timeouts first.
 const START_LIMIT: std::time::Duration = std::time::Duration::from_secs(600);
 
 /// Starts the supervisor and returns once the cluster is ready, having shown each step.
-pub fn start(up: &Up, folder: &Path) -> Result<(), Box<dyn std::error::Error>> {
+pub fn start(up: &Up, dir: &Path) -> Result<(), Box<dyn std::error::Error>> {
     if !nix::unistd::geteuid().is_root() {
         return Err(Error::NotRoot.into());
     }
-    // Before the daemon starts, so that what is missing is said at once.
+    // Check before the daemon starts, so that missing tools are reported immediately.
     Tools::find()?;
-    let layout = Layout::prepare(folder)?;
+    let layout = Layout::prepare(dir)?;
     let output = layout.progress();
     let file = File::create(&output)?;
     let mut supervisor = Command::new(std::env::current_exe()?)
@@ -55,13 +55,14 @@ pub fn start(up: &Up, folder: &Path) -> Result<(), Box<dyn std::error::Error>> {
 }
 
 /// Runs the cluster until SIGTERM or SIGINT.
-pub fn run(up: &Up, folder: &Path) -> Result<ExitCode, Box<dyn std::error::Error>> {
-    // Away from the terminal of `up`, whose end is not ours. In the foreground of a shell we lead a session already.
+pub fn run(up: &Up, dir: &Path) -> Result<ExitCode, Box<dyn std::error::Error>> {
+    // Detach from the terminal of `up`. This fails harmlessly in a shell's foreground, where the process already leads
+    // a session.
     let _ = nix::unistd::setsid();
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     let run: Result<bool, Box<dyn std::error::Error>> = runtime.block_on(async {
         let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
-        let builder = Cluster::builder(folder).nodes(up.nodes).store(up.store.into()).port(up.port);
+        let builder = Cluster::builder(dir).nodes(up.nodes).store(up.store.into()).port(up.port);
         let progress =
             Arc::new(|since: std::time::Duration, what: &str| println!("{:6.1} s  {what}", since.as_secs_f32()));
         let cluster = tokio::select! {
@@ -73,7 +74,7 @@ pub fn run(up: &Up, folder: &Path) -> Result<ExitCode, Box<dyn std::error::Error
         tokio::select! {
             _ = terminate.recv() => {}
             _ = interrupt.recv() => {}
-            // The cluster is of use without it too.
+            // The cluster is still useful without the control socket.
             Err(error) = control::serve(&cluster, &control) => {
                 eprintln!("no faults on demand: {error}");
                 tokio::select! { _ = terminate.recv() => {} _ = interrupt.recv() => {} }
@@ -82,12 +83,12 @@ pub fn run(up: &Up, folder: &Path) -> Result<ExitCode, Box<dyn std::error::Error
         cluster.stop().await?;
         Ok(true)
     });
-    // Waits for what still boots, so that nothing starts after the cleaning.
+    // Waits for tasks that are still booting, so that nothing starts after the cleanup.
     drop(runtime);
     if run? {
         return Ok(ExitCode::SUCCESS);
     }
-    quorate_e2e::kubernetes::down(folder)?;
+    quorate_e2e::kubernetes::down(dir)?;
     println!("stopped before it was ready");
     Ok(ExitCode::FAILURE)
 }

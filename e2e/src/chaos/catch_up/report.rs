@@ -1,4 +1,4 @@
-//! What is measured of returning followers, and the measurements as a table and as two ratios.
+//! The results of the catch-up measurement, and their output as a table and as two ratios.
 
 use std::fmt;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use super::super::meter::Lap;
 pub struct Scenario {
     /// Revisions that are written while the follower is away.
     pub revisions: u64,
-    /// Puts a second of the steady load.
+    /// Puts per second of the steady load.
     pub rate: u32,
     /// How long latencies are measured in each phase without catching up. Catching up is measured at least as long.
     pub phase: Duration,
@@ -20,8 +20,8 @@ pub struct Scenario {
     pub wal_keep_bytes: Option<u64>,
     /// Speed limit for sending missing data to a follower; `None` = the default.
     pub catch_up_bytes_per_second: Option<u64>,
-    /// The follower gets a processor of its own, and the other members and the load share the rest. So the follower's own work does not
-    /// change the latencies.
+    /// The follower gets a dedicated CPU, and the other members and the load share the rest. So the follower's own work
+    /// does not change the latencies.
     pub apart: bool,
     /// How often each kind of return is measured.
     pub rounds: u32,

@@ -40,7 +40,7 @@ const COMPACTED: &str = "required revision has been compacted";
 /// The error of a learner for nearly every call, as in etcd.
 const LEARNER: &str = "etcdserver: rpc not supported for learner";
 
-/// How much later than the others a learner may hear of its promotion, on a network that loses packets.
+/// How much later than the others a learner may learn of its promotion, on a lossy network.
 const PROMOTION_SECONDS: f64 = 5.0;
 
 /// The only message that an observer of an election gets when its channel closes.
@@ -83,7 +83,8 @@ impl Line {
         })
     }
 
-    /// Whether a learner refused the client at one of the times when there was one. At any other time a voter would have taken itself for one.
+    /// Whether the client was rejected by a learner at a time when there was one. At any other time, a voter would have
+    /// mistaken itself for a learner.
     pub fn is_refusal_by_learner(&self, learning: &[Range<SystemTime>]) -> bool {
         let seconds = |time: SystemTime| time.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64();
         let was_then =
@@ -182,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn what_etcd_shows_too_is_held_against_nobody() {
+    fn errors_that_etcd_also_shows_are_not_violations() {
         let both = [
             r#"{"at":1.5,"client":"all","saw":"started"}"#,
             r#"{"at":1.5,"client":"leader-requiring watch at all","saw":"end","why":"etcdserver: no leader"}"#,
@@ -201,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn what_etcd_never_shows_is() {
+    fn errors_that_etcd_never_shows_are_violations() {
         let never = [
             r#"{"at":1.5,"client":"watch at all","saw":"end","why":"etcdserver: no leader"}"#,
             r#"{"at":1.5,"client":"leader-requiring watch at all","saw":"end","why":"the channel was closed without a reason"}"#,
@@ -214,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn clients_that_do_not_end_are_no_clean_run() {
+    fn clients_that_do_not_exit_are_a_violation() {
         let (_, violations) = judge(&[Line::read(r#"{"saw":"started"}"#)], Treatment::Faults);
         assert_eq!(violations.len(), 1);
     }
