@@ -1,4 +1,4 @@
-//! The command line.
+//! The command line of `quorate-bench`.
 
 use std::ffi::OsStr;
 use std::fs;
@@ -17,7 +17,7 @@ use crate::sections::with_other_suites;
 use crate::suite::{CHOSEN, Group, Suite, keys_of};
 use crate::workload::{LIST_KEYS, Workload};
 
-/// Measures Quorate beside a real etcd on this machine.
+/// Benchmarks Quorate against a real etcd on this machine.
 #[derive(Debug, Parser)]
 #[command(name = "quorate-bench", version)]
 pub struct Arguments {
@@ -31,15 +31,15 @@ pub struct Arguments {
 pub enum Command {
     /// Start etcd and Quorate in turn, load both alike and compare them
     Run(Box<Run>),
-    /// Say what became better or worse between two builds, each measured beside etcd
+    /// Show what improved or regressed between two builds, each measured against etcd
     Compare(Compare),
-    /// Write docs/performance.md, with its pictures, of the results of one or more runs
+    /// Write docs/performance.md and its charts from the results of one or more runs
     Page(Page),
     /// Load three members of Quorate, then three of etcd, as a large Kubernetes cluster does, and judge whether they keep their pace
     Soak(Soak),
     /// Let many clients write at once to three members of Quorate, then of etcd, that had nothing to do for a while
     Burst(Burst),
-    /// One member of the floor, as `run --floor` starts it
+    /// Run one member of the baseline server, as `run --floor` does
     #[command(hide = true)]
     Floor(Floor),
 }
@@ -53,19 +53,20 @@ pub struct Servers {
     /// The Quorate to measure [default: the release build]
     #[arg(long, value_name = "PATH")]
     pub quorate: Option<PathBuf>,
-    /// Folder on the disk that both servers write to, made and removed again [default: bench-data in the cache]
+    /// Directory on the disk that both servers write to, created and removed by the run [default: bench-data in the
+    /// cache]
     #[arg(long, value_name = "FOLDER")]
     pub data: Option<PathBuf>,
 }
 
-/// Where results go beside the terminal.
+/// Output files, in addition to the terminal.
 #[derive(Debug, Default, clap::Args)]
 pub struct Output {
-    /// Write the results into this file, too: a page of documentation if its name ends in .md, all figures if it ends in .json, which `run` writes
-    /// after each measurement. May be given for both
+    /// Also write the results to this file: a documentation page if its name ends in .md, or all results if it ends in
+    /// .json, which `run` writes after each measurement. May be given once for each
     #[arg(long = "output", value_name = "FILE", value_parser = named_by_content)]
     files: Vec<PathBuf>,
-    /// The same for figures, whatever the name
+    /// Write all results as JSON to this file, whatever its name
     #[arg(long, value_name = "FILE", hide = true)]
     json: Option<PathBuf>,
     /// The same for a page, whatever the name
@@ -111,7 +112,7 @@ impl Output {
     /// Refuses at once what would fail when everything is measured.
     ///
     /// # Errors
-    /// The folder of a file does not exist.
+    /// The directory of a file does not exist.
     pub fn check(&self) -> Result<()> {
         let lacks_folder = |file: &&Path| !file.with_file_name(".").is_dir();
         match self.files(PAGE).chain(self.files(FIGURES)).find(lacks_folder) {
@@ -149,7 +150,7 @@ impl Output {
 /// Arguments of `run`. What is not given is as the suite says.
 #[derive(Debug, clap::Args)]
 pub struct Run {
-    /// What to run where the options below say nothing
+    /// The suite that provides the defaults of the options below
     #[arg(long, value_enum, default_value = "quick")]
     pub suite: Suite,
     /// These workloads instead of a suite, separated by commas
@@ -161,11 +162,11 @@ pub struct Run {
     /// Members of each cluster: 1, 3 or 5, all on this machine
     #[arg(long, value_delimiter = ',', value_name = "N,...", value_parser = member_count)]
     pub members: Option<Vec<u16>>,
-    /// When requests are sent: `closed` is by each client when it has the answer to its last one, 70% is at this part of the rate that the other
-    /// server answers at most, and 1000 is so many a second
+    /// When requests are sent: `closed` is a closed loop, 70% is that share of the other server's maximum rate, and
+    /// 1000 is requests per second
     #[arg(long, value_delimiter = ',', value_name = "LOAD,...")]
     pub load: Option<Vec<Load>>,
-    /// What each server does beside the clients; the window lasts until that is done
+    /// Background job that each server runs during the measurement; the window lasts until it is done
     #[arg(long, value_enum, value_delimiter = ',', value_name = "NAME,...")]
     pub beside: Option<Vec<Job>>,
     /// Connections that the clients share; fewer clients have one each. Linux has ports for 28000 of them
@@ -177,8 +178,9 @@ pub struct Run {
     /// Let the servers write to memory and not to the disk
     #[arg(long)]
     pub in_memory: bool,
-    /// Also measure the floor, a server that does no more than speak HTTP/2, sync and write to RocksDB; `--suite full` always does. It serves put,
-    /// txn-put, get, get-serializable, churn, watch, keys-only and, alone, keep-alive: without TLS, with nothing beside and below 5 GB
+    /// Also measure the baseline server, which only speaks HTTP/2, syncs and writes to RocksDB; `--suite full` always
+    /// does. It serves put, txn-put, get, get-serializable, churn, watch, keys-only and, with one member, keep-alive:
+    /// without TLS, without a background job and below 5 GB
     #[arg(long)]
     pub floor: bool,
     /// Keys that are there from the beginning
@@ -196,10 +198,10 @@ pub struct Run {
     /// Length of one measurement in seconds, after the warm-up
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..=3600))]
     pub seconds: Option<u64>,
-    /// Another build of Quorate to compare with, in the place of etcd
+    /// Another build of Quorate to compare with, instead of etcd
     #[arg(long, value_name = "PATH", conflicts_with = "etcd")]
     pub against: Option<PathBuf>,
-    /// Folder in memory for `--in-memory`, made and removed again [default: /dev/shm/quorate-bench]
+    /// In-memory directory for `--in-memory`, created and removed by the run [default: /dev/shm/quorate-bench]
     #[arg(long, value_name = "FOLDER")]
     pub memory_data: Option<PathBuf>,
     /// The servers.
@@ -219,10 +221,10 @@ fn member_count(text: &str) -> std::result::Result<u16, String> {
     }
 }
 
-/// Rounds that tell a few percent from chance.
+/// Enough rounds to distinguish a few percent from noise.
 const ROUNDS_AGAINST: u16 = 12;
 
-/// What is measured, with nothing left open.
+/// The measurements to run, with all defaults resolved.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Plan {
     /// Heading of the results.
@@ -233,7 +235,7 @@ pub struct Plan {
     pub rounds: u16,
     /// Length of one measurement.
     pub seconds: u64,
-    /// Whether the floor is measured where it can be.
+    /// Whether the baseline server is measured where possible.
     pub floor: bool,
 }
 
@@ -352,7 +354,7 @@ pub struct Page {
     /// Results, as `run --output FILE.json` writes them; files of one suite that follow each other become one section
     #[arg(required = true, value_name = "FILE.json")]
     pub files: Vec<PathBuf>,
-    /// The page; its pictures are written beside it
+    /// The page to write; its charts go into the same directory
     #[arg(long, value_name = "FILE.md", default_value = "docs/performance.md")]
     pub output: PathBuf,
 }
@@ -367,8 +369,8 @@ pub struct Soak {
     /// For how long the load on etcd counts, if shorter, with the same warm-up and times between compactions [default: as long as on Quorate]
     #[arg(long, value_parser = clap::value_parser!(u64).range(5..=86_400))]
     pub etcd_seconds: Option<u64>,
-    /// Requests a second [default: 70 % of what etcd answers at most when its history has its full size, which is found first, in 11 minutes for an
-    /// hour]
+    /// Requests per second [default: 70 % of etcd's maximum rate with a full-size history, which is measured first, in
+    /// 11 minutes for a one-hour soak]
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..=100_000))]
     pub rate: Option<u64>,
     /// Seed of the requests, which are the same for both servers
@@ -388,7 +390,7 @@ pub struct Burst {
     /// Clients, each sending its next write when it has the answer to the last
     #[arg(long, default_value_t = 256, value_parser = clap::value_parser!(u16).range(1..=4096))]
     pub clients: u16,
-    /// Seconds before, in which nobody asks for anything
+    /// Idle seconds before the burst
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u64).range(0..=3600))]
     pub quiet: u64,
     /// For how long they write

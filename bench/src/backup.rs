@@ -1,4 +1,5 @@
-//! A continuous backup beside the clients, as `quoratectl backup` makes it: of all that is there, and then of every change.
+//! A continuous backup that runs concurrently with the clients, using `quoratectl backup`: a full backup, and then
+//! every change.
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -14,20 +15,21 @@ use crate::error::{Error, Result};
 use crate::folder::Folder;
 use crate::grpc::Endpoint;
 
-/// What `backup follow` says when it knows from which revision on it follows.
+/// The line that `backup follow` prints once it knows its start revision.
 const BEGUN: &str = "Following cluster";
 
-/// One that has begun. Dropping it kills its process and removes what it has stored; that takes a moment, so it is for after the window.
+/// A running backup. Dropping it kills its process and removes its data. That takes a moment, so drop it after the
+/// window.
 pub struct Backup {
     following: Quoratectl,
     _folder: Folder,
 }
 
 impl Backup {
-    /// Makes a backup in a new folder, and returns when every later change follows.
+    /// Makes a backup in a new directory, and returns when every later change follows.
     ///
     /// # Errors
-    /// The folder is there already, or `quoratectl` fails.
+    /// The directory is there already, or `quoratectl` fails.
     pub async fn begin(program: &Path, endpoint: Endpoint, folder: PathBuf) -> Result<Self> {
         let folder = Folder::new(folder)?;
         let path = folder.0.canonicalize().map_err(Error::file(&folder.0))?;
@@ -88,7 +90,7 @@ impl Quoratectl {
     /// Asks it to end.
     fn terminate(&self) {
         if let Some(id) = self.process.id() {
-            // It may have ended by itself; its status tells.
+            // It may have exited on its own; its status tells.
             let _ = kill(Pid::from_raw(id.cast_signed()), Signal::SIGTERM);
         }
     }

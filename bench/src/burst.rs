@@ -1,5 +1,5 @@
-//! A burst after a quiet time: many clients write at once to members that had nothing to do. A database that has come to rest must take that as
-//! well, without a write that waits inside it and without an election.
+//! A burst after an idle period: many clients write concurrently to idle members. An idle database must handle that
+//! without a write stall and without an election.
 
 use std::cell::{Cell, RefCell};
 use std::path::Path;
@@ -27,13 +27,13 @@ use crate::tasks::all_well;
 use crate::window::histogram;
 use crate::workload::{KEYS, Source};
 
-/// Of each value.
+/// Size of each value.
 const VALUE_BYTES: usize = 1024;
 /// Connections that the clients share, to each member alike.
 const CONNECTIONS: usize = 4 * MEMBERS;
 const SEED: u64 = 1;
 
-/// What one server made of it.
+/// One server's results for the burst.
 #[derive(Debug, Clone, Serialize)]
 #[allow(missing_docs)]
 pub struct Taken {
@@ -47,7 +47,7 @@ pub struct Taken {
     pub silence_ms: f64,
     pub refused: u64,
     pub elections: u64,
-    /// Of all members together; none where one does not tell.
+    /// Sum over all members; `None` if one does not report it.
     pub late_heartbeats: Option<f64>,
 }
 

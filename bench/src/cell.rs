@@ -1,4 +1,4 @@
-//! One row of the results: what is asked for, by how many, of which servers, and what else they do meanwhile.
+//! One row of the results: the workload, the number of clients, the cluster, and the background job.
 
 use std::fmt;
 use std::str::FromStr;
@@ -14,7 +14,7 @@ pub const CONNECTIONS: u16 = 16;
 
 /// Data of this size are written once for each server and used for all its measurements, because writing them takes longer than a measurement.
 const KEPT_BYTES: u64 = 250_000_000;
-/// Of this size there are only one server's data at a time, because many disks have no room for both.
+/// From this size on, only one server's data exists at a time, because many disks cannot hold both.
 const ALONE_BYTES: u64 = 5_000_000_000;
 /// On data of this size a server runs on from one measurement to the next, because etcd needs minutes to start on half as much.
 const RUNNING_BYTES: u64 = 20_000_000_000;
@@ -35,7 +35,7 @@ pub enum Load {
     Closed,
     /// At this percentage of the rate that the other server answers at most.
     Part(u8),
-    /// So many a second.
+    /// Requests per second.
     Rate(u32),
 }
 
@@ -62,7 +62,7 @@ impl fmt::Display for Load {
     }
 }
 
-/// See the module. What a file of results does not say is as in [`Cell::default`].
+/// The parameters of one row. Fields missing from a results file take their value from [`Cell::default`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Cell {
@@ -111,7 +111,8 @@ impl Cell {
         self.keys * u64::from(self.value_bytes)
     }
 
-    /// What another cell must have in common to use the same data. None if the data are written anew for each measurement.
+    /// The parameters that another cell must share to reuse the data. `None` if the data is rewritten for each
+    /// measurement.
     pub fn kept(&self) -> Option<Self> {
         let Self { members, tls, in_memory, keys, value_bytes, .. } = *self;
         let data = Self { members, tls, in_memory, keys, value_bytes, ..Self::default() };
@@ -135,7 +136,7 @@ impl Cell {
 
     /// What the disk must have free for a measurement of so many seconds: three quarters more than the data, because etcd fills its pages only partly.
     pub fn needed_bytes(&self, seconds: u64) -> u64 {
-        // The data of the other server stand still meanwhile.
+        // The other server's data stays on disk during the measurement.
         let servers = if self.is_alone() { 1 } else { 2 };
         let rows = servers * self.keys + self.beside.added_rows(self.keys);
         let data = u64::from(self.members) * rows * (u64::from(self.value_bytes) + ROW_BYTES);

@@ -1,7 +1,7 @@
-//! What a change of Quorate is worth: by how much each figure moved, and whether chance explains that.
+//! The effect of a change to Quorate: how far each metric moved, and whether noise explains that.
 //!
-//! Either both builds ran in the same rounds (`run --against`), or each ran beside etcd (`compare`). Then what counts is how the ratio to etcd moved, since
-//! the machine may have been faster or slower in one of the runs.
+//! Either both builds ran in the same rounds (`run --against`), or each ran against etcd (`compare`). In the second
+//! case the change of the ratio to etcd counts, because the machine may have been faster or slower in one of the runs.
 
 use crate::arguments::Compare;
 use crate::cell::Cell;
@@ -13,7 +13,7 @@ use crate::statistics::{Spread, interval};
 use crate::summary::{cells, rounds};
 use crate::table::{Table, aligned};
 
-/// A figure that can get better or worse.
+/// A metric that can improve or regress.
 struct Figure {
     name: &'static str,
     of: fn(&Measurement) -> f64,
@@ -29,18 +29,18 @@ static FIGURES: [Figure; 5] = [
     Figure { name: "written B/op", of: |done| done.written_bytes_per_operation, more_is_better: false },
 ];
 
-/// Quorate's figure over the other server's, round by round.
+/// Quorate's metric divided by the other server's, for each round.
 fn ratios(measurements: &[Measurement], cell: &Cell, figure: &Figure) -> Vec<f64> {
     let ratio = |[other, quorate]: &[&Measurement; 2]| (figure.of)(quorate) / (figure.of)(other);
     rounds(measurements, cell).iter().map(ratio).collect()
 }
 
-/// What Quorate's figures are over those of the other build, which ran in the same rounds.
+/// Compares Quorate with the other build that ran in the same rounds.
 pub fn within(measurements: &[Measurement]) -> Table {
     table(&cells(measurements), |cell, figure| ratios(measurements, cell, figure))
 }
 
-/// What the ratios of one run are over those of another.
+/// Compares the ratios of two runs.
 fn between(before: &[Measurement], after: &[Measurement]) -> Table {
     let known = cells(before);
     let both: Vec<Cell> = cells(after).into_iter().filter(|cell| known.contains(cell)).collect();
@@ -68,7 +68,7 @@ fn table(cells: &[Cell], changes: impl Fn(&Cell, &Figure) -> Vec<f64>) -> Table 
     Table { heading: heading.map(String::from).to_vec(), rows }
 }
 
-/// Of a ratio.
+/// Formats a ratio as a percentage.
 fn percent(ratio: f64) -> String {
     format!("{:+.1} %", (ratio - 1.0) * 100.0)
 }

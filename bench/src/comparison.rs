@@ -1,4 +1,4 @@
-//! What every comparison has before its first server starts: both programs, a folder for their data, and the facts about the machine.
+//! The setup of every comparison: both server binaries, a directory for their data, and facts about the machine.
 
 use std::path::PathBuf;
 
@@ -24,7 +24,7 @@ impl Comparison {
     /// Finds both, and says which they are and what command compares them.
     ///
     /// # Errors
-    /// A program is missing, or the folder for the data cannot be made.
+    /// A program is missing, or the directory for the data cannot be made.
     pub fn prepare(servers: &Servers, kinds: [Kind; 2], command: &str) -> Result<Self> {
         let [first, second] = kinds.map(|kind| {
             kind.program(if kind == Kind::Etcd { servers.etcd.as_ref() } else { servers.quorate.as_ref() })
@@ -35,7 +35,7 @@ impl Comparison {
     /// The same with these programs.
     ///
     /// # Errors
-    /// The folder for the data cannot be made.
+    /// The directory for the data cannot be made.
     pub fn of(kinds: [Kind; 2], programs: [PathBuf; 2], data: Option<PathBuf>, command: &str) -> Result<Self> {
         let data = Folder::new(data.unwrap_or_else(|| cache_folder().join("bench-data")))?;
         let programs = [data.hold(kinds[0].name(), &programs[0])?, data.hold(kinds[1].name(), &programs[1])?];

@@ -1,4 +1,5 @@
-//! What can go wrong. Any failed request ends a measurement of `run`: a figure with failures in it compares nothing. A `soak` counts them and goes on.
+//! Errors of the benchmarks. Any failed request ends a measurement of `run`, because a result with failures is not
+//! comparable. A `soak` counts failures and continues.
 
 use std::path::PathBuf;
 
@@ -54,7 +55,7 @@ pub enum Error {
     /// Rows of a run could not be measured.
     #[error("all other rows are measured, but not these:\n{}", .0.join("\n"))]
     Unmeasured(Vec<String>),
-    /// A file or folder could not be used.
+    /// A file or directory could not be used.
     #[error("cannot use {}: {source}", path.display())]
     File {
         /// Which one.
@@ -73,7 +74,7 @@ pub enum Error {
     /// Nor the status of a process.
     #[error(transparent)]
     Status(#[from] quorate_harness::status::Error),
-    /// Nor the times of the processors.
+    /// The CPU times cannot be read.
     #[error(transparent)]
     Processors(#[from] quorate_harness::processors::Error),
     /// The connection broke.
@@ -82,7 +83,7 @@ pub enum Error {
     /// HTTP/2 failed.
     #[error("the HTTP/2 stream failed: {0}")]
     Http2(#[from] h2::Error),
-    /// The database of the floor failed.
+    /// The baseline server's database failed.
     #[error("RocksDB failed: {0}")]
     RocksDb(#[from] rocksdb::Error),
     /// The server answered with an error.

@@ -1,5 +1,5 @@
-//! Leases that end within one second, with a key each. An operation is the end of a lease, and its latency is the time from when it was due until a
-//! watcher hears that its key is deleted.
+//! Workload of leases that expire within one second, with one key each. An operation is a lease expiry, and its latency
+//! is the time from its deadline until a watcher sees the key's deletion.
 
 use std::cell::{Cell as Slot, RefCell};
 use std::rc::Rc;

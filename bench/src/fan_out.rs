@@ -1,5 +1,5 @@
-//! One writer and many who watch: each put is sent when the event of the one before has come to all watches. So an operation is an event, and its
-//! latency counts from its put.
+//! Workload of one writer and many watchers: each put is sent when the previous event has reached all watches. An
+//! operation is an event, and its latency counts from its put.
 
 use std::cell::Cell as Slot;
 use std::rc::Rc;
@@ -20,7 +20,7 @@ use crate::workload::{ALL, Source, WATCH, Workload, watch};
 /// The put whose events are under way.
 struct Turn {
     sent: Slot<Instant>,
-    /// Watches that have not told of it yet.
+    /// Watches that have not received the event yet.
     missing: Slot<u64>,
     /// Nothing is put after it.
     is_last: Slot<bool>,

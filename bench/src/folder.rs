@@ -1,11 +1,11 @@
-//! A place for the data of servers, which is removed afterwards.
+//! A temporary directory for the servers' data.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use crate::error::{Error, Result};
 
-/// A folder that exists as long as this value. It must be new, since all in it is removed.
+/// A directory that exists as long as this value. It must be new, since all in it is removed.
 pub struct Folder(pub PathBuf);
 
 impl Folder {

@@ -152,7 +152,7 @@ impl Channel {
     }
 }
 
-/// Answers that come one after the other, until this is dropped.
+/// Answers that come one at a time, until this is dropped.
 pub struct Stream {
     /// The call lasts as long as its client may still send.
     request: SendStream<Bytes>,

@@ -1,4 +1,4 @@
-//! Heavy work that a server does beside the clients that are measured, to see how long they wait meanwhile.
+//! Background jobs: heavy work that a server does during a measurement, to show its effect on client latency.
 
 use std::time::Duration;
 
@@ -54,7 +54,7 @@ pub struct Work<'a> {
     pub absent: Option<&'a mut Server>,
     /// The continuous backup that has begun.
     pub backup: Option<&'a mut Backup>,
-    /// How long a job lasts that has no end of its own.
+    /// The duration of a job that has no natural end.
     pub length: Duration,
 }
 
@@ -73,7 +73,7 @@ impl Job {
         }
     }
 
-    /// What this server does in its place: etcd has no continuous backup.
+    /// The job that this server runs instead, since etcd has no continuous backup.
     pub fn on(self, server: Kind) -> Self {
         if self == Self::ContinuousBackup && server == Kind::Etcd { Self::Nothing } else { self }
     }
@@ -81,7 +81,7 @@ impl Job {
     /// Revisions that must be made before it, each by one put.
     pub fn revisions(self) -> u64 {
         match self {
-            // Beside these writes etcd had not caught up with 500 000 after ten minutes.
+            // Under these writes, etcd had not caught up with 500 000 after ten minutes.
             Self::LateWatcher => 100_000,
             Self::Compaction => 1_000_000,
             _ => 0,

@@ -1,5 +1,5 @@
-//! Writes the keys of a measurement, and starts its load. Here is the closed loop: N clients, each sending its next request when it has the answer to
-//! its last.
+//! The load generator: writes the keys of a measurement and starts its load. Implements the closed loop: N clients,
+//! each sending its next request when it has the previous response.
 
 use std::cell::Cell as Slot;
 use std::rc::Rc;

@@ -1,4 +1,4 @@
-//! Facts about the machine that figures mean nothing without.
+//! Facts about the machine that are needed to interpret the results.
 
 use std::fs::File;
 use std::path::Path;
@@ -15,9 +15,9 @@ use crate::process::{field, read};
 pub struct Machine {
     /// UTC.
     pub date: String,
-    /// As the processor calls itself.
+    /// The CPU's model name.
     pub processor: String,
-    /// Processors that this program may use.
+    /// Number of CPUs that this process may use.
     pub cores: usize,
     /// RAM in bytes.
     pub memory_bytes: u64,
@@ -28,7 +28,7 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// This one; `data` is the existing folder that the servers write to.
+    /// This one; `data` is the existing directory that the servers write to.
     pub fn observe(data: &Path) -> Result<Self> {
         Ok(Self {
             date: jiff::Timestamp::now().strftime("%Y-%m-%d %H:%M UTC").to_string(),
@@ -41,19 +41,19 @@ impl Machine {
     }
 }
 
-/// Type of the file system that holds an existing folder.
+/// Type of the file system that holds an existing directory.
 pub fn file_system_of(folder: &Path) -> Result<String> {
     let folder = folder.canonicalize().map_err(Error::file(folder))?;
     Ok(file_system(&read("/proc/mounts")?, &folder).unwrap_or("unknown").into())
 }
 
-/// Bytes that may still be written to an existing folder.
+/// Bytes that may still be written to an existing directory.
 pub fn free_bytes(folder: &Path) -> Result<u64> {
     let found = statvfs(folder).map_err(|errno| Error::file(folder)(errno.into()))?;
     Ok(found.blocks_available() * found.fragment_size())
 }
 
-/// Waits until everything that was written to the file system of a folder is on its disk, so that it is in nobody's way later.
+/// Waits until everything that was written to the file system of a directory is on its disk, so that it is in nobody's way later.
 pub fn write_back(folder: &Path) -> Result<()> {
     let opened = File::open(folder).map_err(Error::file(folder))?;
     syncfs(&opened).map_err(|errno| Error::file(folder)(errno.into()))
@@ -70,7 +70,7 @@ fn processor(cpuinfo: &str) -> Option<&str> {
     Some(line.split_once(':')?.1.trim())
 }
 
-/// Type of the mount that holds the folder: that of the longest mount point above it, the last mounted of equal ones.
+/// Type of the mount that holds the directory: that of the longest mount point above it, the last mounted of equal ones.
 fn file_system<'a>(mounts: &'a str, folder: &Path) -> Option<&'a str> {
     let fields = mounts.lines().map(|line| line.split_whitespace().skip(1));
     let points = fields.filter_map(|mut fields| Some((fields.next()?, fields.next()?)));

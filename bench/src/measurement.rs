@@ -1,4 +1,4 @@
-//! What one server did and what it cost, in one row of one round.
+//! The results and resource usage of one server, for one row in one round.
 
 use serde::{Deserialize, Serialize};
 
@@ -8,9 +8,9 @@ use crate::server::Kind;
 /// One server in one cell in one round.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Measurement {
-    /// Who was measured.
+    /// The server that was measured.
     pub server: Kind,
-    /// What was asked, by how many. All costs are those of all members together.
+    /// The parameters of the measurement. All costs are sums over all members.
     #[serde(flatten)]
     pub cell: Cell,
     /// From 1.
@@ -47,12 +47,12 @@ pub struct Measurement {
     /// Requests that it refused and that were sent again.
     #[serde(default)]
     pub refused: u64,
-    /// How long took what it did beside.
+    /// Duration of the background job.
     #[serde(default)]
     pub job_seconds: Option<f64>,
-    /// Processors that the loader took, of all there are.
+    /// CPU cores used by the load generator.
     pub loader_cores: f64,
-    /// Processors that programs other than server and loader took: their disturbance.
+    /// CPU cores used by all other processes, which disturb the measurement.
     pub other_cores: f64,
     /// One minute's load average when the window ended; the measurement itself is part of it.
     pub load_average: f64,

@@ -1,5 +1,5 @@
-//! The open loop: requests are sent when they are due, whether or not earlier ones were answered, and their latency counts from then. So a server
-//! that stands still for a moment cannot hide it. What it refuses is sent again, as clients do.
+//! The open loop: requests are sent when they are due, whether or not earlier ones have a response, and their latency
+//! counts from then. So a server cannot hide a stall. Rejected requests are retried, as real clients do.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -20,7 +20,7 @@ use crate::workload::{Source, Workload};
 /// Why the run must end, if it must.
 type Failure = Rc<RefCell<Option<Error>>>;
 
-/// Starts to send so many requests a second.
+/// Starts sending requests at a fixed rate.
 pub async fn start(
     members: &Members,
     (cell, rate): (&Cell, u64),

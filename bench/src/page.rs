@@ -1,4 +1,4 @@
-//! The results as people read them: the table of the terminal, and docs/performance.md with its pictures.
+//! Renders the results: the table for the terminal, and docs/performance.md with its charts.
 
 use crate::cell::{CONNECTIONS, Load};
 use crate::change;
@@ -18,7 +18,7 @@ use crate::workload::{DELETIONS, KEYS, KEYS_PER_TXN, LIST_KEYS, PAGE_KEYS, VALUE
 
 const MIB: f64 = 1_048_576.0;
 
-/// Stands above the table of the floor.
+/// The text above the baseline server's table.
 const FLOOR: &str = "\
 ### Baseline server
 
@@ -193,7 +193,7 @@ fn section(runs: &[Report], stem: &str) -> (String, Vec<Picture>) {
     let mut parts = vec![format!("## {}", runs[0].title)];
     parts.extend(pictures.iter().map(|Picture { name, title, .. }| format!("![{title}]({name})")));
     parts.push(table::markdown(&results(&summary)));
-    // What follows the first line are a server's last words.
+    // The lines after the first are the tail of the server's log.
     let failures = runs.iter().flat_map(|run| &run.failures).filter_map(|failure| failure.lines().next());
     parts.extend(failures.map(|failure| format!("**Failed:** {failure}")));
     if measurements.iter().any(|done| done.server == Kind::Baseline) {

@@ -1,13 +1,14 @@
-//! Pictures of ratios as SVG: a bar for each row, to the right where Quorate is better, on a logarithmic scale, so that twice and half are as long.
+//! SVG charts of ratios: one bar per row, to the right where Quorate is better. The scale is logarithmic, so that
+//! double and half are equally long.
 
 use crate::statistics::Spread;
 
 /// A file beside the page.
 #[derive(Debug)]
 pub struct Picture {
-    /// Its name, without a folder.
+    /// Its name, without a directory.
     pub name: String,
-    /// What it shows, for those who do not see it.
+    /// The alternative text.
     pub title: String,
     /// SVG.
     pub content: String,

@@ -1,4 +1,4 @@
-//! What a process has cost so far, and all processes together, read from /proc (proc(5)).
+//! Resource usage of one process and of the whole machine, read from /proc (proc(5)).
 
 use std::path::Path;
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! The results of a run as a file, which can be read again.
+//! The results of a run, in a file format that can be read back.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -19,9 +19,9 @@ pub struct Report {
     pub title: String,
     /// Where and when.
     pub machine: Machine,
-    /// Of the other server and of Quorate.
+    /// The versions of the other server and of Quorate.
     pub versions: Vec<String>,
-    /// What does it again.
+    /// The command that repeats the run.
     #[serde(default)]
     pub command: String,
     /// A row for each cell.

@@ -29,7 +29,7 @@ use crate::{change, floor, loader, page, process, table};
 
 /// Seed of all keys and values: every run asks for the same.
 const SEED: u64 = 1;
-/// What a server opens beside the connections of clients.
+/// Files that a server opens in addition to client connections.
 const OTHER_FILES: u64 = 500;
 /// How long a server may tidy up after large data were written. Then it is measured as it is.
 const TIDY_UP_MAX: Duration = Duration::from_secs(600);
@@ -117,8 +117,8 @@ fn memory_folder(plan: &Plan, given: Option<PathBuf>) -> Result<Folder> {
     Ok(folder)
 }
 
-/// Raises the usual limit, which is there for programs that cannot count far, and refuses more connections than the highest one allows. It holds for
-/// the servers, too.
+/// Raises the soft limit on open files, which the servers inherit, and rejects more connections than the hard limit
+/// allows.
 fn allow_open_files(cells: &[Cell]) -> Result<()> {
     let unknown = |errno: Errno| Error::file("/proc/self/limits")(errno.into());
     let (_, hard) = getrlimit(Resource::RLIMIT_NOFILE).map_err(unknown)?;
@@ -132,7 +132,7 @@ fn allow_open_files(cells: &[Cell]) -> Result<()> {
     setrlimit(Resource::RLIMIT_NOFILE, hard, hard).map_err(unknown)
 }
 
-/// What lasts from one measurement to the next.
+/// State that is kept between measurements.
 struct Bench {
     /// By [`Step::side`].
     kinds: [Kind; 3],
@@ -145,7 +145,7 @@ struct Bench {
     length: Duration,
     /// A cluster of each server with its data, which stands still while the other is measured.
     kept: [Option<(Cell, Cluster)>; 3],
-    /// How many requests a second the other server answered at most.
+    /// The other server's maximum rate, in requests per second.
     most: Vec<(Cell, f64)>,
 }
 
@@ -208,7 +208,7 @@ impl Bench {
             endpoints: cluster.members.iter().map(Server::endpoint).collect(),
             pids: cluster.members.iter().map(Server::pid).collect(),
         };
-        // The first member of the floor leads.
+        // The first member of the baseline server leads.
         if side != FLOOR {
             members.put_leader_first().await?;
         }

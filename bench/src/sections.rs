@@ -1,4 +1,4 @@
-//! Puts the sections of a new page of results together with those of the old one.
+//! Merges the sections of a new results page with those of the old one.
 
 use clap::ValueEnum;
 

@@ -1,4 +1,4 @@
-//! One server process with data of its own: etcd or Quorate, started with the same flags.
+//! One server process with its own data directory: etcd or Quorate, started with the same flags.
 
 use std::fs::{self, File};
 use std::io;
@@ -31,7 +31,7 @@ const LAST_WORDS: usize = 2000;
 pub enum Kind {
     /// The peer.
     Etcd,
-    /// Another build of Quorate, in the place of etcd.
+    /// Another build of Quorate, instead of etcd.
     Baseline,
     /// Ours.
     Quorate,
@@ -75,7 +75,7 @@ pub fn client_beside(quorate: &Path) -> Result<PathBuf> {
     if path.is_file() { Ok(path) } else { Err(Error::ProgramMissing { server: "quoratectl", path, remedy }) }
 }
 
-/// `$QUORATE_CACHE`, else what scripts/env.sh makes of the user's cache folder.
+/// `$QUORATE_CACHE`, else what scripts/env.sh makes of the user's cache directory.
 pub fn cache_folder() -> PathBuf {
     let home = || PathBuf::from(std::env::var_os("HOME").unwrap_or_else(|| "/root".into())).join(".cache");
     let usual = || std::env::var_os("XDG_CACHE_HOME").map_or_else(home, PathBuf::from).join("quorate");
@@ -118,7 +118,7 @@ pub fn member_flags(name: &str, data: &str, (client, peer): (&str, &str), cluste
     pairs.into_iter().map(|(name, value)| format!("--{name}={value}")).collect()
 }
 
-/// The words that start a member of the floor, after the name of this program.
+/// The words that start a member of the baseline server, after the name of this program.
 pub fn floor_flags(
     data: &str,
     client: SocketAddr,
@@ -129,7 +129,7 @@ pub fn floor_flags(
     options.split(' ').map(String::from).chain([format!("--data={data}")]).collect()
 }
 
-/// A running server. Dropping it kills it and removes its data; it also ends with the thread that started it, which is the loader's only one.
+/// A running server. Dropping it kills it and removes its data; it also ends with the thread that started it, which is the load generator's only one.
 #[derive(Debug)]
 pub struct Server {
     kind: Kind,
@@ -143,7 +143,7 @@ pub struct Server {
 }
 
 impl Server {
-    /// Starts one on an empty folder. The flags name its data ([`data_of`]) and where it listens for clients. It may not serve yet.
+    /// Starts one on an empty directory. The flags name its data ([`data_of`]) and where it listens for clients. It may not serve yet.
     pub fn spawn(
         kind: Kind,
         program: &Path,
@@ -191,7 +191,7 @@ impl Server {
         Ok(())
     }
 
-    /// The folder of its data.
+    /// The directory of its data.
     pub fn data(&self) -> PathBuf {
         data_of(&self.folder)
     }
@@ -257,13 +257,13 @@ async fn answers(endpoint: Endpoint) -> Result<()> {
     channel.call(&method, frame(&RangeRequest { key: "any".into(), ..Default::default() })).await.map(drop)
 }
 
-/// Where a server in this folder keeps its data; its log lies beside.
+/// Where a server in this directory keeps its data; its log lies beside.
 pub fn data_of(folder: &Path) -> PathBuf {
     folder.join("data")
 }
 
-/// Ports of loopback that nobody uses; all are held until all are known. They are those of an address that this process has for itself, so nobody
-/// takes them before the servers do.
+/// Free loopback ports, all held until all are known. They are on an address unique to this process, so no other
+/// process takes them before the servers do.
 pub fn free_addresses(count: usize) -> Result<Vec<SocketAddr>> {
     let [.., high, low] = std::process::id().to_be_bytes();
     let own = Ipv4Addr::new(127, 32, high, low.max(1));

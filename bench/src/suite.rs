@@ -1,4 +1,4 @@
-//! Which rows a suite has, and in which order they are measured.
+//! The rows of each suite, and the order in which they are measured.
 
 use clap::ValueEnum;
 

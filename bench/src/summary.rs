@@ -62,7 +62,7 @@ pub struct Ratios {
     pub job: Option<Spread>,
 }
 
-/// The floor in one cell.
+/// The baseline server in one cell.
 #[derive(Debug, Clone, Copy, Serialize)]
 pub struct Share {
     /// The median of its rounds.

@@ -1,4 +1,5 @@
-//! Rows of cells as aligned text for a terminal or as Markdown. The first two columns are names and stand left, figures right.
+//! Tables as aligned text for a terminal or as Markdown. The first two columns are left-aligned names, and the rest are
+//! right-aligned numbers.
 
 /// A heading and rows with as many cells.
 #[derive(Debug, Clone, Default)]

@@ -1,4 +1,4 @@
-//! TLS to servers that made their certificates themselves, as both do with `--auto-tls`.
+//! TLS connections to servers with self-signed certificates, as both create with `--auto-tls`.
 
 use std::io;
 use std::net::IpAddr;

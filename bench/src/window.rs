@@ -1,4 +1,5 @@
-//! What all loads share: the window in which operations are counted, their latencies, and what everybody has used in it.
+//! State shared by all workloads: the window in which operations are counted, their latencies, and the resource usage
+//! during it.
 
 use std::cell::{Cell as Slot, RefCell};
 use std::time::{Duration, Instant};
@@ -27,7 +28,7 @@ pub struct Window {
     pub latencies: Histogram<u64>,
     /// Requests that were refused and sent again; their latency counts from the first time.
     pub refused: u64,
-    /// How long took what ran beside the clients, in seconds.
+    /// Duration of the background job, in seconds.
     pub job_seconds: Option<f64>,
     /// The resources that all members together had used at its start and at its end.
     pub server: (Usage, Usage),
@@ -40,7 +41,7 @@ pub struct Window {
 /// What is known when a window ends.
 #[derive(Debug, Default)]
 pub struct Ended {
-    /// How long took what ran beside the clients, in seconds.
+    /// Duration of the background job, in seconds.
     pub job_seconds: Option<f64>,
     /// The process of a member that was started within the window. All its costs belong to it.
     pub joined: Option<u32>,

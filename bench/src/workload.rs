@@ -1,4 +1,4 @@
-//! What the clients ask for, and what a right answer to it is.
+//! The workloads: the requests that clients send, and the responses that they expect.
 
 use bytes::Bytes;
 use clap::ValueEnum;

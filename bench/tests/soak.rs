@@ -47,7 +47,7 @@ fn length_for_etcd() -> (&'static str, usize) {
     if std::env::var_os("QUORATE_TEST_LONG").is_some() { LENGTH } else { ("5", 5) }
 }
 
-/// A soak or a burst whose data are in the folder.
+/// A soak or a burst whose data are in the directory.
 fn load(what: &str, folder: &Path, seconds: &str) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_quorate-bench"));
     command.args([what, "--seconds", seconds, "--quorate"]).arg(quorate()).arg("--data").arg(folder.join("data"));
@@ -143,7 +143,7 @@ fn a_run_shows_both_servers_and_its_file_can_be_compared_and_made_a_page() {
     }
 }
 
-/// The loader checks every answer, and waits for every event.
+/// The load generator checks every answer, and waits for every event.
 #[test]
 fn the_floor_answers_its_workloads_alone_and_at_each_of_five_members() {
     let _one = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);

@@ -1,4 +1,4 @@
-//! Answers a call as gRPC does.
+//! Sends the baseline server's gRPC responses.
 
 use bytes::Bytes;
 use h2::SendStream;

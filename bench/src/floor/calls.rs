@@ -1,4 +1,5 @@
-//! The calls of clients, on HTTP/2 by the `h2` crate alone. A request that has arrived in one piece needs no task.
+//! Accepts the baseline server's client calls, using only the `h2` crate. A request that arrives in one piece needs no
+//! task.
 
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
@@ -21,7 +22,7 @@ use crate::error::Result;
 use crate::grpc::{CONNECTION_WINDOW, STREAM_WINDOW, first_message, frame, read_body, unframe};
 use crate::soak::connection::read;
 
-/// Of every lease, for ever.
+/// The constant TTL of every lease.
 const TTL: i64 = 3_600;
 
 /// Serves all who connect. What fails ends only the call or the connection, and so the measurement.

@@ -1,4 +1,4 @@
-//! Requests that have to be brought into one order, as they stand in a batch: the member that was asked, the kind, the length and the request.
+//! The encoding of ordered requests in a batch: the receiving member, the kind, the length and the request.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
@@ -11,7 +11,7 @@ pub enum Kind {
     Txn,
 }
 
-/// What stands before a request.
+/// Size of the header before a request.
 const HEAD_BYTES: usize = 6;
 const KINDS: [Kind; 3] = [Kind::Range, Kind::Put, Kind::Txn];
 

@@ -1,4 +1,4 @@
-//! The connection between the leader and a follower. Its frames are those of raft while nothing fails.
+//! The connection between the baseline's leader and a follower. Its frames are those of Raft without failures.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -15,10 +15,10 @@ const TRIES_MAX: u32 = 6_000;
 const TRY_AGAIN: Duration = Duration::from_millis(10);
 /// Kind, number and length.
 const HEAD_BYTES: usize = 13;
-/// Room for one read.
+/// Buffer size for one read.
 const READ_BYTES: usize = 64 << 10;
 
-/// What members tell each other. Batches are numbered from 1.
+/// A message between members. Batches are numbered from 1.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Frame {
     /// To the leader: commands of a follower's clients.

@@ -1,5 +1,5 @@
-//! The cheapest log that is durable: a file that is full of zeros from the beginning, so that a sync writes nothing but data. It is overwritten again and
-//! again.
+//! The cheapest durable log: a file prefilled with zeros, so that a sync writes no metadata. It is overwritten
+//! repeatedly.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -13,7 +13,7 @@ const BYTES: u64 = 16 << 20;
 /// The zeros are written in such pieces. Larger ones may become large folios, which cost more to write back.
 const PAGE_BYTES: usize = 4096;
 
-/// See the module.
+/// The baseline server's log file.
 pub struct Log {
     file: File,
     path: PathBuf,

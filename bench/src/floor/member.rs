@@ -1,5 +1,6 @@
-//! Brings the requests of all members into one order, and answers them. One batch is under way at a time, and all that arrives meanwhile is the next one.
-//! A batch of reads alone makes the same round, but is not written. Nothing here is bounded but by what the loader has under way.
+//! Orders the requests of all members, and responds to them. One batch is in flight at a time, and everything that
+//! arrives during it forms the next. A read-only batch makes the same round, but is not written. The only bound on
+//! queues is the number of requests that the load generator has in flight.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -19,12 +20,12 @@ use super::rows::Rows;
 use crate::error::Result;
 use crate::tasks::first_failure;
 
-/// See the module.
+/// One member of the baseline server.
 pub struct Member {
     number: u8,
-    /// Then it confirms its reads by itself.
+    /// A single member confirms reads without a round.
     pub is_alone: bool,
-    /// What the commands are carried out on.
+    /// The database that commands are applied to.
     pub rows: RefCell<Rows>,
     /// Streams that get every put.
     pub watchers: RefCell<Vec<SendStream<Bytes>>>,
@@ -38,7 +39,7 @@ pub struct Member {
 }
 
 impl Member {
-    /// One that has nothing to do yet.
+    /// Creates an idle member.
     pub fn new(number: u8, is_alone: bool, rows: Rows) -> Self {
         let (watchers, next, waiting, heard) = Default::default();
         Self { number, is_alone, rows: RefCell::new(rows), watchers, next, waiting, heard, work: Notify::new() }

@@ -1,11 +1,13 @@
-//! The floor: a server that does only what any store must do that is made of Quorate's parts. It speaks HTTP/2 by the same library, syncs each batch
-//! of writes on a majority, and writes the three rows of a change to RocksDB. What it takes beside etcd, no tuning of Quorate can save.
+//! The baseline server ("floor"): it does only what any store built from Quorate's components must do. It speaks HTTP/2
+//! with the same library, syncs each batch of writes on a majority, and writes the three rows of a change to RocksDB.
+//! Its cost relative to etcd is a lower bound that no tuning of Quorate can beat.
 //!
-//! It is no store. It has one thread, which also waits for the disk. Its first member always leads. It checks no request, keeps no metrics and no leases,
-//! never reads its log, and answers a read of any key with the value that was written last.
+//! It is not a real store. It has one thread, which also waits for the disk. Its first member always leads. It
+//! validates no request, keeps no metrics and no leases, never reads its log, and responds to a read of any key with
+//! the last written value.
 //!
-//! [`calls`] takes the requests, [`member`] brings them into one order over its [`link`]s and into its [`log`], and [`rows`] carries them out for
-//! their [`answer`].
+//! [`calls`] accepts the requests, [`member`] orders them over its [`link`]s and writes them to its [`log`], and
+//! [`rows`] applies them for their [`answer`].
 
 pub mod answer;
 pub mod calls;

@@ -1,4 +1,5 @@
-//! Carries requests out on RocksDB. A change writes rows of the sizes that Quorate's have, into `keys`, `values` and `log`, and reads none.
+//! Applies the baseline server's requests to RocksDB. A change writes rows of the same sizes as Quorate's into `keys`,
+//! `values` and `log`, and reads none.
 
 use std::path::Path;
 
@@ -24,12 +25,12 @@ const LOG: &str = "log";
 /// Those of Quorate's options (`store/server/src/backend/options.rs`) that change the CPU of these workloads.
 const OPTIONS: &str = "write_buffer_size=32M;max_write_buffer_number=8;memtable_op_scan_flush_trigger=32768;\
                        memtable_insert_with_hint_prefix_extractor=capped:1";
-/// What a row of `log` has beside the key.
+/// Size of a row of `log`, in addition to the key.
 const CHANGE_BYTES: usize = 26;
 /// The field `kvs` of a `RangeResponse`, with a length.
 const KVS: u8 = 2 << 3 | 2;
 
-/// See the module.
+/// The baseline server's database.
 pub struct Rows {
     rocks: DB,
     unwritten: WriteBatch,
@@ -47,7 +48,7 @@ fn family<'a>(rocks: &'a DB, name: &str) -> &'a ColumnFamily {
 }
 
 impl Rows {
-    /// With the rows that are in the folder, if any.
+    /// With the rows that are in the directory, if any.
     pub fn open(folder: &Path) -> Result<Self> {
         let mut options = Options::default().get_options_from_string(OPTIONS)?;
         options.create_if_missing(true);

@@ -1,4 +1,4 @@
-//! What happened below a prefix: as clients were told that they did it, and as a watcher was told that it was done. Both must be one.
+//! The changes below a prefix, as acknowledged to clients and as reported to a watcher. The two must be equal.
 
 use crate::workload::mixed;
 
@@ -7,7 +7,7 @@ use crate::workload::mixed;
 pub struct Revisions {
     /// How many.
     pub count: u64,
-    /// Of each as a number that looks random: another set with this sum is not met by chance.
+    /// Sum of a hash of each change. Another set is very unlikely to have the same sum.
     sum: u64,
 }
 

@@ -1,4 +1,4 @@
-//! The end of a soak: is everything there that was acknowledged, and has every watcher seen it?
+//! The final check of a soak: every acknowledged write must be present, and every watcher must have seen it.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;

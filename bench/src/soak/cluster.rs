@@ -1,4 +1,4 @@
-//! Members of either server, on loopback and on one disk.
+//! A cluster of either server, on loopback and on one disk.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -133,7 +133,7 @@ impl Shape {
     }
 }
 
-/// The flags beside those that name members and folders.
+/// The flags beside those that name members and directories.
 pub fn own_flags(kind: Kind, shape: Shape) -> Vec<String> {
     let mut flags = vec![format!("--quota-backend-bytes={}", shape.quota_bytes)];
     if shape.is_secure {

@@ -1,4 +1,4 @@
-//! Whether a server kept its pace: the figures of a whole soak beside their limits.
+//! Checks the metrics of a whole soak against their limits, to decide whether a server sustained its performance.
 
 use std::{fmt, iter};
 

@@ -1,4 +1,4 @@
-//! Where objects and events stand in the key space: below a prefix for each kind, as an API server keeps them.
+//! The key layout of objects and events: one prefix per kind, as in a Kubernetes API server.
 
 use bytes::Bytes;
 

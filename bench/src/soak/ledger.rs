@@ -1,4 +1,4 @@
-//! What the store has acknowledged, and therefore holds.
+//! The ledger of acknowledged writes, which the store must therefore hold.
 
 use std::collections::{BTreeMap, HashMap};
 use std::rc::Rc;
@@ -23,10 +23,10 @@ pub struct Object {
     pub unsure: bool,
 }
 
-/// Whoever uses an object holds it until he is answered. The others wait in the order in which they came.
+/// A client locks an object until it has its response. Other clients wait in arrival order.
 pub type Shared = Rc<Mutex<Object>>;
 
-/// See the module.
+/// The expected state of the store.
 #[derive(Debug, Default)]
 pub struct Ledger {
     objects: HashMap<u64, Shared>,
@@ -77,7 +77,7 @@ impl Ledger {
     /// All objects by their keys, when nobody uses one any more.
     pub fn state(&self) -> BTreeMap<Bytes, Object> {
         let object = |shared: &Shared| {
-            // Who still holds one has had no answer.
+            // An object that is still locked has a request without a response.
             shared.try_lock().map_or_else(|_| Object { unsure: true, ..Object::default() }, |object| object.clone())
         };
         self.objects.iter().map(|(number, shared)| (keys::object(*number), object(shared))).collect()
@@ -107,7 +107,7 @@ pub fn differences(mut expected: BTreeMap<Bytes, Object>, found: &[KeyValue]) ->
     differences
 }
 
-/// What went wrong: all is counted, and the first few are told.
+/// The problems found: all are counted, and the first few are reported.
 #[derive(Debug, Default, Clone, PartialEq, Eq, Serialize)]
 pub struct Complaints {
     /// How many.

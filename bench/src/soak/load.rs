@@ -1,4 +1,5 @@
-//! The clients: they carry out the mix over connections to all members, and compare every answer with what was acknowledged before.
+//! The soak's clients: they send the request mix over connections to all members, and check every response against the
+//! acknowledged writes.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -65,7 +66,7 @@ struct Lease {
     events: u32,
 }
 
-/// See the module. All of it lives on one thread.
+/// The clients' shared state. All of it lives on one thread.
 pub struct Load {
     /// The first ones lead to the members in their order.
     connections: Vec<Connection>,

@@ -1,4 +1,5 @@
-//! What a large Kubernetes cluster asks for, drawn from a seed. It knows no clock and no answer, so both servers get the same.
+//! The request mix of a large Kubernetes cluster, drawn from a seed. It depends on neither time nor responses, so both
+//! servers get the same requests.
 
 use bytes::Bytes;
 

@@ -1,4 +1,4 @@
-//! A cluster under load, and what is seen of it from one moment to the next.
+//! Samples the metrics of a cluster under load.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use crate::server::Server;
 /// A member that has ended is noticed so soon, and not only when a row is due.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// See the module. The members end with it.
+/// A cluster and its last readings. Dropping it stops the members.
 pub struct Observer {
     cluster: Cluster,
     load: Rc<Load>,

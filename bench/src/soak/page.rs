@@ -28,7 +28,7 @@ pub struct Report {
     pub seconds: u64,
     /// Length of the load on etcd that counts.
     pub etcd_seconds: u64,
-    /// Requests a second.
+    /// Requests per second.
     pub rate: u64,
     /// Whether the rate is [`PART_OF_MOST`] of etcd's.
     pub rate_was_found: bool,

@@ -1,4 +1,4 @@
-//! How hard the clients press: at a fixed rate whether or not answers come, or as hard as the server lets them.
+//! Paces the soak's load: at a fixed rate regardless of responses, or as fast as the server allows.
 
 use std::rc::Rc;
 use std::time::{Duration, Instant};
@@ -17,7 +17,7 @@ pub const PART_OF_MOST: u64 = 70;
 /// Clients that find the most a server can do.
 pub const CLIENTS: usize = 256;
 
-/// An open loop: so many requests a second for so many whole seconds. Ends when all are answered or given up.
+/// An open loop: so many requests per second for so many whole seconds. Ends when all are answered or given up.
 pub async fn press(load: Rc<Load>, rate: u64, length: Duration) -> Result<()> {
     let mut left = rate * length.as_secs();
     let next = |due| {
@@ -27,7 +27,7 @@ pub async fn press(load: Rc<Load>, rate: u64, length: Duration) -> Result<()> {
     keep_rate(rate, next).await
 }
 
-/// Takes so many requests a second from `next`, which is told when each is due, and sends them then. Ends when it has no more and all have ended.
+/// Takes so many requests per second from `next`, which is told when each is due, and sends them then. Ends when it has no more and all have ended.
 pub async fn keep_rate<Request: Future<Output = ()> + 'static>(
     rate: u64,
     mut next: impl FnMut(Instant) -> Option<Request>,

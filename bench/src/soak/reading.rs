@@ -1,4 +1,4 @@
-//! What one member takes at one moment: by /proc, by its files and by its own metrics.
+//! A sample of one member's resource usage, from /proc, its files and its metrics.
 
 use std::fs;
 use std::net::SocketAddr;
@@ -18,12 +18,12 @@ use crate::server::Server;
 
 /// A busy member that does not show its metrics by then has none in this row.
 const METRICS_LIMIT: Duration = Duration::from_secs(10);
-/// Both servers keep their log in a folder of this name.
+/// Both servers keep their log in a directory of this name.
 const LOG: &str = "wal";
 /// Unit of `st_blocks` (stat(2)).
 const BLOCK_BYTES: u64 = 512;
 
-/// See the module. Counts are since the start.
+/// One sample. Counters are totals since the member's start.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub struct Reading {
     /// Resident memory.
@@ -90,14 +90,14 @@ fn metric(page: &str, name: &str) -> Option<f64> {
 }
 
 impl Disk {
-    /// What is in a member's data folder.
+    /// What is in a member's data directory.
     pub fn of(data: &Path) -> Self {
         let mut disk = Self::default();
         disk.add(data, false);
         disk
     }
 
-    /// Adds what is in a folder. Files come and go meanwhile: what is gone takes nothing.
+    /// Adds what is in a directory. Files come and go meanwhile: what is gone takes nothing.
     fn add(&mut self, folder: &Path, is_log: bool) {
         for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
             let Ok(metadata) = entry.metadata() else { continue };

@@ -1,4 +1,4 @@
-//! The figures of one stretch of time: a minute, in an hour.
+//! The metrics of one interval of a soak: a minute, in a one-hour run.
 
 use std::time::Duration;
 

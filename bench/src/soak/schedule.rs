@@ -1,4 +1,4 @@
-//! When things happen in a soak. It all follows from the length, so that a minute has what an hour has.
+//! The timeline of a soak. It scales with the length, so that a one-minute run has the same events as a one-hour run.
 
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ const WINDOW_SECONDS: (u64, u64) = (2, 60);
 /// A lease must outlive the requests that attach events to it, also when the server stumbles.
 const EVENT_TTL_MIN: Duration = Duration::from_secs(5);
 
-/// See the module.
+/// The timing parameters of a soak.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Schedule {
     /// Of the load before it counts: until the history has its full size. In whole seconds.

@@ -1,5 +1,5 @@
-//! What keeps a cluster small: compactions, as an API server asks for them, and now and then a defragmentation of each member. The warm-up of their
-//! schedule begins when they do, and what fails counts as refused.
+//! Maintenance during a soak: compactions, as an API server requests them, and an occasional defragmentation of each
+//! member. Their schedule's warm-up starts when they do, and a failure counts as a rejected request.
 
 use std::rc::Rc;
 
@@ -11,7 +11,8 @@ use super::connection::Method;
 use super::load::Load;
 use super::schedule::Schedule;
 
-/// Each compaction gives up what was old at the time of the one before, so that nobody who reads or watches is disturbed.
+/// Each compaction only removes revisions that were already old at the previous one, so that no reader or watcher is
+/// affected.
 pub async fn compact(load: Rc<Load>, schedule: Schedule) {
     let started = Instant::now();
     let now = || {
