@@ -205,7 +205,7 @@ mod tests {
         let Step::Act { action: Action::CreateRecord(record), why } = step(&desired, &observed) else {
             panic!("{:?}", step(&desired, &observed))
         };
-        assert!(why.starts_with("b up to revision 9; what leads from there to revision 30 is missing"), "{why}");
+        assert!(why.starts_with("b up to revision 9; the later changes up to revision 30 are missing"), "{why}");
         assert_eq!((record.phase, record.members.len(), record.cluster_id), (Phase::Founded, 1, RESTORED));
         observed.record = RecordSeen::Present { record, resource_version: "1".to_owned() };
         let Step::Act { action, .. } = step(&desired, &observed) else { panic!("{:?}", step(&desired, &observed)) };
