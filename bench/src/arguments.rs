@@ -87,7 +87,7 @@ fn write(file: &Path, content: &str) -> Result<()> {
     fs::write(file, content).map_err(Error::file(file))
 }
 
-/// Writes a page and its pictures, whose names begin as its own does. The results of other suites that the file has stay in it.
+/// Writes a page and its charts, whose names start with the page's name. Results of other suites in the file are kept.
 ///
 /// # Errors
 /// A file cannot be written.
@@ -138,7 +138,7 @@ impl Output {
         self.files(PAGE).try_for_each(|file| write_page(file, &page))
     }
 
-    /// Writes the figures, if they were asked for, and no page.
+    /// Writes only the JSON results, if they were requested.
     ///
     /// # Errors
     /// A file cannot be written.
@@ -321,7 +321,7 @@ impl Run {
             ("value-bytes", self.value_bytes.map(|count| count.to_string())),
             ("rounds", self.rounds.map(|count| count.to_string())),
             ("seconds", self.seconds.map(|count| count.to_string())),
-            // Which etcd is told by its version; builds of Quorate are not.
+            // etcd is identified by its version, but builds of Quorate are not.
             ("against", path(&self.against)),
             ("quorate", path(&self.servers.quorate).filter(|_| self.against.is_some())),
         ];

@@ -40,10 +40,10 @@ impl Backup {
         Ok(Self { following, _folder: folder })
     }
 
-    /// Goes on for so long, and returns when all is stored that was written by then.
+    /// Continues for this long, and returns when everything written by then is stored.
     ///
     /// # Errors
-    /// Something is not stored.
+    /// Some changes are not stored.
     pub async fn follow(&mut self, length: Duration) -> Result<()> {
         tokio::time::sleep(length).await;
         self.following.terminate();
@@ -55,7 +55,7 @@ impl Backup {
 struct Quoratectl {
     process: Child,
     stderr: BufReader<ChildStderr>,
-    /// What was read of that.
+    /// The output read so far.
     said: String,
 }
 
@@ -90,7 +90,7 @@ impl Quoratectl {
     /// Asks it to end.
     fn terminate(&self) {
         if let Some(id) = self.process.id() {
-            // It may have exited on its own; its status tells.
+            // It may have exited already, which its status shows.
             let _ = kill(Pid::from_raw(id.cast_signed()), Signal::SIGTERM);
         }
     }
@@ -117,7 +117,7 @@ mod tests {
         let parent = tempfile::tempdir().unwrap();
         let folder = parent.path().join("backup");
         let endpoint = SocketAddr::from((Ipv4Addr::LOCALHOST, 1)).into();
-        // A shell takes the first argument for a script, which is not there. It connects to nobody.
+        // The shell treats the first argument as a script, which does not exist. It opens no connection.
         let begun = Backup::begin(Path::new("/bin/sh"), endpoint, folder.clone()).await;
         let error = begun.map(drop).unwrap_err().to_string();
         assert!(error.contains("No such file"), "{error}");

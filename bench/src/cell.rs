@@ -20,9 +20,9 @@ const ALONE_BYTES: u64 = 5_000_000_000;
 const RUNNING_BYTES: u64 = 20_000_000_000;
 /// For the logs of both servers.
 const SPARE_BYTES: u64 = 1_000_000_000;
-/// More than clients were ever seen to write in a second.
+/// An upper bound on the bytes per second that clients have been seen to write.
 const WRITTEN_A_SECOND: u64 = 50_000_000;
-/// What a database needs for a row beside its value.
+/// The database's overhead per row, in addition to the value.
 const ROW_BYTES: u64 = 100;
 const GIGABYTE: u64 = 1_000_000_000;
 
@@ -80,7 +80,7 @@ pub struct Cell {
     pub in_memory: bool,
     /// When the clients send.
     pub load: Load,
-    /// What else the servers do.
+    /// The background job.
     pub beside: Job,
     /// Keys that are there from the beginning.
     pub keys: u64,
@@ -134,7 +134,8 @@ impl Cell {
         matches!(self.workload, Workload::ListDeleted | Workload::Churn) || self.beside.spends_data()
     }
 
-    /// What the disk must have free for a measurement of so many seconds: three quarters more than the data, because etcd fills its pages only partly.
+    /// Free disk space needed for a measurement of this length: 75 % more than the data, because etcd only partly fills
+    /// its pages.
     pub fn needed_bytes(&self, seconds: u64) -> u64 {
         // The other server's data stays on disk during the measurement.
         let servers = if self.is_alone() { 1 } else { 2 };
@@ -148,7 +149,7 @@ impl Cell {
         Shape {
             members: usize::from(self.members),
             is_secure: self.tls,
-            // Updates leave old versions until they are compacted, and nobody compacts here.
+            // Updates leave old versions until a compaction, and there is none here.
             quota_bytes: QUOTA_BYTES.max(4 * self.payload()),
         }
     }

@@ -55,7 +55,7 @@ fn table(cells: &[Cell], changes: impl Fn(&Cell, &Figure) -> Vec<f64>) -> Table 
     let mut rows = Vec::new();
     for cell in cells {
         for figure in &FIGURES {
-            // A figure that is zero, as bytes written by reads, has no ratio.
+            // A metric that is zero, such as bytes written by reads, has no ratio.
             let known: Vec<f64> = changes(cell, figure).into_iter().filter(|change| change.is_finite()).collect();
             let Some(Spread { median, .. }) = Spread::of(known.iter().copied()) else { continue };
             let surely = interval(&known);

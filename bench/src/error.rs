@@ -40,7 +40,7 @@ pub enum Error {
     /// `quoratectl backup` ended before it should, or without all that was written.
     #[error("quoratectl did not back up all that was written:\n{said}")]
     Backup {
-        /// What it said.
+        /// Its output.
         said: String,
     },
     /// A request was not answered in time.
@@ -89,7 +89,7 @@ pub enum Error {
     /// The server answered with an error.
     #[error("the server refused a request: grpc-status {status}: {message}")]
     Refused {
-        /// The gRPC code, or what stood in its place.
+        /// The gRPC code, or what was received instead.
         status: String,
         /// The server's text.
         message: String,
@@ -146,7 +146,7 @@ pub enum Error {
         /// Bytes that may be needed.
         needed: u64,
     },
-    /// What should be in memory is not.
+    /// A directory that should be in memory is not.
     #[error("{} is on {found} and not on tmpfs: mount one and name a folder on it with --memory-data", path.display())]
     NotInMemory {
         /// Where the servers would write.

@@ -72,7 +72,7 @@ async fn grant_all(members: &Members, leases: u16) -> Result<Vec<Instant>> {
     }
     all_well(granters).await?;
     if end.saturating_duration_since(Instant::now()).as_secs() < TTL_MIN {
-        // The first would end before anybody counts, and the last after the others.
+        // The first lease would expire before the window starts, and the last after the others.
         return Err(Error::Options(format!(
             "granting {leases} leases took longer than they live: measure fewer with --clients"
         )));

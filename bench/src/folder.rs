@@ -25,10 +25,10 @@ impl Folder {
         Ok(Self(path))
     }
 
-    /// A program under a name in here, which stays the same when it is built anew or updated meanwhile.
+    /// Pins a binary under a name in this directory, so that a rebuild or update during the run does not change it.
     ///
     /// # Errors
-    /// It is not there, or has no room here.
+    /// The binary is missing, or there is no space for it.
     pub fn hold(&self, name: &str, program: &Path) -> Result<PathBuf> {
         let program = program.canonicalize().map_err(Error::file(program))?;
         let held = self.0.join(format!("{name}.program"));

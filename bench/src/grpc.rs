@@ -123,7 +123,7 @@ impl Channel {
         }
     }
 
-    /// A call whose answers are so large that nobody wants to keep them. Returns their length in bytes.
+    /// A call whose responses are too large to keep. Returns their length in bytes.
     pub async fn download(&mut self, method: &Uri, framed: Bytes) -> Result<u64> {
         poll_fn(|context| self.sender.poll_ready(context)).await?;
         let (answer, mut request) = self.sender.send_request(self::request(method), false)?;

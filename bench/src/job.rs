@@ -19,7 +19,7 @@ use crate::workload::{ALL, WATCH, Workload, watch};
 /// Longer than any of it was ever seen to take.
 const LIMIT: Duration = Duration::from_secs(1800);
 
-/// What runs beside the clients.
+/// The job that runs concurrently with the clients.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Job {
@@ -42,7 +42,7 @@ pub enum Job {
     Return,
 }
 
-/// What a job needs to know.
+/// The inputs of a job.
 pub struct Work<'a> {
     /// The first member.
     pub endpoint: Endpoint,

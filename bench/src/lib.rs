@@ -1,13 +1,19 @@
-//! Side-by-side measurements of Quorate and a real etcd: both servers are started here in turn, with the same flags on the
-//! same disk, and loaded by the same lean client.
+//! Side-by-side benchmarks of Quorate and a real etcd. Both servers are started here in turn, with the same flags on
+//! the same disk, and loaded by the same lean client.
 //!
-//! Reading order: [`arguments`] says what to run, [`suite`] which rows ([`cell`]) that are and in which order, [`comparison`] finds both programs and
-//! a [`folder`] for their data, [`run`] alternates the servers, and [`server`] is one process of either. [`loader`] drives it over [`grpc`] and [`tls`] with the
-//! requests of [`workload`], in a closed loop or by [`open_loop`], [`fan_out`], [`renewals`] or [`expiry`], while it may do a [`job`] beside, such as
-//! a [`backup`]; [`process`] reads what it cost in the [`window`]. Each round gives a [`measurement`] of each, and all of them a [`report`]: [`summary`] makes medians and
-//! ratios with [`statistics`], [`change`] says what a change of Quorate is worth, and [`page`] with its [`sections`], [`picture`] and [`table`] show all that with the facts of
-//! [`machine`]. [`floor`] is a third server, which shows what no tuning can save.
-//! [`soak`] loads three members of each for long instead, and judges whether they keep their pace; [`burst`] loads them all at once.
+//! Reading order:
+//!
+//! - Setup: [`arguments`] selects what to run, and [`suite`] its rows ([`cell`]) and their order. [`comparison`] finds
+//!   both binaries and a directory ([`folder`]) for their data. [`run`] alternates the servers, and [`server`] is one
+//!   process of either.
+//! - Load: [`loader`] sends the requests of [`workload`] over [`grpc`] and [`tls`], in a closed loop or with
+//!   [`open_loop`], [`fan_out`], [`renewals`] or [`expiry`]. The server may run a background [`job`], such as a
+//!   [`backup`]. [`process`] reads its resource usage during the [`window`].
+//! - Results: each round gives a [`measurement`] of each server, and all rounds a [`report`]. [`summary`] computes
+//!   medians and ratios with [`statistics`], and [`change`] the effect of a change to Quorate. [`page`], [`sections`],
+//!   [`picture`] and [`table`] show them with the facts of [`machine`].
+//! - [`floor`] is a baseline server, which shows the cost that no tuning can remove. [`soak`] loads three members of
+//!   each server for a long time and checks that they sustain their performance. [`burst`] loads them suddenly.
 
 pub mod arguments;
 pub mod backup;

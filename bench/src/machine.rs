@@ -53,7 +53,8 @@ pub fn free_bytes(folder: &Path) -> Result<u64> {
     Ok(found.blocks_available() * found.fragment_size())
 }
 
-/// Waits until everything that was written to the file system of a directory is on its disk, so that it is in nobody's way later.
+/// Waits until all writes to a directory's file system are on disk, so that their writeback does not disturb a later
+/// measurement.
 pub fn write_back(folder: &Path) -> Result<()> {
     let opened = File::open(folder).map_err(Error::file(folder))?;
     syncfs(&opened).map_err(|errno| Error::file(folder)(errno.into()))

@@ -27,7 +27,7 @@ it serves HTTP/2 with the same library, syncs each write batch on a majority, an
 metrics, leases or point lookups, and its single thread blocks on the disk. It therefore shows the limit of tuning. A store that stays responsive on a slow
 disk needs more threads, and more CPU.";
 
-/// A column of figures.
+/// A column of results.
 struct Column {
     heading: &'static str,
     figure: fn(&Figures) -> String,
@@ -65,7 +65,7 @@ static WITH_DATA: [Column; 2] = [
     Column { heading: "disk MiB", figure: |of| format!("{:.0}", of.disk_bytes / MIB), ratio: |of| of.disk },
 ];
 
-/// Where something runs beside the clients.
+/// The columns for rows with a background job.
 static WITH_JOB: [Column; 2] = [
     Column {
         heading: "slowest ms",
@@ -104,7 +104,7 @@ pub fn results(summary: &[Summary]) -> Table {
     Table { heading: heading.map(String::from).collect(), rows }
 }
 
-/// A line for each row that has a floor; none if no row has.
+/// A line for each row with a baseline measurement; `None` if there is none.
 pub fn floor(summary: &[Summary]) -> Option<Table> {
     let other = summary.first()?.servers.keys().next()?.name();
     let line = |row: &Summary| {
@@ -147,7 +147,7 @@ pub fn disturbance(measurements: &[Measurement]) -> String {
     )
 }
 
-/// The pictures of a section, of which this is a run. Their names begin with `stem`.
+/// The charts of the section that this run belongs to. Their names begin with `stem`.
 fn pictures(Report { title, versions, .. }: &Report, summary: &[Summary], stem: &str) -> Vec<Picture> {
     let other = versions.first().and_then(|version| version.split(' ').next()).unwrap_or("the other server");
     let section: String = title.to_lowercase().replace(|c: char| !c.is_ascii_alphanumeric(), "-");

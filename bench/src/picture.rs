@@ -3,7 +3,7 @@
 
 use crate::statistics::Spread;
 
-/// A file beside the page.
+/// A chart file, written next to the page.
 #[derive(Debug)]
 pub struct Picture {
     /// Its name, without a directory.
@@ -17,14 +17,14 @@ pub struct Picture {
 /// One row.
 #[derive(Debug, Clone)]
 pub struct Bar {
-    /// Beside it.
+    /// The bar's label.
     pub name: String,
     /// How many times better, with the least and the most of all rounds.
     pub factor: Spread,
 }
 
 const WIDTH: f64 = 1000.0;
-/// Of the names on the left, and of the numbers on the right.
+/// Widths of the labels on the left, and of the numbers on the right.
 const NAMES: f64 = 390.0;
 const NUMBERS: f64 = 70.0;
 const TOP: f64 = 52.0;
@@ -64,7 +64,7 @@ impl Scale {
     }
 }
 
-/// A picture with these rows. None without any row.
+/// A chart with these rows; `None` if there are none.
 pub fn bars(name: String, title: &str, bars: &[Bar]) -> Option<Picture> {
     let is_drawable = |bar: &&Bar| bar.factor.min > 0.0 && bar.factor.max.is_finite();
     let bars: Vec<Bar> = bars.iter().filter(is_drawable).cloned().collect();

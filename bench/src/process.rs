@@ -24,7 +24,7 @@ pub struct Usage {
 }
 
 impl Usage {
-    /// Of the process with this id.
+    /// Reads the usage of the process with this id.
     pub fn of(pid: u32) -> Result<Self> {
         let (stat, io) = (format!("/proc/{pid}/stat"), format!("/proc/{pid}/io"));
         let missing = |file: &str, field| Error::Proc { file: file.into(), field };

@@ -143,7 +143,7 @@ struct Bench {
     folders: [Option<PathBuf>; 2],
     /// The shortest window.
     length: Duration,
-    /// A cluster of each server with its data, which stands still while the other is measured.
+    /// A cluster of each server with its data, which is idle while the other is measured.
     kept: [Option<(Cell, Cluster)>; 3],
     /// The other server's maximum rate, in requests per second.
     most: Vec<(Cell, f64)>,
@@ -259,7 +259,7 @@ impl Bench {
 
     /// A cluster with the data of a cell that serves, and how long it took to start, unless it was running.
     async fn cluster(&mut self, cell: Cell, side: usize, source: &Source) -> Result<(Cluster, Option<Duration>)> {
-        // One with other data ends here, and so makes room.
+        // A cluster with different data is dropped here, which frees its disk space.
         let kept = self.kept[side].take().filter(|(of, _)| of.kept() == cell.kept());
         let began = Instant::now();
         if let Some((_, mut cluster)) = kept {

@@ -35,7 +35,7 @@ pub enum Kind {
     Baseline,
     /// Ours.
     Quorate,
-    /// This program as the least that a server must do ([`crate::floor`]).
+    /// This binary as the baseline server ([`crate::floor`]).
     Floor,
 }
 
@@ -68,7 +68,7 @@ impl Kind {
     }
 }
 
-/// `quoratectl`, which stands beside this `quorate`.
+/// The `quoratectl` in the same directory as this `quorate`.
 pub fn client_beside(quorate: &Path) -> Result<PathBuf> {
     let path = quorate.with_file_name("quoratectl");
     let remedy = "run `scripts/cargo build --release -p quoratectl`, or put it beside the program of --quorate";
@@ -86,7 +86,7 @@ fn target_folder() -> PathBuf {
     std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| cache_folder().join("target"), PathBuf::from)
 }
 
-/// What `PROGRAM --version` says of itself.
+/// The version that `PROGRAM --version` prints.
 pub fn version(kind: Kind, program: &Path) -> Result<String> {
     let output = Command::new(program).arg("--version").output().map_err(Error::file(program))?;
     let text = String::from_utf8_lossy(&output.stdout);
@@ -239,7 +239,7 @@ impl Drop for Server {
     }
 }
 
-/// Its output goes to a file beside its data.
+/// Starts the process. Its output goes to a file next to its data.
 fn launch(program: &Path, flags: &[String], folder: &Path) -> Result<Child> {
     let log = File::options().create(true).append(true).open(folder.join("log")).map_err(Error::file(folder))?;
     tie(&mut Command::new(program))
@@ -257,7 +257,7 @@ async fn answers(endpoint: Endpoint) -> Result<()> {
     channel.call(&method, frame(&RangeRequest { key: "any".into(), ..Default::default() })).await.map(drop)
 }
 
-/// Where a server in this directory keeps its data; its log lies beside.
+/// The data directory of a server in this directory. Its log is next to it.
 pub fn data_of(folder: &Path) -> PathBuf {
     folder.join("data")
 }

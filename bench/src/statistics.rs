@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-/// A median with the smallest and largest of what it stands for.
+/// A median, with the minimum and maximum.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
 pub struct Spread {
     /// Middle one; of an even number the mean of the two in the middle.
@@ -14,7 +14,7 @@ pub struct Spread {
 }
 
 impl Spread {
-    /// Of these numbers; none when there are no numbers or one is not finite.
+    /// The spread of these numbers; `None` if there are none or one is not finite.
     pub fn of(numbers: impl IntoIterator<Item = f64>) -> Option<Self> {
         let mut sorted: Vec<f64> = numbers.into_iter().collect();
         if sorted.iter().any(|number| !number.is_finite()) {
@@ -27,12 +27,12 @@ impl Spread {
         Some(Self { median: f64::midpoint(*lower, *upper), min, max })
     }
 
-    /// Of the quotients of pairs measured next to each other in one round; a zero below leaves its round out.
+    /// The spread of the ratios of pairs that were measured in the same round. A zero denominator excludes its round.
     pub fn of_ratios(pairs: impl IntoIterator<Item = (f64, f64)>) -> Option<Self> {
         Self::of(pairs.into_iter().filter(|(_, below)| *below != 0.0).map(|(above, below)| above / below))
     }
 
-    /// Of the numbers' reciprocals.
+    /// The spread of the reciprocals.
     pub fn inverse(self) -> Self {
         Self { median: 1.0 / self.median, min: 1.0 / self.max, max: 1.0 / self.min }
     }

@@ -11,7 +11,8 @@ use crate::workload::Workload;
 const MANY_KEYS: u64 = 1_000_000;
 /// Their values: about a small object of Kubernetes.
 const OBJECT_BYTES: u16 = 1024;
-/// Puts a second that are far from the most: as in a large Kubernetes cluster, and while the servers do something else, too.
+/// Puts per second, far below the maximum: typical of a large Kubernetes cluster, and sustainable during a background
+/// job.
 const CALM_RATE: u32 = 1000;
 const GIGABYTE: u64 = 1_000_000_000;
 /// Members that a follower needs that comes back.
@@ -25,11 +26,12 @@ pub const CHOSEN: &str = "Chosen workloads";
 pub enum Suite {
     /// Puts and gets with 1 and 256 clients on one member, six rounds of 3 s: under ten minutes
     Quick,
-    /// Every workload, on one member and some on three and five, with TLS, in memory and at fixed rates, with the floor, six rounds of 3 s: 80 minutes
+    /// Every workload, on one member and some on three and five, with TLS, in memory and at fixed rates, with the
+    /// baseline server, six rounds of 3 s: 80 minutes
     Full,
     /// The latency of puts while lists, snapshots and other heavy work run, three rounds of at least 10 s: 40 minutes
     Contention,
-    /// Databases of 2, 10 and 30 GB, three rounds of 5 s: two hours, and room for 56 GB
+    /// Databases of 2, 10 and 30 GB, three rounds of 5 s: two hours, and 56 GB of free space
     Large,
 }
 
@@ -209,19 +211,19 @@ pub struct Step {
     pub side: usize,
 }
 
-/// The side of the floor.
+/// The side of the baseline server.
 pub const FLOOR: usize = 2;
 
-/// The same steps, and one for the floor behind both servers wherever it can be measured.
+/// The same steps, plus one for the baseline server after both servers wherever it can be measured.
 pub fn with_floor(steps: &[Step]) -> Vec<Step> {
     let floor = |last: &Step| floor::serves(&last.cell).then_some(Step { side: FLOOR, ..*last });
     let rounds = steps.chunk_by(|one, next| (one.round, one.cell) == (next.round, next.cell));
     rounds.flat_map(|round| round.iter().copied().chain(round.last().and_then(floor))).collect()
 }
 
-/// All measurements in their order. The servers take turns, and in every other round the second is the first, so that what changes with time, and
-/// what one leaves behind for the next, meets both alike. Cells that use the same data stand together; of the largest data one server has all its
-/// rounds before the other begins.
+/// All measurements in order. The servers alternate, and swap order every other round, so that drift over time and
+/// leftovers from the previous measurement affect both equally. Cells that use the same data are adjacent. With the
+/// largest data, one server runs all its rounds before the other starts.
 pub fn steps(cells: &[Cell], rounds: u16) -> Vec<Step> {
     let mut groups: Vec<Vec<Cell>> = Vec::new();
     for cell in cells {

@@ -15,7 +15,7 @@ pub struct Summary {
     /// What was measured.
     #[serde(flatten)]
     pub cell: Cell,
-    /// The other server's figures, then Quorate's.
+    /// The other server's results, then Quorate's.
     #[serde(flatten)]
     pub servers: BTreeMap<Kind, Figures>,
     /// Quorate's over the other's.
@@ -44,7 +44,7 @@ pub struct Figures {
     pub job_seconds: Option<f64>,
 }
 
-/// Quorate over the other server; none where the other's figure is zero.
+/// Quorate's results divided by the other server's; `None` where the other's is zero.
 #[derive(Debug, Clone, Copy, Serialize)]
 #[allow(missing_docs)]
 pub struct Ratios {
@@ -74,7 +74,7 @@ pub struct Share {
 }
 
 impl Share {
-    /// Of the rounds that all three have; none if there is no such round.
+    /// Computed from the rounds that all three servers ran; `None` if there is no such round.
     fn of(measurements: &[Measurement], cell: &Cell) -> Option<Self> {
         let with_floor = |[other, quorate]: [&Measurement; 2]| {
             let is_floor =
@@ -106,7 +106,7 @@ pub fn cells(measurements: &[Measurement]) -> Vec<Cell> {
     cells
 }
 
-/// What the other server and Quorate did in each round that both have.
+/// The measurements of the other server and Quorate, for each round that both ran.
 pub fn rounds<'a>(measurements: &'a [Measurement], cell: &Cell) -> Vec<[&'a Measurement; 2]> {
     let of = |is_quorate: bool| {
         let belongs = move |done: &&Measurement| done.cell == *cell && (done.server == Kind::Quorate) == is_quorate;

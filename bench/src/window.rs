@@ -19,7 +19,7 @@ const DRAIN_SECONDS: u64 = 60;
 /// Latencies are kept in ns with three digits, up to ten minutes.
 const LATENCY_MAX_NS: u64 = 600_000_000_000;
 
-/// What one window saw.
+/// The results of one window.
 #[derive(Debug)]
 pub struct Window {
     /// Its true length.
@@ -38,7 +38,7 @@ pub struct Window {
     pub machine_cpu_us: u64,
 }
 
-/// What is known when a window ends.
+/// The state at the end of a window.
 #[derive(Debug, Default)]
 pub struct Ended {
     /// Duration of the background job, in seconds.
@@ -47,7 +47,7 @@ pub struct Ended {
     pub joined: Option<u32>,
 }
 
-/// What the clients, all on one thread, have in common: the window, and what they saw in it.
+/// State shared by the clients, which all run on one thread: the window, and their results in it.
 #[derive(Debug)]
 pub struct Shared {
     began: Slot<Option<Instant>>,
@@ -125,12 +125,12 @@ pub fn histogram() -> Histogram<u64> {
     Histogram::new_with_bounds(1, LATENCY_MAX_NS, 3).expect("the bounds are in order and the digits below six")
 }
 
-/// Of a latency, as the histogram takes it.
+/// A latency in the histogram's unit.
 pub fn nanoseconds(latency: Duration) -> u64 {
     u64::try_from(latency.as_nanos()).unwrap_or(u64::MAX)
 }
 
-/// What everybody has used up to a moment.
+/// The resource usage of all processes up to a moment.
 pub struct Costs {
     at: Instant,
     server: Usage,

@@ -26,7 +26,7 @@ pub const KEYS_PER_TXN: u64 = 128;
 pub const LIST_KEYS: u64 = 10_000;
 /// Keys in a page of a longer list.
 pub const PAGE_KEYS: u64 = 500;
-/// So many times all keys are created and deleted before `list-deleted` lists them.
+/// How many times all keys are created and deleted before `list-deleted` lists them.
 pub const DELETIONS: u32 = 3;
 /// Keys that a transaction of `churn` replaces. With its delete and its list they stay below etcd's limit of 128 operations.
 const CHURNED_KEYS: usize = 100;
@@ -138,8 +138,8 @@ impl Workload {
         )
     }
 
-    /// Whether a request reads many keys. Only one client at a time sends such requests, because more would measure the loader, which has
-    /// to read megabytes.
+    /// Whether a request reads many keys. Only one client at a time sends such requests, because more would measure the
+    /// load generator, which has to read megabytes.
     pub fn is_large(self) -> bool {
         matches!(self, Self::List | Self::Page | Self::PagePinned | Self::Count | Self::KeysOnly | Self::ListDeleted)
     }
@@ -352,7 +352,7 @@ impl Source {
         self.bytes(self.value_bytes)
     }
 
-    /// So many random bytes, of which the pool has far more.
+    /// This many random bytes from the pool, which is much larger.
     pub fn bytes(&mut self, length: usize) -> Bytes {
         let places = u64::try_from(self.pool.len() - length).expect("a length fits 64 bits");
         let start = usize::try_from(self.below(places)).expect("it is below the length of the pool");

@@ -22,7 +22,7 @@ use quorate_bench::workload::{LIST_KEYS, Source, VALUE_BYTES, Workload};
 use quorate_bench::{floor, loader};
 use serde_json::Value;
 
-/// Who is answered so late has met a machine that stood still. Servers refuse requests then, and should.
+/// A response this late means that the machine stalled. Servers are right to reject requests then.
 const STOOD_STILL_MS: f64 = 1000.0;
 /// For how many seconds the load on Quorate counts, and in how many rows. With the warm-up that is two minutes: fifteen compactions and lives of an
 /// event, and three defragmentations.
@@ -218,7 +218,7 @@ impl Drop for Running {
     }
 }
 
-/// What a program says, which is shown when the test fails.
+/// The output of a process, which is shown when the test fails.
 fn lines(pipe: Option<impl Read>) -> impl Iterator<Item = String> {
     BufReader::new(pipe.unwrap()).lines().map(Result::unwrap).inspect(|line| println!("{line}"))
 }

@@ -50,7 +50,8 @@ impl Changes {
         }
     }
 
-    /// What differs in what a watcher saw, when these were acknowledged and of so many writes nobody knows whether they happened.
+    /// How the changes that a watcher saw differ from these acknowledged ones, given the number of writes with an
+    /// unknown outcome.
     pub fn difference(&self, seen: &Self, unknown: u64) -> Option<String> {
         let differ = |expected: Revisions, seen: Revisions| {
             let possible = expected.count..=expected.count + unknown;
@@ -76,10 +77,11 @@ pub struct Seen {
 }
 
 impl Seen {
-    /// Takes the events of one answer. Each write is a revision of its own, but a lease takes all its keys in one, which comes as one answer.
+    /// Records the events of one response. Each write has its own revision, but a lease deletes all its keys in one
+    /// revision, which arrives as one response.
     ///
     /// # Errors
-    /// A revision that came before or out of order.
+    /// A revision is repeated or out of order.
     pub fn take(&mut self, events: impl IntoIterator<Item = (Change, i64)>) -> Result<(), String> {
         let before = self.newest;
         let mut last = Change::Put;

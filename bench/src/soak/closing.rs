@@ -16,7 +16,8 @@ use crate::error::Result;
 /// Keys in one page.
 const PAGE: i64 = 1000;
 
-/// Compares both once nobody writes any more. Each prefix gets a last write, and is read at its revision.
+/// Checks the store and the watchers after the load has stopped. Each prefix gets a last write, and is read at its
+/// revision.
 pub async fn compare(load: &Rc<Load>, watchers: Watchers) -> Result<Complaints> {
     let (mut objects, mut events) = (Vec::new(), 0);
     for of in 0..PREFIXES {
@@ -34,13 +35,14 @@ pub async fn compare(load: &Rc<Load>, watchers: Watchers) -> Result<Complaints> 
     Ok(complaints)
 }
 
-/// What is wrong with what the watchers saw, when these changes were acknowledged below each prefix and so many events are still there.
+/// Checks what the watchers saw against the acknowledged changes of each prefix and the number of remaining events.
 fn judge(accounts: &[Account], acknowledged: &BTreeMap<usize, (Changes, u64)>, events: u64) -> Complaints {
     let mut complaints = Complaints::default();
     if accounts.len() != WATCHERS {
         complaints.add(format!("{} of {WATCHERS} watchers did not see the last write", WATCHERS - accounts.len()));
     }
-    // Nobody is told when leases delete events: the watchers must agree on it, and on how many are gone.
+    // Deletions by lease expiry are not acknowledged to any client, so the watchers must agree on them and on their
+    // number.
     let expired = accounts.iter().filter(|account| account.of == EVENTS).find_map(|account| account.seen.as_ref().ok());
     for Account { member, of, seen } in accounts {
         let (mut changes, unknown) = acknowledged.get(of).copied().unwrap_or_default();

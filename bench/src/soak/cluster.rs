@@ -12,12 +12,12 @@ use crate::server::{Kind, Server, data_of, floor_flags, free_addresses, member_f
 
 /// As most clusters have.
 pub const MEMBERS: usize = 3;
-/// What operators of large clusters give etcd; its default of 2 GiB is full within an hour of this load.
+/// The quota that large clusters give etcd. This load fills its default of 2 GiB within an hour.
 pub const QUOTA_BYTES: u64 = 8 << 30;
 /// Memory that a member may take, as `docs/kubernetes.md` gives it.
 pub const MEMORY_BYTES: u64 = 1 << 30;
 
-/// What a cluster is like.
+/// The parameters of a cluster.
 #[derive(Debug, Clone, Copy)]
 pub struct Shape {
     /// How many there are.
@@ -58,7 +58,7 @@ impl Members {
         Ok(())
     }
 
-    /// So many connections, to all members in turn.
+    /// Opens this many connections, round-robin over the members.
     pub async fn connect(&self, count: u16) -> Result<Vec<Channel>> {
         let mut channels = Vec::new();
         for endpoint in self.endpoints.iter().cycle().take(count.into()) {
@@ -133,15 +133,15 @@ impl Shape {
     }
 }
 
-/// The flags beside those that name members and directories.
+/// The flags other than those that name members and directories.
 pub fn own_flags(kind: Kind, shape: Shape) -> Vec<String> {
     let mut flags = vec![format!("--quota-backend-bytes={}", shape.quota_bytes)];
     if shape.is_secure {
         flags.extend(["--auto-tls", "--peer-auto-tls"].map(String::from));
     }
-    // One that is alone has the machine's memory for itself.
+    // A single member has all of the machine's memory.
     if kind != Kind::Etcd && shape.members > 1 {
-        // What it takes by itself where it has this memory.
+        // The default budget on a machine with this much memory.
         flags.push(format!("--memory-budget-bytes={}", MEMORY_BYTES / 4));
     }
     flags

@@ -10,7 +10,7 @@ use tokio::time::timeout;
 use crate::error::{Error, Result};
 use crate::grpc::{Channel, Stream, frame};
 
-/// What is called.
+/// The RPC to call.
 #[derive(Debug, Clone, Copy)]
 #[allow(missing_docs)]
 pub enum Method {
@@ -39,7 +39,7 @@ impl Method {
         }
     }
 
-    /// An answer that takes longer never comes; etcd stands still while it defragments gigabytes.
+    /// The call's timeout. etcd stalls while it defragments gigabytes.
     fn limit(self) -> Duration {
         Duration::from_secs(if matches!(self, Self::Defragment) { 600 } else { 30 })
     }

@@ -26,9 +26,9 @@ pub struct Soaked {
     pub warm_up: Row,
     /// The rows after that, in order.
     pub rows: Vec<Row>,
-    /// Of all requests in the first sixth of the rows.
+    /// p99 of all requests in the first sixth of the rows.
     pub first_p99_ms: f64,
-    /// Of all requests in the last sixth of the rows.
+    /// p99 of all requests in the last sixth of the rows.
     pub last_p99_ms: f64,
     /// Requests without an answer, or with an error.
     pub refused: Complaints,
@@ -43,10 +43,10 @@ impl Soaked {
     }
 }
 
-/// A figure that has a limit.
+/// A metric with its limit.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Verdict {
-    /// What it is.
+    /// The metric's name.
     pub figure: &'static str,
     /// None when the server does not show it, which does not pass.
     pub found: Option<f64>,
@@ -60,7 +60,7 @@ impl Verdict {
         self.found.is_some_and(|found| found <= self.limit)
     }
 
-    /// The figure as in tables.
+    /// The value, formatted for tables.
     pub fn shown(&self) -> String {
         self.found.map_or_else(|| "unknown".into(), number)
     }
@@ -77,11 +77,12 @@ pub fn number(number: f64) -> String {
     if number.fract() == 0.0 { format!("{number}") } else { format!("{number:.2}") }
 }
 
-/// All figures that have a limit, always the same ones in the same order. What must never happen must not in the warm-up either.
+/// All metrics that have a limit, always in the same order. Events that must never happen also count during the
+/// warm-up.
 pub fn judge(soaked: &Soaked) -> Vec<Verdict> {
     let Soaked { first_p99_ms, last_p99_ms, refused, wrong, .. } = soaked;
     let largest = |figure: fn(&Row) -> f64| soaked.all_rows().map(figure).reduce(f64::max);
-    // A row without the figure leaves it to the others; when all are without, it is unknown.
+    // Rows without the metric are skipped. If no row has it, it is unknown.
     let disk_over_use = soaked.all_rows().filter_map(|row| row.disk_over_use).reduce(f64::max);
     let verdict = |figure, found, limit| Verdict { figure, found, limit };
     vec![

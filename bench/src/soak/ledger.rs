@@ -15,9 +15,9 @@ use super::keys;
 /// An object as its clients know it.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub struct Object {
-    /// Of its last write; 0 before the first.
+    /// The revision of its last write; 0 before the first.
     pub revision: i64,
-    /// What that wrote.
+    /// The value of that write.
     pub content: Bytes,
     /// Whether a later write had no answer: then it may have happened.
     pub unsure: bool,
@@ -38,7 +38,7 @@ pub struct Ledger {
     pub term: u64,
     /// Rows that no read of the newest revision finds: old versions of objects, and what deletions leave.
     pub superseded: u64,
-    /// Of these, those that the last compaction gave up.
+    /// How many of these the last compaction removed.
     pub given_up: u64,
 }
 
@@ -74,7 +74,7 @@ impl Ledger {
         self.prefixes.get(&of).copied().unwrap_or_default()
     }
 
-    /// All objects by their keys, when nobody uses one any more.
+    /// All objects by key. Call it after the load has stopped.
     pub fn state(&self) -> BTreeMap<Bytes, Object> {
         let object = |shared: &Shared| {
             // An object that is still locked has a request without a response.
@@ -84,7 +84,7 @@ impl Ledger {
     }
 }
 
-/// What differs between the objects that must be there and those that are.
+/// The differences between the expected objects and those found.
 pub fn differences(mut expected: BTreeMap<Bytes, Object>, found: &[KeyValue]) -> Complaints {
     let mut differences = Complaints::default();
     for pair in found {

@@ -41,7 +41,7 @@ const ATTEMPTS_MAX: usize = 3;
 const EVENTS_PER_LEASE: u32 = 1000;
 const LEASE_SHARED_FOR: u32 = 10;
 
-/// What was answered since the last row of figures.
+/// The responses since the last row of results.
 #[derive(Debug)]
 pub struct Meter {
     /// From the moment at which a request was due to its answer, ns.
@@ -167,7 +167,7 @@ impl Load {
         complaints.borrow_mut().add(error.to_string());
     }
 
-    /// What was answered since the last call.
+    /// The responses since the last call.
     pub fn take_meter(&self) -> Meter {
         self.meter.replace(Meter::new())
     }
@@ -325,7 +325,7 @@ impl Load {
     }
 }
 
-/// What became of a write on condition that the key is at a revision.
+/// The outcome of a write that is conditional on the key's revision.
 enum Outcome {
     /// It has this revision.
     Written(i64),

@@ -10,9 +10,9 @@ pub const OBJECTS: u64 = 30_000;
 /// Bytes of an object or event.
 pub const OBJECT_BYTES: usize = 1024;
 
-/// Of so many requests …
+/// Out of this many requests …
 pub const REQUESTS: u64 = 1000;
-/// … these write an object anew: the heartbeats of nodes, the states of pods.
+/// … this many update an object: node heartbeats, pod statuses.
 pub const UPDATES: u64 = 820;
 /// … these create one or delete one.
 pub const TURNOVER: u64 = 80;
@@ -73,7 +73,7 @@ impl Mix {
         }
     }
 
-    /// What an object of the start holds.
+    /// The initial value of an object.
     pub fn first_content(&self, object: u64) -> Bytes {
         self.source.fork(object).bytes(OBJECT_BYTES)
     }

@@ -1,11 +1,12 @@
-//! A soak: three members of Quorate, then three of etcd, under the load of a large Kubernetes cluster at a fixed rate, for an hour or for as
-//! long as one likes. It shows whether anything grows, slows down or goes wrong with time.
+//! A soak test: three members of Quorate, then three of etcd, under the load of a large Kubernetes cluster at a fixed
+//! rate, for an hour or any other length. It shows whether anything grows, slows down or fails over time.
 //!
-//! Reading order: [`schedule`] says when things happen, [`mix`] what is asked for and [`keys`] where it stands. [`pressure`] has [`load`] send it
-//! over each [`connection`] in the beat of [`pace`], while [`watchers`] watch and [`upkeep`] compacts. [`ledger`] and [`changes`] hold what
-//! was acknowledged, with which every answer, every event and in [`closing`] the whole state is compared. The [`observer`] makes each [`row`], the
-//! figures of a minute, of what clients saw and of the [`reading`] of each member of the [`cluster`], [`judge`] sets limits to them, and [`page`] shows
-//! them.
+//! Reading order: [`schedule`] is the timeline, [`mix`] the requests and [`keys`] their key layout. [`pressure`] makes
+//! [`load`] send them over each [`connection`], timed by [`pace`], while [`watchers`] watch and [`upkeep`] compacts.
+//! [`ledger`] and [`changes`] hold the acknowledged writes, against which every response, every event and, in
+//! [`closing`], the final state are checked. The [`observer`] builds each [`row`], the metrics of one minute, from the
+//! clients' results and a [`reading`] of each member of the [`cluster`]. [`judge`] checks them against limits, and
+//! [`page`] shows them.
 
 pub mod changes;
 pub mod closing;
@@ -133,7 +134,7 @@ async fn find_rate(program: &Path, folder: &Path, arguments: &Soak) -> Result<u6
     Ok((most * PART_OF_MOST / 100).max(1))
 }
 
-/// Members that hold the first objects, and all watchers. Nobody loads them yet.
+/// Starts the members with the initial objects, and all watchers. There is no load yet.
 async fn prepare(
     kind: Kind,
     program: &Path,

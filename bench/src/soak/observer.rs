@@ -21,7 +21,8 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 pub struct Observer {
     cluster: Cluster,
     load: Rc<Load>,
-    /// What the members showed at the end of the last row, when that was, and the term and the machine's times then.
+    /// The members' readings at the end of the last row. The next fields are its time, the term and the machine's CPU
+    /// times.
     before: Vec<Reading>,
     since: Instant,
     term: u64,
@@ -36,7 +37,7 @@ impl Observer {
         Ok(Self { cluster, load, before, since: Instant::now(), term, processors: Processors::now()? })
     }
 
-    /// Waits, and fails when a member ends meanwhile.
+    /// Waits until this moment. Fails if a member exits before then.
     pub async fn wait_until(&mut self, moment: Instant) -> Result<()> {
         while Instant::now() < moment {
             self.cluster.members.iter_mut().try_for_each(Server::check)?;
@@ -45,7 +46,7 @@ impl Observer {
         Ok(())
     }
 
-    /// The figures since the last row, with all latencies in them. This one ends so long after the warm-up.
+    /// The metrics since the last row, and all their latencies. The new row ends at `end` after the warm-up.
     pub async fn row(&mut self, end: Duration) -> Result<(Row, Histogram<u64>)> {
         let (meter, now, processors) = (self.load.take_meter(), Instant::now(), Processors::now()?);
         let after = read_all(&mut self.cluster).await?;

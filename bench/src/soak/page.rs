@@ -20,9 +20,9 @@ use crate::table::{self, Table};
 pub struct Report {
     /// Where and when.
     pub machine: Machine,
-    /// Of both servers.
+    /// The versions of both servers.
     pub versions: Vec<String>,
-    /// What does it again.
+    /// The command that repeats the run.
     pub command: String,
     /// Length of the load on Quorate that counts.
     pub seconds: u64,
@@ -32,13 +32,13 @@ pub struct Report {
     pub rate: u64,
     /// Whether the rate is [`PART_OF_MOST`] of etcd's.
     pub rate_was_found: bool,
-    /// Quorate's figures that have a limit.
+    /// Quorate's metrics that have a limit.
     pub bounds: Vec<Verdict>,
     /// Quorate and etcd.
     pub soaked: Vec<Soaked>,
 }
 
-/// Each figure that has a limit, with what each server had.
+/// Each metric that has a limit, with each server's value.
 pub fn bounds(soaked: &[Soaked]) -> Table {
     let all: Vec<Vec<Verdict>> = soaked.iter().map(judge).collect();
     let heading = ["metric", "limit"].into_iter().chain(soaked.iter().map(|soaked| soaked.server.name()));

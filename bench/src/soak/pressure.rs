@@ -10,7 +10,7 @@ use super::pace::Pace;
 use super::schedule::due;
 use crate::error::Result;
 
-/// Requests without an answer, at most. Those that are due then wait here, and their latency grows all the same.
+/// Maximum number of requests in flight. Further requests wait here, and the wait counts towards their latency.
 const IN_FLIGHT_MAX: usize = 10_000;
 /// The load of a soak, in percent of what etcd answers at most.
 pub const PART_OF_MOST: u64 = 70;
@@ -27,7 +27,8 @@ pub async fn press(load: Rc<Load>, rate: u64, length: Duration) -> Result<()> {
     keep_rate(rate, next).await
 }
 
-/// Takes so many requests per second from `next`, which is told when each is due, and sends them then. Ends when it has no more and all have ended.
+/// Sends requests from `next` at a fixed rate, passing it each due time. Returns when `next` has no more and all have
+/// completed.
 pub async fn keep_rate<Request: Future<Output = ()> + 'static>(
     rate: u64,
     mut next: impl FnMut(Instant) -> Option<Request>,

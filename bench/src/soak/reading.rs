@@ -28,11 +28,11 @@ const BLOCK_BYTES: u64 = 512;
 pub struct Reading {
     /// Resident memory.
     pub resident_bytes: u64,
-    /// Processor time, in user mode and in the kernel.
+    /// CPU time, in user mode and in the kernel.
     pub cpu_us: u64,
     /// Sent to the disk.
     pub written_bytes: u64,
-    /// What its files take.
+    /// Its disk usage.
     pub disk: Disk,
     /// Size of the database without what is free in it, as the member says.
     pub in_use_bytes: Option<f64>,
@@ -50,7 +50,7 @@ pub struct Disk {
     pub rest: u64,
 }
 
-/// Of all members, which must run.
+/// Samples all members, which must be running.
 pub async fn read_all(cluster: &mut Cluster) -> Result<Vec<Reading>> {
     let mut readings = Vec::new();
     for member in &mut cluster.members {
@@ -90,14 +90,14 @@ fn metric(page: &str, name: &str) -> Option<f64> {
 }
 
 impl Disk {
-    /// What is in a member's data directory.
+    /// The disk usage of a member's data directory.
     pub fn of(data: &Path) -> Self {
         let mut disk = Self::default();
         disk.add(data, false);
         disk
     }
 
-    /// Adds what is in a directory. Files come and go meanwhile: what is gone takes nothing.
+    /// Adds the files of a directory. Files that disappear during the scan are ignored.
     fn add(&mut self, folder: &Path, is_log: bool) {
         for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
             let Ok(metadata) = entry.metadata() else { continue };

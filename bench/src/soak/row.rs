@@ -9,20 +9,20 @@ use super::reading::Reading;
 use crate::server::Kind;
 use crate::statistics::float;
 
-/// What was counted between two readings of all members.
+/// The measurements between two readings of all members.
 #[derive(Debug)]
 pub struct Stretch<'a> {
     /// Its end, since the end of the warm-up: 0 for the warm-up itself.
     pub end: Duration,
     /// Its length.
     pub length: Duration,
-    /// What clients were answered.
+    /// The clients' responses.
     pub meter: &'a Meter,
     /// Terms that began.
     pub elections: u64,
     /// Rows that compactions had given up by its end.
     pub given_up: u64,
-    /// What the host of a virtual machine took of its processors' time.
+    /// CPU steal time on a virtual machine.
     pub stolen_percent: Option<f64>,
 }
 
@@ -37,7 +37,7 @@ pub struct Row {
     pub p99_ms: f64,
     pub slowest_ms: f64,
     pub elections: u64,
-    /// Of all members together.
+    /// Sum over all members.
     pub late_heartbeats: Option<f64>,
     pub resident_bytes: f64,
     pub disk_bytes: f64,
@@ -47,14 +47,14 @@ pub struct Row {
     pub written_bytes_per_put: Option<f64>,
     /// Rows that a compaction gave up and a member still has.
     pub rows_to_sweep: Option<f64>,
-    /// Of all members together.
+    /// Sum over all members.
     pub cpu_us_per_operation: Option<f64>,
-    /// With the figure before, this tells a server that gets slower from a machine that does.
+    /// Together with the previous field, this distinguishes a slower server from a slower machine.
     pub stolen_percent: Option<f64>,
 }
 
 impl Row {
-    /// Of the same members before and after.
+    /// Computes a row from the same members' readings before and after the interval.
     pub fn of(stretch: &Stretch<'_>, before: &[Reading], after: &[Reading]) -> Self {
         let sum = |readings: &[Reading]| readings.iter().map(|member| member.late_heartbeats).sum::<Option<f64>>();
         let each = |count: u64, figure: fn(&Reading) -> u64| {
@@ -136,7 +136,7 @@ pub fn line(cells: &[String]) -> String {
     cells.collect::<Vec<_>>().join("  ")
 }
 
-/// Of ns.
+/// Converts nanoseconds to milliseconds.
 pub fn milliseconds(nanoseconds: u64) -> f64 {
     float(nanoseconds) / 1e6
 }

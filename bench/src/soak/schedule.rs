@@ -8,7 +8,7 @@ const ROWS_MIN: u64 = 10;
 const PARTS: usize = 6;
 /// As an API server of Kubernetes compacts.
 const COMPACT_EVERY: Duration = Duration::from_secs(300);
-/// Who reads or watches may be behind by the time between two compactions: seconds, on a busy machine.
+/// Readers and watchers may lag by one compaction interval, and on a busy machine they lag by seconds.
 const COMPACT_EVERY_MIN: Duration = Duration::from_secs(3);
 /// A run has so many intervals between compactions, if they are long enough, and so many between defragmentations.
 const COMPACTIONS_MIN: u64 = 12;
@@ -26,13 +26,13 @@ const EVENT_TTL_MIN: Duration = Duration::from_secs(5);
 /// The timing parameters of a soak.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Schedule {
-    /// Of the load before it counts: until the history has its full size. In whole seconds.
+    /// Duration of the unmeasured load, until the history has its full size. In whole seconds.
     pub warm_up: Duration,
-    /// Of the load that counts.
+    /// Duration of the measured load.
     pub length: Duration,
     /// In which it is counted what etcd answers at most. It follows a warm-up, too, and begins with a compaction.
     pub window: Duration,
-    /// Rows of figures, over equal times.
+    /// Number of result rows, which cover equal intervals.
     pub rows: usize,
     /// Between two compactions.
     pub compact_every: Duration,
@@ -70,7 +70,7 @@ impl Schedule {
         self.length * count(row + 1) / count(self.rows)
     }
 
-    /// How many rows stand for the beginning, and as many for the end.
+    /// How many rows at the start are compared with as many at the end.
     pub fn rows_compared(&self) -> usize {
         self.rows.div_ceil(PARTS)
     }

@@ -25,7 +25,7 @@ const CONNECTIONS: usize = 4;
 /// How far behind the last write a watcher may be.
 const END_LIMIT: Duration = Duration::from_secs(60);
 
-/// What one of them saw, up to the last write below its prefix.
+/// The changes that one watcher saw, up to the last write below its prefix.
 pub struct Account {
     /// Number of its member.
     pub member: usize,
@@ -60,7 +60,7 @@ impl Watchers {
                 };
                 let create = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
                 let stream = connection.stream(Method::Watch, &create).await?;
-                // One of them counts what leases delete, which nobody else is told.
+                // One watcher counts the deletions by lease expiry, which no client is notified of.
                 let counts = (member == 0 && of == EVENTS).then(|| load.clone());
                 watchers.spawn_local(async move { Account { member, of, seen: follow(stream, of, counts).await } });
             }

@@ -192,8 +192,8 @@ pub fn by_watcher(messages: &[DynamicMessage]) -> ByWatcher {
 /// events of all watchers of a stream that are behind count together.
 const LONG_BYTES_MIN: usize = 1 << 20;
 
-/// The last message of a watcher: its place among the joined ones and among those of the watcher, and how many bytes of the whole stream came
-/// until it ended, and until the one before it did.
+/// The last message of a watcher: its position among the joined messages and among the watcher's, and the stream's byte
+/// counts at its end and at the end of the previous one.
 struct Last {
     at: usize,
     number: usize,

@@ -54,7 +54,7 @@ impl Session {
         // In memory where the machine has it: neither server syncs, and what is compared is not the disk.
         let memory = std::path::Path::new("/dev/shm");
         let folder = if memory.is_dir() { tempfile::tempdir_in(memory) } else { tempfile::tempdir() };
-        let folder = folder.map_err(Error::io("make a folder in", memory))?;
+        let folder = folder.map_err(Error::io("create a directory in", memory))?;
         let servers = Server::start_all(program, members, flags, &folder).await?;
         let mut session = Session {
             channels: Vec::new(),

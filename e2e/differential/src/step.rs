@@ -99,7 +99,9 @@ impl PartialEq for Act {
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("{word:?} is no step: write an RPC as KV.Range, Watch.Watch/N, end/N, gone or restart (in: {line})")]
+    #[error(
+        "{word:?} is not a valid step: write an RPC as KV.Range, Watch.Watch/N, end/N, gone or restart (in: {line})"
+    )]
     Unknown { word: String, line: String },
     #[error("{what} in {line:?} is not a number below {limit}")]
     Number { what: &'static str, limit: usize, line: String },

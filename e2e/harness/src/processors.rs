@@ -27,7 +27,7 @@ pub struct Processors {
 }
 
 impl Processors {
-    /// Of this machine.
+    /// Reads the current CPU times of this machine.
     ///
     /// # Errors
     /// The file cannot be read, or is not as documented.

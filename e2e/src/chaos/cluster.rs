@@ -258,7 +258,7 @@ impl Cluster {
     pub fn alive(&mut self, index: usize) -> Result<(), Violation> {
         let member = &mut self.members[index];
         let Some(status) = member.ended() else { return Ok(()) };
-        let reason = format!("the process ended by itself with {status}; {}", log_end(member));
+        let reason = format!("the process exited unexpectedly with {status}; {}", log_end(member));
         Err(Violation::NotBack { member: member.name().to_owned(), reason })
     }
 

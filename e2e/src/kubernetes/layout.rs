@@ -40,7 +40,7 @@ pub struct Layout {
 impl Layout {
     /// Creates the directory if it does not exist. Returns an error if it has files that no cluster wrote.
     pub fn prepare(root: &Path) -> Result<Self> {
-        fs::create_dir_all(root).map_err(io("make the folder", root))?;
+        fs::create_dir_all(root).map_err(io("create the directory", root))?;
         let layout = Self::open(root)?;
         let marker = layout.root.join(MARKER);
         if !marker.exists() {
@@ -56,7 +56,7 @@ impl Layout {
 
     /// The layout of an existing directory, with or without a cluster. Writes nothing.
     pub fn open(root: &Path) -> Result<Self> {
-        let root = root.canonicalize().map_err(io("find the folder", root))?;
+        let root = root.canonicalize().map_err(io("find the directory", root))?;
         let digest = Sha256::digest(root.as_os_str().as_encoded_bytes());
         let id = format!("quorate-{}", &hex::encode(digest)[..8]);
         Ok(Self { root, id })
@@ -70,7 +70,7 @@ impl Layout {
     pub fn make_folders(&self) -> Result<()> {
         for folder in ["pki", "log", "run", "store", "nodes"] {
             let folder = self.root.join(folder);
-            fs::create_dir_all(&folder).map_err(io("make the folder", &folder))?;
+            fs::create_dir_all(&folder).map_err(io("create the directory", &folder))?;
         }
         Ok(())
     }

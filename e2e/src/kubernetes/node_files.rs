@@ -57,7 +57,7 @@ pub fn volumes(layout: &Layout, node: u32) -> PathBuf {
 pub fn write(layout: &Layout, tools: &Tools, cgroup: &Cgroup, node: u32) -> Result<()> {
     let disk = layout.node_disk(node);
     for folder in [on_disk(&disk, SETTINGS).join("cni"), on_disk(&disk, VOLUMES), disk.join("log"), disk.join("cni")] {
-        fs::create_dir_all(&folder).map_err(io("make the folder", folder))?;
+        fs::create_dir_all(&folder).map_err(io("create the directory", folder))?;
     }
     let name = node_name(node);
     let files = [
@@ -130,7 +130,7 @@ fn bind(from: &File, to: &str) -> Result<()> {
 /// Creates a file and its directories. It is the source or the target of a bind mount.
 fn place(path: PathBuf, text: &str) -> Result<String> {
     if let Some(folder) = path.parent() {
-        fs::create_dir_all(folder).map_err(io("make the folder", folder))?;
+        fs::create_dir_all(folder).map_err(io("create the directory", folder))?;
     }
     fs::write(&path, text).map_err(io("write", &path))?;
     Ok(path.display().to_string())

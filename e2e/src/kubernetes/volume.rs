@@ -57,7 +57,7 @@ impl<'a> Volume<'a> {
             fs::rename(&part, &file).map_err(io("make the volume", &file))?;
         }
         let folder = self.folder();
-        fs::create_dir_all(&folder).map_err(io("make the folder", folder))?;
+        fs::create_dir_all(&folder).map_err(io("create the directory", folder))?;
         let holder = self.holder()?;
         if self.device(&holder)?.is_some() {
             return Ok(());

@@ -71,7 +71,7 @@ struct At<'a> {
     feed: &'a Feed,
     stretches: &'a RefCell<Stretches>,
     ranges: &'a RefCell<IntervalIndex<usize>>,
-    place: usize,
+    stream_id: usize,
     published: i64,
     compacted: i64,
     dispatched: i64,
@@ -100,12 +100,12 @@ impl Port for At<'_> {
     }
 
     fn watch(&self, range: &KeyRange) -> i64 {
-        self.ranges.borrow_mut().insert(range, self.place);
+        self.ranges.borrow_mut().insert(range, self.stream_id);
         self.dispatched
     }
 
     fn unwatch(&self, range: &KeyRange) {
-        self.ranges.borrow_mut().remove(range, self.place);
+        self.ranges.borrow_mut().remove(range, self.stream_id);
     }
 
     fn view(&self) -> Result<(Memory, State), mvcc::Error> {
@@ -190,9 +190,9 @@ impl Hub {
     }
 
     /// Closes the stream of a client that disconnected.
-    pub fn close(&mut self, place: usize, rows: &Memory, state: State) {
-        let Some(mut served) = self.streams.remove(&place) else { return };
-        served.session.close(&self.at(place, rows, state));
+    pub fn close(&mut self, stream_id: usize, rows: &Memory, state: State) {
+        let Some(mut served) = self.streams.remove(&stream_id) else { return };
+        served.session.close(&self.at(stream_id, rows, state));
         self.feed.close();
         if self.streams.is_empty() {
             assert!(self.ranges.borrow().is_empty(), "nobody watches, and ranges are left");
@@ -233,8 +233,8 @@ impl Hub {
         let look = Look::after(self.dispatched, self.feed.ring());
         let streams = &mut self.streams;
         let through = look.wake(&self.ranges.borrow(), |who, first, last| match who {
-            Woken::Stream(place) => {
-                let served = streams.get_mut(&place).expect("a range is watched by a stream that exists");
+            Woken::Stream(stream_id) => {
+                let served = streams.get_mut(&stream_id).expect("a range is watched by a stream that exists");
                 served.wanted.add(first, last);
                 served.woken = true;
             }
@@ -246,12 +246,12 @@ impl Hub {
         self.dispatched = self.dispatched.max(through.unwrap_or(0));
     }
 
-    fn at<'a>(&'a self, place: usize, rows: &'a Memory, state: State) -> At<'a> {
+    fn at<'a>(&'a self, stream_id: usize, rows: &'a Memory, state: State) -> At<'a> {
         At {
             feed: &self.feed,
             stretches: &self.stretches,
             ranges: &self.ranges,
-            place,
+            stream_id,
             published: self.published,
             compacted: self.compacted,
             dispatched: self.dispatched,
@@ -264,13 +264,13 @@ impl Hub {
     fn step(
         &mut self,
         served: &mut Served,
-        place: usize,
+        stream_id: usize,
         (rows, state): (&Memory, State),
         bug: Option<Bug>,
     ) -> Result<Vec<Message>, mvcc::Error> {
         let mut made = Vec::new();
         let rolls: [bool; 4] = [70, 70, 50, 3].map(|percent| self.chance.percent(percent));
-        let at = self.at(place, rows, state);
+        let at = self.at(stream_id, rows, state);
         if rolls[0]
             && served.queue.takes_requests()
             && let Some(request) = served.requests.pop_front()
@@ -343,9 +343,9 @@ impl Cluster {
             process.hub.dispatch();
         }
         let stream_ids: Vec<usize> = process.hub.streams.keys().copied().collect();
-        for place in stream_ids {
-            self.serve_stream(host, place);
-            self.read_stream(host, place);
+        for stream_id in stream_ids {
+            self.serve_stream(host, stream_id);
+            self.read_stream(host, stream_id);
         }
         let Some(process) = &mut host.process else { return };
         if process.hub.has_work() || process.hub.chance.percent(20) {
@@ -353,13 +353,13 @@ impl Cluster {
         }
     }
 
-    pub(crate) fn serve_stream(&mut self, host: &mut Host, place: usize) {
+    pub(crate) fn serve_stream(&mut self, host: &mut Host, stream_id: usize) {
         let Some(process) = &mut host.process else { return };
-        let Some(mut served) = process.hub.streams.remove(&place) else { return };
+        let Some(mut served) = process.hub.streams.remove(&stream_id) else { return };
         let state = process.machine.state();
         let mut failed = None;
         let bug = self.options.bug;
-        match process.hub.step(&mut served, place, (&process.live, state), bug) {
+        match process.hub.step(&mut served, stream_id, (&process.live, state), bug) {
             Ok(made) => {
                 let made = tamper::messages(bug, made, process.hub.published);
                 for message in made {
@@ -371,7 +371,7 @@ impl Cluster {
             }
             Err(error) => failed = Some(format!("cannot serve a watch: {error}")),
         }
-        process.hub.streams.insert(place, served);
+        process.hub.streams.insert(stream_id, served);
         if let Some(failed) = failed {
             self.cannot_read(host, &failed);
         }
@@ -381,14 +381,14 @@ impl Cluster {
     pub(crate) fn end_streams(&mut self, host: &mut Host) {
         let Some(process) = &mut host.process else { return };
         let stream_ids: Vec<usize> = process.hub.streams.keys().copied().collect();
-        for place in &stream_ids {
-            process.hub.close(*place, &process.live, process.machine.state());
+        for stream_id in &stream_ids {
+            process.hub.close(*stream_id, &process.live, process.machine.state());
         }
         self.send_clients_away(host.id);
     }
 
     /// The client reads some of its queued messages.
-    fn read_stream(&mut self, host: &mut Host, place: usize) {
+    fn read_stream(&mut self, host: &mut Host, stream_id: usize) {
         let wrong = host.process.as_ref().is_some_and(|process| taint::is_wrong(&process.live));
         if wrong && !host.is_quarantined() {
             // The output of a member with undetected corruption is not checked.
@@ -397,13 +397,13 @@ impl Cluster {
         let Some(process) = &mut host.process else { return };
         let count = process.hub.chance.pick(&[0, 1, 2, 8, 64]);
         for _ in 0..count {
-            let Some(served) = process.hub.streams.get_mut(&place) else { return };
+            let Some(served) = process.hub.streams.get_mut(&stream_id) else { return };
             let Some(message) = served.queue.pop() else { return };
             let known = (served.outlived_install, served.lacked);
             let mut bytes = Vec::with_capacity(message.encoded_len());
             message.encode(&mut bytes);
             match pb::WatchResponse::decode(&bytes[..]) {
-                Ok(response) => self.observe_response((host.id, host.boot, place), &response, known),
+                Ok(response) => self.observe_response((host.id, host.boot, stream_id), &response, known),
                 Err(error) => self.world.violate(format!("a watch response does not decode: {error}")),
             }
         }

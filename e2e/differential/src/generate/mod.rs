@@ -65,7 +65,7 @@ pub fn sequence(seed: u64, steps: usize) -> Sequence {
 }
 
 fn parsed(line: &str) -> Step {
-    Step::parse(line).unwrap_or_else(|error| panic!("the generator wrote what is no step: {error}"))
+    Step::parse(line).unwrap_or_else(|error| panic!("the generator wrote an invalid step: {error}"))
 }
 
 impl Draw {
