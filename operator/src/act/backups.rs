@@ -1,5 +1,5 @@
-//! Writes for backups: the objects, their status, and what does the work: Jobs, and the Deployment that ships every change. Also the Job that
-//! restores the first member of a cluster.
+//! Kubernetes writes for backups: the `QuorateBackup` objects, their status, their Jobs and the continuous backup
+//! Deployment. Also creates the Job that restores the first member of a cluster.
 
 use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::batch::v1::Job;
@@ -15,18 +15,20 @@ use crate::render::{self, job};
 
 use super::{Context, Error, FIELD_MANAGER, as_operator, only, parameters, volumes};
 
-/// Performs an act. Without a cluster there are only objects to write.
+/// Performs one backup action. Without a cluster, only actions that need no pod are possible.
 pub async fn act(client: &Client, namespace: &str, cluster: Option<&Cluster<'_>>, act: &Act) -> Result<(), Error> {
     match act {
         Act::Ask { name, spec } => ask(client, namespace, name, spec).await,
-        Act::WriteStatus { backup, status } => tell::<QuorateBackup>(client, namespace, backup, json!(status)).await,
+        Act::WriteStatus { backup, status } => {
+            patch_object_status::<QuorateBackup>(client, namespace, backup, json!(status)).await
+        }
         Act::WriteScheduleStatus { schedule, status } => {
             let mut status = json!(status);
-            // A merge leaves what is absent as it was, and a suspended schedule has no next time.
+            // A merge patch keeps absent fields, and a suspended schedule has no next run.
             if status.get("nextRunAt").is_none() {
                 status["nextRunAt"] = Value::Null;
             }
-            tell::<QuorateBackupSchedule>(client, namespace, schedule, status).await
+            patch_object_status::<QuorateBackupSchedule>(client, namespace, schedule, status).await
         }
         Act::DeleteBackup { backup: Key { name, uid, resource_version } } => {
             let api: Api<QuorateBackup> = Api::namespaced(client.clone(), namespace);
@@ -40,11 +42,11 @@ pub async fn act(client: &Client, namespace: &str, cluster: Option<&Cluster<'_>>
             if let Some(archive) = archive {
                 job::tell_archive(&mut document, archive);
             }
-            make(client, namespace, document).await
+            create_job(client, namespace, document).await
         }
         Act::Verify { backup, destination, stored } => {
             let Cluster { desired, template, room, .. } = cluster.ok_or(Error::NoMember)?;
-            make(client, namespace, job::verify(desired, template, backup, destination, stored, room)).await
+            create_job(client, namespace, job::verify(desired, template, backup, destination, stored, room)).await
         }
         Act::Ship { document } => ship(client, namespace, document).await,
         Act::StopShipping { name, uid } => {
@@ -56,17 +58,17 @@ pub async fn act(client: &Client, namespace: &str, cluster: Option<&Cluster<'_>>
     }
 }
 
-/// Makes the Deployment as it shall be.
+/// Applies the continuous backup Deployment.
 async fn ship(client: &Client, namespace: &str, document: &Value) -> Result<(), Error> {
     let api: Api<Deployment> = Api::namespaced(client.clone(), namespace);
     let name = document["metadata"]["name"].as_str().unwrap_or_default();
     let live = api.patch(name, &PatchParams::apply(FIELD_MANAGER).force(), &Patch::Apply(document)).await?;
-    // What is not kept as it was written would be written again and again.
+    // If something rewrites a field, report it instead of applying the Deployment in a loop.
     let overruled = |path| Error::Overruled { child: format!("Deployment {name}"), path };
     render::holds(&json!(live), document).map_err(overruled)
 }
 
-/// Creates a `QuorateBackup`; fails when there is one with this name.
+/// Creates a `QuorateBackup`. Fails if the name is taken.
 pub async fn ask(client: &Client, namespace: &str, name: &str, spec: &QuorateBackupSpec) -> Result<(), Error> {
     let mut backup = QuorateBackup::new(name, spec.clone());
     backup.metadata.labels = Some([(LABEL_CLUSTER.to_owned(), spec.cluster.clone())].into());
@@ -75,17 +77,17 @@ pub async fn ask(client: &Client, namespace: &str, name: &str, spec: &QuorateBac
     Ok(())
 }
 
-/// Creates the volume claims of the first member, if they do not exist, and the Job that restores it.
+/// Creates the first member's PVCs, if they do not exist, and the Job that restores it.
 pub async fn restore(context: &Context<'_>) -> Result<(), Error> {
     let desired = context.desired;
     let destination = job::source(desired).ok_or(Error::NoMember)?;
-    // What one that exists holds the program looks at, and writes over nothing.
+    // An existing PVC is safe: `quoratectl` checks its contents and overwrites nothing.
     let claims = render::claims_of(desired, 0).into_iter().map(|(_, claim)| claim).collect();
     volumes::create(context, claims).await?;
-    make(context.client, &desired.namespace, job::restore(desired, destination)).await
+    create_job(context.client, &desired.namespace, job::restore(desired, destination)).await
 }
 
-/// Deletes this very Job. It is gone when its pods are, so that no two of them write to one disk.
+/// Deletes the Job with this UID in the foreground, so that pods of two Jobs never write to the same volume.
 pub async fn delete_job(client: &Client, namespace: &str, name: &str, uid: &str) -> Result<(), Error> {
     let api: Api<Job> = Api::namespaced(client.clone(), namespace);
     let parameters = DeleteParams { propagation_policy: Some(PropagationPolicy::Foreground), ..only(uid, None) };
@@ -93,14 +95,14 @@ pub async fn delete_job(client: &Client, namespace: &str, name: &str, uid: &str)
     Ok(())
 }
 
-async fn make(client: &Client, namespace: &str, document: Value) -> Result<(), Error> {
+async fn create_job(client: &Client, namespace: &str, document: Value) -> Result<(), Error> {
     let job: Job = serde_json::from_value(document).expect("the document has a Job's fields");
     let api: Api<Job> = Api::namespaced(client.clone(), namespace);
     api.create(&parameters(), &job).await?;
     Ok(())
 }
 
-async fn tell<K: Resource<DynamicType = ()>>(
+async fn patch_object_status<K: Resource<DynamicType = ()>>(
     client: &Client,
     namespace: &str,
     Key { name, uid, resource_version }: &Key,

@@ -20,7 +20,7 @@ use crate::render::{self, Child, LABEL_SERVING, LABEL_TRACKING};
 
 use super::{Context, Error, FIELD_MANAGER, as_operator, only, parameters, secrets, volumes};
 
-/// Adds or removes our finalizer at the version of the object that is read here.
+/// Adds or removes the operator's finalizer, conditional on the resource version that is read here.
 pub async fn finalizer(context: &Context<'_>, present: bool) -> Result<(), Error> {
     let desired = context.desired;
     let api: Api<QuorateCluster> = Api::namespaced(context.client.clone(), &desired.namespace);
@@ -37,7 +37,7 @@ pub async fn finalizer(context: &Context<'_>, present: bool) -> Result<(), Error
     Ok(())
 }
 
-/// Makes a child as it shall be.
+/// Creates or updates a child object to match the spec.
 pub async fn apply(context: &Context<'_>, child: &Child) -> Result<(), Error> {
     let (desired, observed) = (context.desired, &context.observation.observed);
     let document = match child {
@@ -47,13 +47,13 @@ pub async fn apply(context: &Context<'_>, child: &Child) -> Result<(), Error> {
     let Some(mut document) = document else { return delete_budget(context).await };
     let wanted = document.clone();
     if let (Child::StatefulSet, Some(seen)) = (child, &observed.statefulset) {
-        // Its size was counted from an observation: a newer object refuses it.
+        // The replica count was computed from this version, so the write must fail if the object has changed.
         document["metadata"]["resourceVersion"] = json!(seen.resource_version);
     }
     if let Child::Secret(kind) = child
         && let Some(seen) = observed.authorities.iter().find(|seen| seen.name == kind.name(desired))
     {
-        // It may get a successor: not in the place of one that somebody has put right since.
+        // The CA may be replaced here. Do not overwrite one that was repaired since it was observed.
         document["metadata"]["resourceVersion"] = json!(seen.resource_version);
     }
     let is_first = match child {
@@ -67,18 +67,19 @@ pub async fn apply(context: &Context<'_>, child: &Child) -> Result<(), Error> {
     let api: Api<DynamicObject> = Api::namespaced_with(context.client.clone(), &desired.namespace, &resource);
     let name = child.name(desired);
     let live = if is_first {
-        // Nobody else may have made it since: applying would put the size back to that of an empty cluster, or replace an authority whose
-        // certificates members have already.
+        // Create fails if the object has appeared since. An apply would reset the replica count to that of an empty
+        // cluster, or replace a CA whose certificates the members already use.
         let object = serde_json::from_value(document).expect("the document has kind and metadata");
         api.create(&parameters(), &object).await?
     } else if *child == Child::StatefulSet {
-        // What is refused, as by a quota, the controller of the StatefulSet tries as well, and says so.
+        // If a PVC is rejected, for example by a quota, the StatefulSet controller tries it too and reports the error.
         if let Err(error) = volumes::create(context, render::claims_to_come(desired, observed)).await
             && !error.is_refused()
         {
             return Err(error);
         }
-        // What it was created with belongs to the creation: applying it without a field would leave the field there.
+        // The initial fields are owned by the create request, so a server-side apply that omits one would not remove
+        // it.
         api.patch(&name, &as_operator(), &Patch::Strategic(render::statefulset_patch(document))).await?
     } else {
         api.patch(&name, &PatchParams::apply(FIELD_MANAGER).force(), &Patch::Apply(document)).await?
@@ -86,16 +87,16 @@ pub async fn apply(context: &Context<'_>, child: &Child) -> Result<(), Error> {
     check_kept(&live, &wanted, child.clone(), desired)
 }
 
-/// What is not kept as it was written would be written again and again.
+/// Fails if the live object differs from what was written. The operator would otherwise write it in a loop.
 fn check_kept(live: &impl Serialize, wanted: &Value, child: Child, desired: &Desired) -> Result<(), Error> {
-    let live = serde_json::to_value(live).expect("it came as JSON");
+    let live = serde_json::to_value(live).expect("the object was parsed from JSON");
     let (_, kind, _) = child.kind();
     let overruled = |path| Error::Overruled { child: format!("{kind} {}", child.name(desired)), path };
     render::holds(&live, wanted).map_err(overruled)
 }
 
-/// Has the API server judge a StatefulSet made of the newest template, and keep nothing of it: what it refuses, or something else rewrites, must
-/// not begin.
+/// Validates a StatefulSet with the newest template by a server-side dry run. A rolling update must not start with a
+/// template that is rejected or mutated.
 pub async fn try_template(context: &Context<'_>, record: &Record) -> Result<(), Error> {
     let (desired, observed) = (context.desired, &context.observation.observed);
     let Some(edition) = record.editions.others.last().filter(|_| observed.statefulset.is_some()) else { return Ok(()) };
@@ -104,8 +105,8 @@ pub async fn try_template(context: &Context<'_>, record: &Record) -> Result<(), 
     let field_manager = Some(FIELD_MANAGER.to_owned());
     let parameters = PatchParams { field_manager, dry_run: true, ..PatchParams::default() };
     let patch = Patch::Strategic(render::statefulset_patch(document.clone()));
-    let judged = api.patch(&desired.name, &parameters, &patch).await?;
-    check_kept(&judged, &document, Child::StatefulSet, desired)
+    let dry_run_result = api.patch(&desired.name, &parameters, &patch).await?;
+    check_kept(&dry_run_result, &document, Child::StatefulSet, desired)
 }
 
 async fn delete_budget(context: &Context<'_>) -> Result<(), Error> {
@@ -114,7 +115,7 @@ async fn delete_budget(context: &Context<'_>) -> Result<(), Error> {
     Ok(())
 }
 
-/// Labels this very pod as one that clients and evictions may count on, or as one that they may not.
+/// Sets the serving label of the pod with this UID. The client Service and the PodDisruptionBudget depend on it.
 pub async fn set_serving(context: &Context<'_>, pod: &str, uid: &str, serving: bool) -> Result<(), Error> {
     let api: Api<Pod> = Api::namespaced(context.client.clone(), &context.desired.namespace);
     let patch = json!({"metadata": {"uid": uid, "labels": {LABEL_SERVING: serving.to_string()}}});
@@ -122,7 +123,7 @@ pub async fn set_serving(context: &Context<'_>, pod: &str, uid: &str, serving: b
     Ok(())
 }
 
-/// Takes the label of GitOps tools off this very object.
+/// Removes the GitOps tracking label from the object with this UID.
 pub async fn untrack<K>(context: &Context<'_>, name: &str, uid: &str) -> Result<(), Error>
 where
     K: Resource<Scope = NamespaceResourceScope, DynamicType = ()> + Clone + Debug + DeserializeOwned,
@@ -133,7 +134,7 @@ where
     check_untracked(context.desired, &live)
 }
 
-/// What has the label again at once would lose it again and again, and nothing else would be done meanwhile.
+/// Fails if the label was added back immediately. Removing it in a loop would block all other actions.
 pub(super) fn check_untracked<K>(desired: &Desired, live: &K) -> Result<(), Error>
 where
     K: Resource<DynamicType = ()>,
@@ -145,7 +146,7 @@ where
     Err(Error::Overruled { child, path: format!("the label {LABEL_TRACKING}") })
 }
 
-/// Deletes this very pod, at this version if one is given.
+/// Deletes the pod with this UID and, if given, this resource version.
 pub async fn delete_pod(context: &Context<'_>, ordinal: u32, uid: &str, version: Option<&str>) -> Result<(), Error> {
     let api: Api<Pod> = Api::namespaced(context.client.clone(), &context.desired.namespace);
     api.delete(&context.desired.pod(ordinal), &only(uid, version)).await?;
@@ -159,7 +160,8 @@ pub(super) async fn force_delete_pod(context: &Context<'_>, ordinal: u32, uid: &
     Ok(())
 }
 
-/// Notes on this very StatefulSet that its pods are tried again. Its controller looks at it after every change, whatever it waits for.
+/// Annotates the StatefulSet with this UID to retry its pods. Any change makes its controller sync it, even during
+/// backoff.
 pub async fn retry_pods(context: &Context<'_>, uid: &str, resource_version: &str) -> Result<(), Error> {
     let api: Api<StatefulSet> = Api::namespaced(context.client.clone(), &context.desired.namespace);
     let annotations = json!({ANNOTATION_RETRIED_AT: whole_seconds(Timestamp::now())});
@@ -168,7 +170,7 @@ pub async fn retry_pods(context: &Context<'_>, uid: &str, resource_version: &str
     Ok(())
 }
 
-/// Deletes this very StatefulSet; its pods go in the background.
+/// Deletes the StatefulSet with this UID. Its pods are deleted in the background.
 pub async fn delete_statefulset(context: &Context<'_>, uid: &str) -> Result<(), Error> {
     let api: Api<StatefulSet> = Api::namespaced(context.client.clone(), &context.desired.namespace);
     let parameters = DeleteParams { propagation_policy: Some(PropagationPolicy::Background), ..only(uid, None) };
@@ -176,7 +178,7 @@ pub async fn delete_statefulset(context: &Context<'_>, uid: &str) -> Result<(), 
     Ok(())
 }
 
-/// Deletes this very Secret.
+/// Deletes the Secret with this UID.
 pub async fn delete_secret(context: &Context<'_>, name: &str, uid: &str) -> Result<(), Error> {
     let api: Api<Secret> = Api::namespaced(context.client.clone(), &context.desired.namespace);
     api.delete(name, &only(uid, None)).await?;
@@ -202,7 +204,7 @@ mod tests {
     use crate::record::Work;
     use crate::tls::{Plane, SecretKind};
 
-    /// An API server that has nothing, until something is created there.
+    /// A mock API server that is empty and accepts one create request.
     async fn answer(State(has): State<Arc<AtomicBool>>, method: Method, uri: Uri, body: Bytes) -> Response {
         let is_list = ["/pods", "/persistentvolumeclaims"].iter().any(|end| uri.path().ends_with(end));
         let (code, reason) = match method {
@@ -217,7 +219,7 @@ mod tests {
         failure(code, reason)
     }
 
-    /// One whose quota is used up.
+    /// A mock API server whose quota is exhausted.
     async fn refuse(method: Method) -> Response {
         match method {
             Method::POST => failure(StatusCode::FORBIDDEN, "Forbidden"),
@@ -239,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn label_that_comes_back_at_once_is_said_and_not_taken_off_for_ever() {
+    fn label_that_is_added_back_is_reported_instead_of_removed_in_a_loop() {
         let desired = fixture::desired(1);
         let judge = |instance: &str| {
             let labels = json!({LABEL_TRACKING: instance});
@@ -248,11 +250,11 @@ mod tests {
         };
         assert_eq!(judge("another"), Ok(()));
         let said = judge("main").unwrap_err();
-        assert!(said.starts_with("Secret ca does not stay") && said.contains("app.kubernetes.io/instance"), "{said}");
+        assert!(said.starts_with("Secret ca was modified") && said.contains("app.kubernetes.io/instance"), "{said}");
     }
 
     #[tokio::test]
-    async fn late_request_for_an_authority_that_was_missing_replaces_none_that_was_made_since() {
+    async fn late_request_to_create_a_ca_does_not_replace_one_created_since() {
         let has = Arc::new(AtomicBool::new(false));
         let server: Router = Router::new().fallback(answer).with_state(has);
         let (client, desired) = (Client::new(server, "team"), fixture::desired(1));
@@ -265,7 +267,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn claims_of_the_present_size_are_made_before_their_pods_and_a_quota_keeps_no_pod_away() {
+    async fn pvcs_of_the_current_size_are_created_before_their_pods_and_a_quota_does_not_block_pods() {
         let has = Arc::new(AtomicBool::new(false));
         let server: Router = Router::new().fallback(answer).with_state(Arc::clone(&has));
         let (client, mut desired) = (Client::new(server, "team"), fixture::desired(3));

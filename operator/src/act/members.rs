@@ -1,4 +1,4 @@
-//! Calls members: the one that an action names, or the leader for what only it can do.
+//! Performs actions on members: on the member that the action names, or otherwise on the leader.
 
 use quorate_api::admin::{FoundRequest, RecoverRequest};
 

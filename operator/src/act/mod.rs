@@ -1,7 +1,7 @@
-//! Performs exactly one action: the only writer besides `status`.
+//! Performs one planned action. Apart from `status`, this is the only module that writes.
 //!
-//! What the action was planned on goes along as precondition (versions, UIDs, configuration index), so that a world
-//! that moved on refuses it and the next round plans afresh.
+//! The state that an action was planned on (resource versions, UIDs, configuration index) is sent as a precondition. If
+//! that state has changed, the action fails and the next reconcile plans again.
 
 pub mod backups;
 mod children;
@@ -25,7 +25,7 @@ use crate::tls;
 
 pub use secrets::replaced;
 
-/// Name under which the operator owns fields.
+/// The operator's field manager name.
 pub const FIELD_MANAGER: &str = "quorate-operator";
 
 /// Parameters of a write that makes the operator the owner of the written fields.
@@ -33,7 +33,7 @@ fn as_operator() -> PatchParams {
     PatchParams { field_manager: Some(FIELD_MANAGER.to_owned()), ..PatchParams::default() }
 }
 
-/// The same for a new object, or one that is written whole.
+/// Parameters of a create or replace request, with the operator as field manager.
 pub(crate) fn parameters() -> PostParams {
     PostParams { field_manager: Some(FIELD_MANAGER.to_owned()), ..PostParams::default() }
 }
@@ -54,16 +54,17 @@ pub enum Error {
     #[error("{0}")]
     Certificate(#[from] tls::Error),
     #[error(
-        "{child} does not stay as the spec asks for it: an admission webhook or another controller sets {path}; exempt the object from that"
+        "{child} was modified after the operator wrote it: an admission webhook or another controller sets \
+         {path}; exempt the object from that webhook or controller"
     )]
     Overruled { child: String, path: String },
-    #[error("no member can be asked to do that right now")]
+    #[error("no member is available for this request")]
     NoMember,
 }
 
 impl Error {
-    /// The world moved on since the action was planned: observing again is the remedy. A child that is applied has no precondition that
-    /// could fail as 422; there it is a refusal.
+    /// Whether the state has changed since the action was planned, so that observing again is enough. Applying a child
+    /// has no precondition that fails with 422, so for that action 422 is a rejection.
     pub fn is_stale(&self) -> bool {
         match self {
             Self::Kubernetes(kube::Error::Api(status)) => matches!(status.code, 404 | 409 | 410 | 422),
@@ -72,22 +73,23 @@ impl Error {
         }
     }
 
-    /// The API server, or an admission controller, refuses what the spec asks for: only another spec, or another rule there, helps.
+    /// Whether the API server or an admission controller rejected the write. Only a change of the spec or the policy
+    /// helps.
     pub fn is_refused(&self) -> bool {
         matches!(self, Self::Kubernetes(kube::Error::Api(status)) if matches!(status.code, 400 | 403 | 422))
     }
 
-    /// Something else changes what was written.
+    /// Whether a webhook or another controller modified what was written.
     pub fn is_overruled(&self) -> bool {
         matches!(self, Self::Overruled { .. })
     }
 
-    /// The member's release cannot do what was asked.
+    /// Whether the member's version does not support the request.
     pub fn is_unsupported(&self) -> bool {
         matches!(self, Self::Member { source, .. } if source.is_unsupported())
     }
 
-    /// The API server did not answer; what was asked may have been done.
+    /// Whether the request to the API server timed out. It may still have been applied.
     pub fn is_unanswered(&self) -> bool {
         matches!(self, Self::Kubernetes(error) if api::is_unanswered(error))
     }
@@ -104,7 +106,7 @@ impl Error {
     }
 }
 
-/// All that an action may use.
+/// The inputs available to an action.
 pub struct Context<'a> {
     pub client: &'a Client,
     pub desired: &'a Desired,
@@ -178,8 +180,9 @@ pub async fn act(context: &Context<'_>, action: &Action) -> Result<(), Error> {
     }
 }
 
-/// The process has opened the directory that is renamed, so its pod ends with it, also when an earlier attempt got no
-/// further than the renaming: a pod of a removed member takes part in nothing.
+/// Has the member rename its data directory, then deletes the pod, whose process still has that directory open. The pod
+/// is deleted even if the call fails, because an earlier attempt may have completed only the rename. This is safe: the
+/// member has been removed from the cluster.
 async fn set_aside(context: &Context<'_>, action: &Action, ordinal: u32) -> Result<(), Error> {
     let renamed = members::call(context, action).await;
     if let Some(pod) = context.observation.observed.pods.get(&ordinal) {

@@ -1,4 +1,4 @@
-//! Writes the status of a `QuorateOperation`, and deletes the object some time after its end.
+//! Writes the status of a `QuorateOperation`, and deletes the object some time after it has finished.
 
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
@@ -13,7 +13,7 @@ use crate::plan::order_without_cluster;
 
 use super::{Context, Error, as_operator, only};
 
-/// Makes the cluster its owner, so that both are deleted together.
+/// Makes the cluster the owner of the `QuorateOperation`, so that both are deleted together.
 pub async fn own(context: &Context<'_>, name: &str, uid: &str, resource_version: &str) -> Result<(), Error> {
     let (desired, version) = (context.desired, format!("{GROUP}/v1alpha1"));
     let owner = json!({"apiVersion": version, "kind": "QuorateCluster", "name": desired.name, "uid": desired.uid});
@@ -22,7 +22,7 @@ pub async fn own(context: &Context<'_>, name: &str, uid: &str, resource_version:
     Ok(())
 }
 
-/// Writes its status.
+/// Writes the status of a `QuorateOperation`.
 pub async fn write_status(
     context: &Context<'_>,
     name: &str,
@@ -30,19 +30,20 @@ pub async fn write_status(
     resource_version: &str,
     status: &OrderStatus,
 ) -> Result<(), Error> {
-    tell(&api(context), name, uid, resource_version, status).await?;
+    patch_operation_status(&api(context), name, uid, resource_version, status).await?;
     Ok(())
 }
 
-/// Says in the status of an order, as it was read, that its cluster does not exist.
+/// Reports in the status of a `QuorateOperation` that its cluster does not exist, conditional on the version that was
+/// read.
 pub async fn tell_of_no_cluster(client: &Client, namespace: &str, order: &DynamicObject) -> Result<(), kube::Error> {
     let cluster = order.data["spec"]["cluster"].as_str().unwrap_or_default();
     let (uid, resource_version) = (order.uid().unwrap_or_default(), order.resource_version().unwrap_or_default());
     let (api, status) = (orders(client, namespace), order_without_cluster(cluster));
-    tell(&api, &order.name_any(), &uid, &resource_version, &status).await
+    patch_operation_status(&api, &order.name_any(), &uid, &resource_version, &status).await
 }
 
-async fn tell(
+async fn patch_operation_status(
     api: &Api<DynamicObject>,
     name: &str,
     uid: &str,
@@ -50,17 +51,17 @@ async fn tell(
     status: &OrderStatus,
 ) -> Result<(), kube::Error> {
     let metadata = json!({"uid": uid, "resourceVersion": resource_version});
-    let document = json!({"metadata": metadata, "status": shown(status, Timestamp::now())});
+    let document = json!({"metadata": metadata, "status": to_status(status, Timestamp::now())});
     api.patch_status(name, &as_operator(), &Patch::Merge(document)).await.map(drop)
 }
 
-/// Deletes it.
+/// Deletes a `QuorateOperation`.
 pub async fn delete(context: &Context<'_>, name: &str, uid: &str, resource_version: &str) -> Result<(), Error> {
     api(context).delete(name, &only(uid, Some(resource_version))).await?;
     Ok(())
 }
 
-fn shown(status: &OrderStatus, now: Timestamp) -> QuorateOperationStatus {
+fn to_status(status: &OrderStatus, now: Timestamp) -> QuorateOperationStatus {
     let kind = match status.phase {
         OperationPhase::Complete => Some("Complete"),
         OperationPhase::Failed => Some("Failed"),
@@ -101,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn condition_tells_the_end_and_times_are_whole_seconds() {
+    fn finished_operation_has_a_condition_and_times_are_whole_seconds() {
         let at = |time: &str| -> Timestamp { time.parse().unwrap() };
         let status = |phase, finished_at| OrderStatus {
             phase,
@@ -112,9 +113,9 @@ mod tests {
             finished_at,
         };
         let now = at("2026-01-01T00:01:00Z");
-        let running = shown(&status(OperationPhase::Running, None), now);
+        let running = to_status(&status(OperationPhase::Running, None), now);
         assert_eq!((running.conditions, running.started_at), (Vec::new(), Some(Time(at("2026-01-01T00:00:00Z")))));
-        let failed = shown(&status(OperationPhase::Failed, Some(now)), now);
+        let failed = to_status(&status(OperationPhase::Failed, Some(now)), now);
         let condition = &failed.conditions[0];
         assert_eq!((condition.type_.as_str(), condition.status.as_str()), ("Failed", "True"));
         assert_eq!((&condition.reason, &condition.message), (&failed.reason, &failed.message));

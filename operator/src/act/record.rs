@@ -1,4 +1,4 @@
-//! Writes the record: created once, replaced only at the version that was read.
+//! Writes the record ConfigMap. It is created once, and replaced only at the resource version that was read.
 
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::Api;
@@ -13,20 +13,20 @@ use crate::render;
 use super::children::check_untracked;
 use super::{Context, Error, parameters};
 
-/// Creates it; fails when one exists.
+/// Creates the record. Fails if it exists.
 pub async fn create(context: &Context<'_>, record: &Record) -> Result<(), Error> {
     api(context).create(&parameters(), &document(context, record, None)).await?;
     Ok(())
 }
 
-/// Replaces it at a version.
+/// Replaces the record if it still has this resource version.
 pub async fn replace(context: &Context<'_>, record: &Record, resource_version: &str) -> Result<(), Error> {
     let name = context.desired.record_name();
     api(context).replace(&name, &parameters(), &document(context, record, Some(resource_version))).await?;
     Ok(())
 }
 
-/// Writes it as it is, with the labels that it shall have.
+/// Rewrites the record unchanged with the desired labels, which drops the GitOps tracking label.
 pub async fn untrack(context: &Context<'_>) -> Result<(), Error> {
     match &context.observation.observed.record {
         RecordSeen::Present { record, resource_version } => {
@@ -38,7 +38,7 @@ pub async fn untrack(context: &Context<'_>) -> Result<(), Error> {
     }
 }
 
-/// Deletes it at a version.
+/// Deletes the record if it still has this resource version.
 pub async fn delete(context: &Context<'_>, resource_version: &str) -> Result<(), Error> {
     let preconditions = Preconditions { resource_version: Some(resource_version.to_owned()), uid: None };
     let parameters = DeleteParams { preconditions: Some(preconditions), ..DeleteParams::default() };

@@ -1,4 +1,4 @@
-//! What the Secrets of a cluster shall hold: certificate authorities, what they have signed, and a token.
+//! Builds the contents of a cluster's Secrets: CAs, leaf certificates and the admin token.
 
 use std::collections::BTreeMap;
 
@@ -17,13 +17,13 @@ use crate::tls::{self, Held, Pair, Plane, SecretKind};
 
 use super::{Context, Error};
 
-/// The document of a Secret.
+/// Builds the manifest of a Secret.
 pub(super) fn document(context: &Context<'_>, kind: SecretKind) -> Result<Value, Error> {
     let (secrets, is_known) = (&context.observation.secrets, is_known(context));
     document_of(context.desired, secrets, kind, is_known, Timestamp::now())
 }
 
-/// The plane whose authority an action replaces by another one, if members and clients know the earlier one.
+/// The plane whose CA this action replaces, if members and clients may already use the old CA.
 pub fn replaced(context: &Context<'_>, action: &Action) -> Option<Plane> {
     let Action::Apply(Child::Secret(kind)) = action else { return None };
     let SecretKind::Authority(plane) = *kind else { return None };
@@ -31,7 +31,7 @@ pub fn replaced(context: &Context<'_>, action: &Action) -> Option<Plane> {
     (is_known(context) && !is_kept).then_some(plane)
 }
 
-/// Whether somebody may have files of the present authorities: there is a cluster.
+/// Whether the cluster is bootstrapped, so that members and clients may hold files from the current CAs.
 fn is_known(context: &Context<'_>) -> bool {
     context.observation.observed.record.record().is_some_and(|record| record.phase == Phase::Founded)
 }
@@ -58,7 +58,7 @@ fn document_of(
     Ok(json!({"apiVersion": "v1", "kind": "Secret", "type": "Opaque", "metadata": metadata, "data": data}))
 }
 
-/// An authority that can go on signing is kept as it is: applying it only takes it over.
+/// Computes a Secret's data. A CA that can still sign is kept unchanged, so applying it only adopts it.
 fn content(
     desired: &Desired,
     secrets: &Secrets,
@@ -80,7 +80,7 @@ fn content(
             values
         }
         SecretKind::Leaf(leaf) => {
-            // `needed` names authorities before leaves, so that this one was observed or the action is refused.
+            // `needed` lists CAs before leaves, so the CA has been observed. Otherwise the action fails.
             let authority = secrets.authority(leaf.plane()).ok_or(Error::NoMember)?;
             let other = secrets.counterpart(leaf);
             let Held { leaf, trust } =

@@ -1,4 +1,5 @@
-//! Creates volume claims, and marks, resizes and deletes them: always this very claim at the version that was read.
+//! Creates, annotates, resizes and deletes PVCs. Every change is conditional on the UID and resource version that were
+//! read.
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
@@ -14,10 +15,10 @@ use crate::observed::VolumeMark;
 
 use super::{Context, Error, as_operator, only, parameters};
 
-/// Creates claims that pods will use. One that exists stays as it is.
+/// Creates PVCs for future pods. Existing PVCs are left unchanged.
 pub async fn create(context: &Context<'_>, claims: Vec<Value>) -> Result<(), Error> {
     for claim in claims {
-        let claim = serde_json::from_value(claim).expect("the document has a claim's fields");
+        let claim = serde_json::from_value(claim).expect("the document has a PVC's fields");
         match api(context).create(&parameters(), &claim).await {
             Ok(_) => {}
             Err(kube::Error::Api(status)) if status.is_already_exists() => {}
@@ -27,7 +28,7 @@ pub async fn create(context: &Context<'_>, claims: Vec<Value>) -> Result<(), Err
     Ok(())
 }
 
-/// Writes on the claim which member lives on it.
+/// Annotates the PVC with the identity of the member whose data it holds.
 pub async fn mark(
     context: &Context<'_>,
     claim: &str,
@@ -68,7 +69,7 @@ pub async fn resize(
     Ok(())
 }
 
-/// Deletes the claim.
+/// Deletes the PVC.
 pub async fn delete(context: &Context<'_>, claim: &str, uid: &str, resource_version: &str) -> Result<(), Error> {
     api(context).delete(claim, &only(uid, Some(resource_version))).await?;
     Ok(())

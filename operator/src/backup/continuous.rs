@@ -1,7 +1,7 @@
-//! `spec.backup.continuous`: when the pod runs that ships every change between two backups, how far the place is behind, and what is wrong when
-//! that is too far.
+//! Continuous backup (`spec.backup.continuous`): decides when its pod runs, and reports the lag and the cause of a high
+//! lag.
 //!
-//! It begins after the first backup, which is refused where another cluster has its own.
+//! Continuous backup starts after the first full backup, which fails if another cluster owns the destination.
 
 use jiff::{SignedDuration, Timestamp};
 use serde::Deserialize;
@@ -18,38 +18,39 @@ use super::Inventory;
 use super::report::Failure;
 use super::{Act, Backups, Cluster};
 
-/// So much is missing at any time: changes are collected before they are written.
-const USUAL: SignedDuration = SignedDuration::from_secs(10);
-/// When more is missing a person has to know. Elections, updates and a slow bucket take less.
+/// The normal lag: changes are batched before they are written.
+const NORMAL_LAG: SignedDuration = SignedDuration::from_secs(10);
+/// A higher lag is reported as a failure. Elections, rolling updates and a slow bucket cause less.
 const BEHIND_MAX: SignedDuration = SignedDuration::from_secs(60);
 
-/// What was seen of it.
+/// The observed state of continuous backup.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ContinuousSeen {
-    /// Where its pod can be asked how far it is.
+    /// The address of the pod's status endpoint.
     pub address: Option<String>,
-    /// Whether Kubernetes has asked it, and that is near enough.
+    /// Whether the pod passes its readiness probe, which checks the lag.
     pub is_ready: bool,
     /// The destination that the pod writes to.
     pub destination: Option<String>,
     /// When the pod was last queried.
     pub asked_at: Timestamp,
-    /// What it answered; `None`: nothing.
+    /// The pod's response; `None` if it did not respond.
     pub report: Option<Shipped>,
-    /// Why no pod runs, as far as anything says so.
+    /// Why no pod is running, if known.
     pub trouble: Option<Failure>,
-    /// How old the oldest change may be that is not in the place. The controller remembers that while nobody answers.
+    /// Upper bound on the age of the oldest change that is not backed up. The controller tracks it while the pod does
+    /// not respond.
     pub behind: SignedDuration,
 }
 
-/// What `quoratectl backup follow` tells at its status address.
+/// The response of the status endpoint of `quoratectl backup follow`.
 #[derive(Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 #[serde(rename_all = "camelCase")]
 pub struct Shipped {
     pub behind_revisions: i64,
     /// `None` until it has caught up for the first time.
     pub behind_seconds: Option<i64>,
-    /// Why it does not go on; empty while it does.
+    /// Why it is not making progress; empty while it is.
     #[serde(default)]
     pub reason: String,
     #[serde(default)]
@@ -58,7 +59,7 @@ pub struct Shipped {
     pub inventory: Option<Inventory>,
 }
 
-/// Creates, changes or deletes its Deployment.
+/// Plans the creation, update or deletion of the continuous backup Deployment.
 pub(super) fn next(cluster: &Cluster<'_>, seen: &Backups) -> Option<(Act, String)> {
     let (desired, live) = (cluster.desired, seen.continuous.as_ref());
     let is_deleted = |live: &Value| !live["metadata"]["deletionTimestamp"].is_null();
@@ -68,55 +69,62 @@ pub(super) fn next(cluster: &Cluster<'_>, seen: &Backups) -> Option<(Act, String
     let Some(backup) = desired.backup.as_ref().filter(|backup| backup.continuous && !cluster.sleeps) else {
         let uid = live?["metadata"]["uid"].as_str()?.to_owned();
         let why = if cluster.sleeps { "the cluster is hibernated" } else { "spec.backup.continuous is not true" };
-        let why = format!("changes are not sent to the backups any more: {why}");
+        let why = format!("stopping continuous backup: {why}");
         return Some((Act::StopShipping { name: job::continuous::name(desired), uid }, why));
     };
     let place = backup.destination.place();
-    // After a change of the place or the key the log goes on as before until there is a backup with the new one.
+    // After the destination or the key changes, the old settings stay in use until a full backup with the new ones
+    // exists.
     let stored = seen.made.iter().filter(|one| one.is_of(desired) && one.is_stored_in(&place));
     let stored: Vec<Option<&DestinationSpec>> = stored.map(|one| one.spec.destination.as_ref()).collect();
-    // One without a destination of its own does not say with which key it was made.
+    // A backup without `spec.destination` does not record which key it used.
     let mut known = stored.iter().flatten().peekable();
     if stored.is_empty() || (known.peek().is_some() && !known.any(|there| backup.destination.continues(there))) {
         return None;
     }
     let document = job::continuous::deployment(desired, &cluster.template, &backup.destination);
     let why = match live {
-        None => format!("every change is sent to {place} from now on"),
+        None => format!("starting continuous backup to {place}"),
         Some(live) => {
             let path = render::holds(live, &document).err()?;
-            format!("the Deployment that sends every change to {place} is made as it shall be: {path} differs")
+            format!("updating the Deployment for continuous backup to {place}: {path} differs")
         }
     };
     Some((Act::Ship { document: Box::new(document) }, why))
 }
 
-/// Whether no more is missing than at any time.
+/// Whether the lag is normal.
 pub fn keeps_up(observed: &Observed) -> bool {
-    observed.continuous.as_ref().is_some_and(|seen| seen.behind <= USUAL)
+    observed.continuous.as_ref().is_some_and(|seen| seen.behind <= NORMAL_LAG)
 }
 
-/// What is wrong if too much is missing. Without a quorum nothing is written, and that is said elsewhere.
+/// The failure to report if the lag is too high. Without a quorum there are no writes, and another condition reports
+/// that.
 pub fn trouble(observed: &Observed) -> Option<Failure> {
     let seen = observed.continuous.as_ref().filter(|seen| seen.behind > BEHIND_MAX)?;
     observed.configuration.as_ref()?;
     let failure = |reason: &str, message: &str| Failure { reason: reason.to_owned(), message: message.to_owned() };
     let Failure { reason, message } = match &seen.report {
         Some(Shipped { reason, message, .. }) if !reason.is_empty() => failure(reason, message),
-        Some(_) => failure("Behind", "they are written faster than they can be stored, or the place is slow"),
-        None => seen.trouble.clone().unwrap_or_else(|| failure("NoAnswer", "the pod that sends them does not answer")),
+        Some(_) => failure(
+            "Behind",
+            "the cluster is written to faster than the changes can be stored, or the destination is slow",
+        ),
+        None => {
+            seen.trouble.clone().unwrap_or_else(|| failure("NoAnswer", "the continuous backup pod does not respond"))
+        }
     };
     let seconds = coarse(seen.behind.as_secs());
-    Some(Failure { reason, message: format!("the changes of up to the last {seconds} s are not stored: {message}") })
+    Some(Failure { reason, message: format!("continuous backup lags by up to {seconds} s: {message}") })
 }
 
-/// What the status shows of it; `before` is what it shows.
+/// Computes `status.continuousBackup`. `before` is its current value.
 pub fn shown(observed: &Observed, before: Option<&ContinuousBackupStatus>) -> Option<ContinuousBackupStatus> {
     let seen = observed.continuous.as_ref()?;
-    let is_usual = seen.behind <= USUAL;
+    let is_usual = seen.behind <= NORMAL_LAG;
     let beyond_usual = |value: i64| if is_usual { 0 } else { coarse(value) };
     let reported = seen.report.as_ref().map(|report| beyond_usual(report.behind_revisions));
-    // A pod that is busy misses a question now and then. That says nothing new until more may be missing.
+    // A busy pod occasionally misses a query. Keep the previous value while the lag is normal.
     let known = || before.and_then(|before| before.behind_revisions).filter(|revisions| is_usual && *revisions == 0);
     Some(ContinuousBackupStatus {
         behind_seconds: beyond_usual(seen.behind.as_secs()),
@@ -133,7 +141,7 @@ pub(crate) fn hibernated_lag(
     previous?.continuous_backup.clone().filter(|lag| lag.behind_seconds > BEHIND_MAX.as_secs())
 }
 
-/// In powers of two: each change of the status is a write of it.
+/// Rounds up to a power of two, because every change of the status costs a write.
 fn coarse(value: i64) -> i64 {
     if value <= 0 { 0 } else { i64::try_from(value.unsigned_abs().next_power_of_two()).unwrap_or(i64::MAX) }
 }

@@ -1,4 +1,4 @@
-//! Backups that tests begin from.
+//! Backup fixtures for tests.
 
 use jiff::{SignedDuration, Timestamp};
 use serde_json::json;
@@ -9,13 +9,13 @@ use crate::desired::Desired;
 
 use super::{BackupSeen, Cluster, JobSeen, JobState};
 
-/// The beginning of a day of January 2026.
+/// Midnight on a day of January 2026.
 pub fn time(day: i64) -> Timestamp {
     let first: Timestamp = "2026-01-01T00:00:00Z".parse().unwrap();
     first + SignedDuration::from_hours(24 * (day - 1))
 }
 
-/// A backup that somebody has just asked for.
+/// A newly created backup.
 pub fn backup(name: &str) -> BackupSeen {
     BackupSeen {
         name: name.to_owned(),
@@ -27,7 +27,7 @@ pub fn backup(name: &str) -> BackupSeen {
     }
 }
 
-/// A good backup of a day.
+/// A verified backup taken on the given day.
 pub fn complete(name: &str, day: i64) -> BackupSeen {
     let at = Some(whole_seconds(time(day)));
     let status = QuorateBackupStatus {
@@ -50,7 +50,7 @@ pub fn asks(schedule: &str) -> ClusterBackupSpec {
     serde_json::from_value(json!({"destination": {"s3": {"bucket": "b"}}, "schedule": schedule})).unwrap()
 }
 
-/// A cluster of which two members can be read from.
+/// A cluster with two members that can serve as backup sources.
 pub fn cluster(desired: &Desired) -> Cluster<'_> {
     let (template, sources, room) = (desired.template.clone(), vec![1, 0], "1Gi".to_owned());
     Cluster { desired, template, sources, sleeps: false, room, missing: Vec::new() }

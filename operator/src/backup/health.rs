@@ -1,4 +1,4 @@
-//! Whether the backups that `spec.backup` asks for are made and good.
+//! Computes the BackupHealthy condition: whether the backups configured in `spec.backup` are taken and valid.
 
 use jiff::Timestamp;
 
@@ -10,18 +10,18 @@ use crate::observed::Observed;
 
 use super::{BackupSeen, Failure, Unread, continuous, inventory, run, schedule};
 
-/// What is said of the backups of a cluster.
+/// The reported health of a cluster's backups.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Health {
     pub is_good: bool,
     pub reason: String,
     pub message: String,
-    /// The oldest one, and the newest one, that was restored and had the hash of the cluster.
+    /// The oldest and the newest complete backup.
     pub first: Option<LastBackupStatus>,
     pub last: Option<LastBackupStatus>,
 }
 
-/// `None` if the spec asks for no backups.
+/// Returns `None` if `spec.backup` is not set.
 pub fn health(desired: &Desired, observed: &Observed, now: Timestamp) -> Option<Health> {
     let (mut made, missing) = (observed.backups.clone(), inventory::missing(observed));
     for lost in made.iter_mut().filter(|one| missing.contains(&one.uid)) {
@@ -32,7 +32,7 @@ pub fn health(desired: &Desired, observed: &Observed, now: Timestamp) -> Option<
         return Some(Health { is_good: false, reason, message, ..health });
     }
     if let Some(Failure { reason, message }) = observed.refused_backup.clone() {
-        let message = format!("the next backup cannot be created: {message}; {}", health.message);
+        let message = format!("cannot create the next backup: {message}; {}", health.message);
         return Some(Health { is_good: false, reason, message, ..health });
     }
     let trouble = inventory::taken(observed).or_else(|| continuous::trouble(observed)).filter(|_| health.is_good);
@@ -41,7 +41,7 @@ pub fn health(desired: &Desired, observed: &Observed, now: Timestamp) -> Option<
             Health { is_good: false, reason, message: format!("{message}; {}", health.message), ..health }
         }
         None if health.is_good && continuous::keeps_up(observed) => {
-            Health { message: format!("{}, and every change since is stored, too", health.message), ..health }
+            Health { message: format!("{}, and continuous backup is up to date", health.message), ..health }
         }
         None => health,
     })
@@ -92,13 +92,13 @@ fn of_backups(desired: &Desired, made: &[BackupSeen], now: Timestamp) -> Option<
     })
 }
 
-/// What the first good backup waits for.
+/// Explains why there is no successful backup yet.
 fn none_yet(desired: &Desired, own: &[&BackupSeen]) -> String {
     let has_schedule = desired.backup.as_ref().is_some_and(|backup| backup.schedule.is_some());
     match own.iter().find(|one| !one.status.phase.is_over()) {
         Some(first) => format!("{} is not complete yet{}", first.name, run::stuck(first)),
-        None if has_schedule => "none was made".to_owned(),
-        None => "nobody asks for one: set spec.backup.schedule, or create a QuorateBackup".to_owned(),
+        None if has_schedule => "no backup has been taken".to_owned(),
+        None => "no backup is requested: set spec.backup.schedule, or create a QuorateBackup".to_owned(),
     }
 }
 
@@ -110,9 +110,9 @@ mod tests {
     use crate::plan::fixture;
 
     #[test]
-    fn last_end_and_the_schedule_decide() {
+    fn health_depends_on_the_last_finished_backup_and_the_schedule() {
         let mut desired = fixture::desired(3);
-        assert_eq!(of_backups(&desired, &[], time(1)), None, "nobody asked for any");
+        assert_eq!(of_backups(&desired, &[], time(1)), None, "backups are not configured");
         desired.backup = Some(asks("0 0 * * *"));
         let (good, mut failed) = (complete("good", 2), backup("failed"));
         (failed.status.phase, failed.status.reason) = (BackupPhase::Failed, "PlaceFull".to_owned());
@@ -130,12 +130,12 @@ mod tests {
             (vec![], 1, "NoBackup", "the destination has no successful backup of this cluster yet"),
             (vec![backup("begun")], 1, "NoBackup", "begun is not complete yet"),
             (vec![stuck.clone()], 2, "NoBackup", "waits is not complete yet: its pod does not run: no Secret"),
-            (vec![good.clone(), stuck], 3, "RunLate", "waits until waits is over: its pod does not run: no Secret"),
+            (vec![good.clone(), stuck], 3, "RunLate", "waiting for waits to finish: its pod does not run: no Secret"),
             (vec![good.clone()], 2, "Verified", "the newest good backup is good-stored"),
             (vec![good.clone(), ended(3)], 3, "PlaceFull", "no room is left; the newest good backup is good-stored"),
             (vec![ended(1), good.clone()], 3, "Verified", "good-stored"),
             (vec![good.clone(), waits.clone()], 2, "Verified", "good-stored"),
-            (vec![good.clone(), waits], 3, "RunLate", "the backup of 2026-01-03T00:00:00Z waits until waits is over"),
+            (vec![good.clone(), waits], 3, "RunLate", "for 2026-01-03T00:00:00Z is waiting for waits to finish"),
         ] {
             let said = of_backups(&desired, &made, time(day) + jiff::SignedDuration::from_hours(2)).unwrap();
             assert_eq!((said.is_good, said.reason.as_str()), (reason == "Verified", reason), "{}", said.message);
@@ -143,15 +143,11 @@ mod tests {
         }
         desired.backup = Some(asks("0 25 * * *"));
         let said = of_backups(&desired, &[good], time(2)).unwrap();
-        assert!(
-            said.message.starts_with("no backup is made at any time: spec.backup.schedule: \"25\""),
-            "{}",
-            said.message
-        );
+        assert!(said.message.starts_with("no backups are scheduled: spec.backup.schedule: \"25\""), "{}", said.message);
     }
 
     #[test]
-    fn right_that_is_missing_is_told_and_not_that_there_are_no_backups() {
+    fn missing_permission_is_reported_instead_of_no_backups() {
         let desired = Desired { backup: Some(asks("0 0 * * *")), ..fixture::desired(3) };
         let mut observed = fixture::running(&desired, 3);
         let said = |observed: &Observed| {
@@ -161,8 +157,7 @@ mod tests {
         let failure = |reason: &str, message: &str| Failure { reason: reason.to_owned(), message: message.to_owned() };
         observed.backups = vec![complete("good", 2)];
         observed.refused_backup = Some(failure("Refused", "it may not be created"));
-        let expected =
-            "the next backup cannot be created: it may not be created; the newest good backup is good-stored";
+        let expected = "cannot create the next backup: it may not be created; the newest good backup is good-stored";
         assert_eq!(said(&observed), (false, "Refused".to_owned(), expected.to_owned()));
         observed.backups.clear();
         observed.unread_backups = Some(Unread { why: failure("NotPermitted", "it may not list"), may_pass: false });
@@ -170,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn good_backups_are_not_enough_where_changes_are_missing_that_shall_be_stored() {
+    fn continuous_backup_lag_makes_backups_unhealthy() {
         let mut desired = fixture::desired(3);
         desired.backup = Some(asks("0 0 * * *"));
         let mut observed = fixture::running(&desired, 3);
@@ -181,7 +176,7 @@ mod tests {
         };
         assert_eq!(said(&observed).2, "the newest good backup is good-stored");
         observed.continuous = Some(ContinuousSeen::default());
-        assert!(said(&observed).2.ends_with("good-stored, and every change since is stored, too"));
+        assert!(said(&observed).2.ends_with("good-stored, and continuous backup is up to date"));
         observed.continuous.as_mut().unwrap().behind = jiff::SignedDuration::from_secs(11);
         assert_eq!(said(&observed), (true, "Verified".to_owned(), "the newest good backup is good-stored".to_owned()));
         observed.continuous.as_mut().unwrap().behind = jiff::SignedDuration::from_mins(5);
@@ -193,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn backups_of_an_earlier_cluster_or_another_place_and_those_that_are_deleted_count_for_nothing() {
+    fn deleted_backups_and_those_of_an_earlier_cluster_or_another_destination_are_ignored() {
         let mut desired = fixture::desired(3);
         desired.backup = Some(asks("0 0 * * *"));
         let good = complete("good", 2);
@@ -204,7 +199,7 @@ mod tests {
         elsewhere.status.place = Some("gs://b".to_owned());
         deleted.status.phase = BackupPhase::Deleted;
         assert_eq!((last(&desired, &elsewhere), last(&desired, &deleted)), (None, None));
-        // Another way to the same place.
+        // Different credentials for the same destination.
         desired.backup.as_mut().unwrap().destination.credentials_secret = Some("other".to_owned());
         assert!(last(&desired, &good).is_some());
         desired.created_at = Some(time(3));

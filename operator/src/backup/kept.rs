@@ -1,10 +1,11 @@
-//! Which `QuorateBackup`s go. Whoever makes a backup also thins out what is stored, and the objects follow by the same rules. Those that a
-//! person has created stay, because a GitOps tool would create them again: they say that what they stand for was deleted.
+//! Retention of `QuorateBackup` objects. Each backup Job also prunes its destination, and the objects are deleted by
+//! the same rules. Objects created by a user are only marked as Deleted, because a GitOps tool would recreate them.
 //!
-//! That happens before the new backup is verified, whatever the verification comes to, and also where there was no room for it. So the last
-//! verified one before it is still there, too.
+//! Pruning happens before the new backup is verified, whatever the result, and also when the destination was too full
+//! for it. The last verified backup before it is therefore kept as well.
 //!
-//! When the schedule of `spec.backup` was followed last, only its objects say. So the last of them stays until there is another one.
+//! Only the objects record when the schedule in `spec.backup` last ran, so the latest is kept until there is a newer
+//! one.
 
 use jiff::{SignedDuration, Timestamp};
 
@@ -13,29 +14,29 @@ use crate::crd::backup::{BackupPhase, RetentionSpec};
 use super::report::Made;
 use super::{Act, BackupSeen, Backups, OF_CLUSTER, due};
 
-/// Failed backups of schedules that are kept, so that people see why.
+/// Number of failed scheduled backups that are kept for troubleshooting.
 const FAILED_KEPT: usize = 3;
-/// Reason of one for which there was no room in the place.
+/// The reason of a backup that failed because the destination was full.
 const FULL: &str = "PlaceFull";
-/// Reason of one that is known to be no good, and that counts for nothing when the next one is made.
+/// The reason of a corrupt backup. Later pruning does not count it.
 const DAMAGED: &str = "Damaged";
-/// Reason of one that is good, but not the changes behind it.
+/// The reason of a valid backup whose subsequent change log is corrupt.
 const LOG_DAMAGED: &str = "LogDamaged";
 
-/// Deletes the next object.
+/// Plans the deletion of the next object.
 pub(super) fn next(seen: &Backups, now: Timestamp) -> Option<(Act, String)> {
-    superfluous(seen, now).or_else(|| failed(seen)).or_else(|| followed(seen, now))
+    expired(seen, now).or_else(|| failed(seen)).or_else(|| obsolete_last_run(seen, now))
 }
 
-fn superfluous(seen: &Backups, now: Timestamp) -> Option<(Act, String)> {
-    let has_thinned_out = |one: &&BackupSeen| is_stored(one) || one.status.reason == FULL;
+fn expired(seen: &Backups, now: Timestamp) -> Option<(Act, String)> {
+    let has_pruned = |one: &&BackupSeen| is_stored(one) || one.status.reason == FULL;
     let began = |one: &&BackupSeen| one.status.started_at.as_ref().map(|at| at.0);
-    let last = seen.made.iter().filter(has_thinned_out).max_by_key(began)?;
+    let last = seen.made.iter().filter(has_pruned).max_by_key(began)?;
     let RetentionSpec { keep_last, keep_days } = last.spec.retention;
     if keep_last.is_none() && keep_days.is_none() {
         return None;
     }
-    // What lies elsewhere was not thinned out, and neither was what is of another cluster.
+    // Pruning does not touch other destinations or the backups of other clusters.
     let is_here = |one: &&BackupSeen| is_stored(one) && one.status.place == last.status.place;
     let here = seen.made.iter().filter(is_here).filter_map(|one| Some((time(one)?, one)));
     let mut stored: Vec<(Timestamp, &BackupSeen)> = here.collect();
@@ -60,8 +61,9 @@ fn superfluous(seen: &Backups, now: Timestamp) -> Option<(Act, String)> {
     gone.find_map(|one| forget(seen, one, last, now))
 }
 
-/// Deletes the next object of those backups that the program has deleted after it had made this one. It counts others, too: those that
-/// `quoratectl` made for a person, or when changes were compacted before they were shipped.
+/// Deletes the next object whose backup `quoratectl` reported as pruned after creating `by`. `quoratectl` also counts
+/// backups that have no object: manual ones, and those taken because changes were compacted before continuous backup
+/// stored them.
 pub(super) fn deleted(seen: &Backups, by: &BackupSeen, made: &Made, now: Timestamp) -> Option<(Act, String)> {
     let is_gone = |one: &&BackupSeen| {
         let is_here = one.status.place == by.status.place && one.status.archive.as_ref() == Some(&made.cluster);
@@ -70,17 +72,18 @@ pub(super) fn deleted(seen: &Backups, by: &BackupSeen, made: &Made, now: Timesta
     seen.made.iter().filter(is_gone).find_map(|one| forget(seen, one, by, now))
 }
 
-/// Deletes an object, or says on it that what it stands for was deleted when `by` was made.
+/// Deletes an object, or marks it as pruned by the retention of `by`.
 fn forget(seen: &Backups, one: &BackupSeen, by: &BackupSeen, now: Timestamp) -> Option<(Act, String)> {
     if one.spec.schedule.is_some() && !is_last_run(seen, one, now) {
-        let why = format!("it is not kept any more, by spec.retention of {}", by.name);
+        let why = format!("expired under spec.retention of {}", by.name);
         return Some((Act::DeleteBackup { backup: one.key() }, why));
     }
-    let message = format!("it is not stored any more, by spec.retention of {}", by.name);
+    let message = format!("deleted from the destination under spec.retention of {}", by.name);
     super::run::tell(one, BackupPhase::Deleted, "Retention", message, now, |_| {})
 }
 
-/// Whether it says when the schedule of `spec.backup` was followed last. Without it another backup would begin at once.
+/// Whether this object records the last run of the schedule in `spec.backup`. Deleting it would start another backup
+/// immediately.
 fn is_last_run(seen: &Backups, one: &BackupSeen, now: Timestamp) -> bool {
     let run = |one: &BackupSeen| {
         let is_of_cluster = one.spec.schedule.as_deref() == Some(OF_CLUSTER);
@@ -89,8 +92,8 @@ fn is_last_run(seen: &Backups, one: &BackupSeen, now: Timestamp) -> bool {
     run(one).is_some_and(|at| due::last(seen.made.iter().filter_map(run), now) == Some(at))
 }
 
-/// Deletes those that only said when a schedule was followed last, and do so no more.
-fn followed(seen: &Backups, now: Timestamp) -> Option<(Act, String)> {
+/// Deletes objects that were kept only to record a schedule's last run and are no longer needed for that.
+fn obsolete_last_run(seen: &Backups, now: Timestamp) -> Option<(Act, String)> {
     let mut deleted = seen.made.iter().filter(|one| one.status.phase == BackupPhase::Deleted);
     // A loss stays visible until there is a newer backup.
     let is_replaced =
@@ -98,30 +101,30 @@ fn followed(seen: &Backups, now: Timestamp) -> Option<(Act, String)> {
     let one = deleted.find(|one| {
         one.spec.schedule.is_some() && (!one.is_missing() || is_replaced(one)) && !is_last_run(seen, one, now)
     })?;
-    Some((Act::DeleteBackup { backup: one.key() }, "its schedule was followed again since".to_owned()))
+    Some((Act::DeleteBackup { backup: one.key() }, "its schedule has run again since".to_owned()))
 }
 
-/// Whether it was made and, as far as is known, is still there. It may be no good, or not be verified yet.
+/// Whether the backup was created and is believed to still exist. It may be corrupt or not yet verified.
 fn is_stored(backup: &BackupSeen) -> bool {
     backup.status.name.is_some() && backup.status.phase != BackupPhase::Deleted
 }
 
-/// When the cluster was in the state that is stored.
+/// The time of the cluster state in the backup.
 fn time(backup: &BackupSeen) -> Option<Timestamp> {
     backup.status.time.as_ref().map(|at| at.0)
 }
 
 fn failed(seen: &Backups) -> Option<(Act, String)> {
-    // The newest stands last.
+    // `made` is sorted oldest first.
     let failed = seen.made.iter().enumerate().rev().filter(|(_, one)| one.status.phase == BackupPhase::Failed);
     let mut earlier = failed.filter(|(_, one)| one.spec.schedule.is_some()).skip(FAILED_KEPT);
-    // The last one of a schedule says how that is.
+    // The last finished backup of a schedule determines its health, so it is kept.
     let is_followed = |index: usize, one: &BackupSeen| {
         let mut later = seen.made.iter().skip(index + 1).filter(|later| later.status.phase.is_over());
         later.any(|later| later.spec.schedule == one.spec.schedule)
     };
     let (_, oldest) = earlier.find(|(index, one)| is_followed(*index, one))?;
-    Some((Act::DeleteBackup { backup: oldest.key() }, format!("{FAILED_KEPT} others have failed since")))
+    Some((Act::DeleteBackup { backup: oldest.key() }, format!("{FAILED_KEPT} newer backups have failed")))
 }
 
 #[cfg(test)]
@@ -130,7 +133,7 @@ mod tests {
     use crate::backup::OF_CLUSTER;
     use crate::backup::fixture::{backup, complete, time as at};
 
-    /// The names that go, one after the other, with `!` before those that only say so.
+    /// The names of the deleted objects, in order. `!` marks those that are only set to Deleted.
     fn gone(mut seen: Backups) -> Vec<String> {
         let mut gone = Vec::new();
         while let Some((act, _)) = next(&seen, at(99)) {
@@ -150,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn objects_go_with_what_they_stand_for_and_never_the_newest_good_one() {
+    fn objects_are_deleted_with_their_backups_except_the_newest_good_one() {
         let days = [1, 5, 8, 9];
         for (keep_last, keep_days, expected) in [
             (None, None, vec![]),
@@ -169,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn those_of_people_stay_and_say_it_and_those_of_other_places_are_left_alone() {
+    fn user_created_objects_are_marked_deleted_and_other_destinations_are_left_alone() {
         let names = ["of-a-person", "elsewhere", "of-another", "before", "newest"];
         let mut made: Vec<BackupSeen> = names.iter().zip(1..).map(|(name, day)| complete(name, day)).collect();
         made[1].status.place = Some("gs://b".to_owned());
@@ -179,14 +182,14 @@ mod tests {
     }
 
     #[test]
-    fn what_the_bucket_deleted_says_so_whatever_became_of_the_backup_that_it_went_for() {
+    fn pruned_backups_are_marked_deleted_whatever_the_outcome_of_the_new_backup() {
         let keep = |days: i64| RetentionSpec { keep_last: Some(2), keep_days: Some(days) };
         for (phase, reason, name, keep_days, expected) in [
             (BackupPhase::Complete, "Verified", Some("n"), 1, vec!["!b5", "!b1"]),
             (BackupPhase::Verifying, "Restoring", Some("n"), 1, vec!["!b5", "!b1"]),
             (BackupPhase::Failed, "NotRestored", Some("n"), 1, vec!["!b5", "!b1"]),
             (BackupPhase::Failed, "Damaged", Some("n"), 1, vec!["!b5", "!b1"]),
-            // There was no room, and what was too old went for it.
+            // The destination was full, and expired backups were pruned to free space.
             (BackupPhase::Failed, "PlaceFull", None, 5, vec!["!b1"]),
             (BackupPhase::Failed, "PlaceRefuses", None, 5, vec![]),
         ] {
@@ -197,7 +200,7 @@ mod tests {
             if name.is_none() {
                 (last.status.time, last.status.archive) = (None, None);
             }
-            // One that is being verified has no end yet: its age counts from now.
+            // A backup being verified has no finish time, so ages count from now.
             if phase == BackupPhase::Verifying {
                 last.status.finished_at = None;
             }
@@ -207,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn backup_that_is_known_to_be_damaged_takes_no_place_among_the_last() {
+    fn corrupt_backup_does_not_count_towards_keep_last() {
         for (reason, expected) in [("Damaged", vec!["!b1"]), ("NotRestored", vec!["!b5", "!b1"])] {
             let mut made: Vec<BackupSeen> = [1, 5, 7, 8, 9].map(|day| complete(&format!("b{day}"), day)).into();
             (made[3].status.phase, made[3].status.reason) = (BackupPhase::Failed, reason.to_owned());
@@ -217,14 +220,14 @@ mod tests {
     }
 
     #[test]
-    fn last_backup_of_the_clusters_own_schedule_says_when_that_was_until_there_is_another_one() {
+    fn last_backup_of_the_clusters_schedule_is_kept_until_there_is_a_newer_one() {
         let of = |schedule: &str, day: i64| {
             let mut one = complete(&format!("b{day}"), day);
             (one.spec.schedule, one.spec.scheduled_at) = (Some(schedule.to_owned()), one.status.time.clone());
             one.spec.retention = RetentionSpec { keep_last: Some(2), keep_days: None };
             one
         };
-        // Another schedule makes more of them in the same place.
+        // Another schedule writes more often to the same destination.
         let mut made = vec![of(OF_CLUSTER, 1), of("often", 2), of("often", 3), of("often", 4)];
         assert_eq!(gone(Backups { made: made.clone(), ..Backups::default() }), ["b2", "!b1"]);
         made[0].status.phase = BackupPhase::Deleted;

@@ -1,7 +1,8 @@
-//! Backups: what is made when, what came of it, and what is no longer kept. Everything here is pure. `observe/backups` reads the objects,
-//! `act/backups` does one act, and `controller/backups` repeats this for each cluster.
+//! Plans backups: scheduling, results and retention. Everything here is pure. `observe/backups` reads the objects,
+//! `act/backups` performs one action, and `controller/backups` repeats this for each cluster.
 //!
-//! Nothing here delays the cluster: its rounds only read the result, for the condition BackupHealthy and before updates.
+//! Backups do not delay the cluster's reconciles, which only read the result for the BackupHealthy condition and before
+//! updates.
 
 pub mod continuous;
 mod due;
@@ -33,12 +34,13 @@ pub(crate) use inventory::missing;
 pub use report::{Failure, Restored, failure};
 pub use run::refused;
 
-/// What `spec.schedule` of a `QuorateBackup` says if `spec.backup` of the cluster asked for it: at a time, or before something else.
+/// Values of a `QuorateBackup`'s `spec.schedule` when it comes from the cluster's `spec.backup`: scheduled, before an
+/// update, or before hibernation.
 pub const OF_CLUSTER: &str = "spec.backup";
 pub const OF_UPDATE: &str = "spec.backup.beforeUpdate";
 pub const OF_HIBERNATION: &str = "spec.backup.beforeHibernation";
 
-/// All that is known of the backups of a cluster.
+/// The observed backup objects of a cluster.
 #[derive(Clone, Debug, Default)]
 pub struct Backups {
     /// The oldest first.
@@ -46,22 +48,22 @@ pub struct Backups {
     pub schedules: Vec<ScheduleSeen>,
     /// By name.
     pub jobs: BTreeMap<String, JobSeen>,
-    /// The Deployment that ships every change, as it lives.
+    /// The live continuous backup Deployment.
     pub continuous: Option<Value>,
 }
 
 impl Backups {
-    /// The one that has Jobs.
+    /// The backup that is running or being verified.
     pub fn under_way(&self) -> Option<&BackupSeen> {
         self.made.iter().find(|backup| matches!(backup.status.phase, BackupPhase::Running | BackupPhase::Verifying))
     }
 }
 
-/// Why the backups of a cluster are not known.
+/// Why the backups of a cluster could not be read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Unread {
     pub why: Failure,
-    /// Whether that may pass by itself. A right that is missing does not.
+    /// Whether the failure may be transient. A missing RBAC permission is not.
     pub may_pass: bool,
 }
 
@@ -87,37 +89,37 @@ pub struct ScheduleSeen {
     pub status: QuorateBackupScheduleStatus,
 }
 
-/// A Job that the operator made.
+/// A Job that the operator created.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JobSeen {
     pub uid: String,
-    /// UID of the object that it was made for.
+    /// UID of the object that the Job was created for.
     pub owner_uid: String,
     pub deleting: bool,
-    /// Fingerprint of what it was made of, if it has one.
+    /// Hash of the Job's inputs, if it has one.
     pub made_of: String,
     pub state: JobState,
 }
 
-/// How far a Job is.
+/// The state of a Job.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum JobState {
-    /// Why no pod of it runs; empty while one does.
+    /// `trouble` says why no pod is running, and is empty while one is.
     Running { trouble: String },
-    /// What its program reported; `None` if its pod is gone already.
+    /// `said` is the container's report, or `None` if the pod is already gone.
     Complete { said: Option<String> },
-    /// The same, and why Kubernetes gave it up.
+    /// `said` is as above, and `why` is the reason for which Kubernetes failed the Job.
     Failed { said: Option<String>, why: String },
 }
 
-/// The cluster, as far as backups need it.
+/// The parts of a cluster's state that backups depend on.
 pub struct Cluster<'a> {
     pub desired: &'a Desired,
-    /// What runs in the pods of the Jobs.
+    /// The template that the Jobs' pods are derived from.
     pub template: Template,
-    /// Ordinals of members that can be read from, the best first; empty without a quorum.
+    /// Ordinals of the members to read from, in order of preference. Empty without a quorum.
     pub sources: Vec<u32>,
-    /// Whether its pods end, or are gone, because it is hibernated.
+    /// Whether the pods are terminating or gone because of hibernation.
     pub sleeps: bool,
     /// Size of a volume that holds all data.
     pub room: String,
@@ -126,11 +128,12 @@ pub struct Cluster<'a> {
 }
 
 impl<'a> Cluster<'a> {
-    /// As it was seen. The Jobs run what is proven: the spec may ask for an image that cannot be pulled, or that comes after this backup.
+    /// Builds it from an observation. Jobs use the last known good template: the spec may name an image that cannot be
+    /// pulled, or an update that waits for this backup.
     pub fn new(desired: &'a Desired, observed: &Observed) -> Self {
         let facts = Facts::new(desired, observed);
         let mut sources = if observed.configuration.is_some() { facts.healthy.clone() } else { Vec::new() };
-        // The leader has enough to do.
+        // Prefer followers, to keep load off the leader.
         sources.sort_by_key(|ordinal| facts.leads(*ordinal));
         let template = observed.record.record().map_or(&desired.template, |record| &record.template).clone();
         let sizes = observed.volumes.values().map(|volume| &volume.request).chain([&desired.storage.size]);
@@ -139,27 +142,27 @@ impl<'a> Cluster<'a> {
     }
 }
 
-/// One write. Each carries what it was planned with.
+/// One write, with the preconditions that it was planned on.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Act {
-    /// Asks for a backup: creates a `QuorateBackup`.
+    /// Creates a `QuorateBackup`.
     Ask { name: String, spec: Box<QuorateBackupSpec> },
     /// Writes the status of a `QuorateBackup`.
     WriteStatus { backup: Key, status: Box<QuorateBackupStatus> },
-    /// Runs `quoratectl backup create` in a Job; with `unless_taken` not where only other clusters have some. `archive` is what the cluster's own
-    /// backups there are called, if it has some.
+    /// Runs `quoratectl backup create` in a Job. With `unless_taken`, it fails if the destination holds only other
+    /// clusters' backups. `archive` is the name under which this cluster's backups are stored there, if it has any.
     Create { backup: Box<BackupSeen>, destination: Box<DestinationSpec>, unless_taken: bool, archive: Option<String> },
-    /// Runs `quoratectl backup verify` in a Job, which restores it to see whether it is good.
+    /// Runs `quoratectl backup verify` in a Job, which checks the backup by restoring it.
     Verify { backup: Box<BackupSeen>, destination: Box<DestinationSpec>, stored: String },
-    /// Deletes a Job whose result is lost, or that waits in vain. It is created again when it can be done.
+    /// Deletes a Job whose result is lost or that cannot make progress. It is recreated when it can run.
     DeleteJob { job: String, uid: String },
     /// Deletes a `QuorateBackup`.
     DeleteBackup { backup: Key },
     /// Writes the status of a `QuorateBackupSchedule`.
     WriteScheduleStatus { schedule: Key, status: Box<QuorateBackupScheduleStatus> },
-    /// Creates or changes the Deployment that ships every change.
+    /// Creates or updates the continuous backup Deployment.
     Ship { document: Box<Value> },
-    /// Deletes it.
+    /// Deletes the continuous backup Deployment.
     StopShipping { name: String, uid: String },
 }
 
@@ -172,7 +175,7 @@ pub struct Key {
 }
 
 impl Act {
-    /// Name for metrics, logs and events. People have these in their dashboards, so they stay.
+    /// The name used in metrics, logs and events. Dashboards depend on these names, so they must not change.
     pub fn name(&self) -> &'static str {
         match self {
             Self::Ask { .. } => "AskBackup",
@@ -189,24 +192,25 @@ impl Act {
 }
 
 impl BackupSeen {
-    /// What a write of it needs.
+    /// The name and preconditions for writing this object.
     pub fn key(&self) -> Key {
         Key { name: self.name.clone(), uid: self.uid.clone(), resource_version: self.resource_version.clone() }
     }
 
-    /// Where it is stored; `None` if neither it nor the cluster says.
+    /// The backup's destination; `None` if neither it nor the cluster specifies one.
     pub fn destination<'a>(&'a self, desired: &'a Desired) -> Option<&'a DestinationSpec> {
         self.spec.destination.as_ref().or_else(|| Some(&desired.backup.as_ref()?.destination))
     }
 
-    /// Whether it is of this very `QuorateCluster`, and not of an earlier one with the same name. It may have waited for this one. Its creation
-    /// counts, too, because the clock of the operator may be behind that of the API server.
+    /// Whether the backup belongs to this `QuorateCluster` rather than an earlier one of the same name. The start time
+    /// counts because the backup may have waited for the cluster. The creation time counts because the operator's clock
+    /// may lag behind the API server's.
     pub fn is_of(&self, desired: &Desired) -> bool {
         let began = [self.created_at, self.status.started_at.as_ref().map(|at| at.0)];
         desired.created_at.is_none_or(|since| began.iter().flatten().any(|at| *at >= since))
     }
 
-    /// Whether this place has, or had, what was made.
+    /// Whether the backup is, or was, stored in this destination.
     fn is_stored_in(&self, place: &str) -> bool {
         self.status.name.is_some() && self.status.place.as_deref() == Some(place)
     }
@@ -219,13 +223,12 @@ impl BackupSeen {
         self.status.reason == inventory::MISSING
     }
 
-    /// Since when nothing more happens to it.
     fn finished_at(&self) -> Option<Timestamp> {
         self.status.finished_at.as_ref().map(|at| at.0)
     }
 }
 
-/// The next act for the backups of a cluster, and why. `None` stands for a cluster that does not exist.
+/// The next action for a cluster's backups, with its reason. `cluster` is `None` if the cluster does not exist.
 pub fn next(cluster: Option<&Cluster<'_>>, seen: &Backups, now: Timestamp) -> Option<(Act, String)> {
     let run = run::next(cluster, seen, now);
     let Some(cluster) = cluster else { return run.or_else(|| schedule::without_cluster(seen, now)) };
@@ -238,11 +241,11 @@ pub fn next(cluster: Option<&Cluster<'_>>, seen: &Backups, now: Timestamp) -> Op
             seen.made.iter().find(|one| !may_prune && one.is_complete() && cluster.missing.contains(&one.uid))?;
         inventory::mark(lost, now)
     });
-    // It is the last: if Kubernetes refuses it, that holds up no backup.
+    // Last, so that a rejected Deployment does not block any backup.
     others.or_else(|| continuous::next(cluster, seen))
 }
 
-/// What people are told of an act that was done: the kind and the key of the object that it is about, and the event.
+/// The event for a completed action, with the kind and key of the object that it is about.
 pub fn event(
     cluster: Option<&Cluster<'_>>,
     seen: &Backups,
@@ -279,13 +282,14 @@ pub fn event(
     }
 }
 
-/// Between two looks at a Job: a twentieth of the time since the backup began, between these. Nothing reports that a pod cannot start.
+/// Bounds on the polling interval for a Job, which is a twentieth of the backup's age. No watch reports that a pod
+/// cannot start.
 const JOB_MIN: SignedDuration = SignedDuration::from_secs(2);
 const JOB_MAX: SignedDuration = SignedDuration::from_secs(30);
-/// Between two looks at all others.
+/// The polling interval while no backup is running.
 const IDLE_MAX: SignedDuration = SignedDuration::from_mins(10);
 
-/// Until when nothing has to be done if nothing changes. A round of the cluster ends the wait for that, and for a quorum of it.
+/// How long to sleep if nothing changes. A reconcile of the cluster ends a wait for the cluster or for its quorum.
 pub fn rests(cluster: Option<&Cluster<'_>>, seen: &Backups, now: Timestamp) -> SignedDuration {
     let next = cluster.and_then(|cluster| schedule::wakes(cluster, seen, now));
     let until = next.map_or(IDLE_MAX, |next| next.duration_since(now));

@@ -1,10 +1,10 @@
-//! What `quoratectl backup --report` says, which Kubernetes keeps as the last message of a container.
+//! Parses the output of `quoratectl backup --report`, which Kubernetes keeps as the container's termination message.
 
 use jiff::Timestamp;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
-/// What was stored.
+/// The report of a created backup.
 #[derive(Deserialize, Clone, Debug, PartialEq)]
 pub struct Made {
     pub name: String,
@@ -14,32 +14,32 @@ pub struct Made {
     pub hash: i64,
     pub keys: i64,
     pub bytes: i64,
-    /// Names of backups that were deleted afterwards, by its retention. Earlier versions do not tell them.
+    /// Names of the backups that its retention then deleted. Earlier versions do not report them.
     #[serde(default)]
     pub deleted: Vec<String>,
     /// The backups in the destination after that. Earlier versions do not report it.
     pub inventory: Option<super::Inventory>,
 }
 
-/// That a backup was restored, and had the hash of the cluster.
+/// The report of a successful verification: the restored data had the cluster's hash.
 #[derive(Deserialize, Clone, Debug, PartialEq)]
 pub struct Verified {
     pub seconds: f64,
 }
 
-/// What a new cluster begins with.
+/// The report of the restore that a new cluster starts from.
 #[derive(Deserialize, Clone, Debug, PartialEq, Eq)]
 #[serde(rename_all = "camelCase")]
 pub struct Restored {
-    /// That of the backup, or of the snapshot.
+    /// Name of the backup or snapshot.
     name: String,
-    /// Up to which one it was restored, if that is known.
+    /// The last restored revision, if known.
     revision: Option<i64>,
-    /// The time that was asked for, if one was. Earlier versions do not say which revision the cluster had then.
+    /// The requested point in time, if any. Earlier versions do not report the corresponding revision.
     until: Option<String>,
-    /// The cluster before had this one, and something that leads there is missing or damaged.
+    /// A revision that the old cluster reached, but that cannot be restored because changes are missing or corrupt.
     missing_revision: Option<i64>,
-    /// Another cluster has later changes in the place, up to this one.
+    /// The last revision of another cluster that has newer changes in the destination.
     later_revision: Option<i64>,
 }
 
@@ -49,34 +49,35 @@ impl Restored {
         read(said)
     }
 
-    /// All of it for people.
+    /// A human-readable summary.
     pub fn words(&self) -> String {
         let Self { name, revision, until, missing_revision, later_revision } = self;
         let until = match (revision, until) {
             (Some(revision), _) => format!(" up to revision {revision}"),
-            (None, Some(time)) => format!(" with all that was written up to {time}"),
+            (None, Some(time)) => format!(" with all changes up to {time}"),
             (None, None) => String::new(),
         };
         let missing = missing_revision.map(|missing| {
-            format!("; what leads from there to revision {missing} is missing or damaged, and was not restored")
+            format!("; the later changes up to revision {missing} are missing or corrupt, and were not restored")
         });
         let later = later_revision.map(|later| {
             format!(
-                "; another cluster has later changes there, which `bootstrap.backup: {{revision: {later}}}` restores"
+                "; another cluster has later changes in this destination, which `bootstrap.backup: {{revision: \
+                 {later}}}` restores"
             )
         });
         format!("{name}{until}{}{}", missing.unwrap_or_default(), later.unwrap_or_default())
     }
 }
 
-/// Why something failed: a word, and a sentence.
+/// A failure, as a machine-readable reason and a message.
 #[derive(Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
     pub reason: String,
     pub message: String,
 }
 
-/// The report of a program that succeeded. `None` if it is lost, or of another release.
+/// Parses the report of a successful run. `None` if it is lost or comes from an incompatible release.
 pub fn read<T: DeserializeOwned>(said: Option<&str>) -> Option<T> {
     serde_json::from_str(said?).ok()
 }
@@ -94,7 +95,7 @@ const REMEDIES: [(&str, &str); 3] = [
     ("Set AWS_REGION to", "Set destination.s3.region to"),
 ];
 
-/// Why a Job failed. Without a report, the end of its log or Kubernetes has to do.
+/// Why a Job failed. Without a report, falls back to the end of its log, then to the reason from Kubernetes.
 pub fn failure(said: Option<&str>, why: &str) -> Failure {
     let failed = |message: &str| Failure { reason: "Failed".to_owned(), message: message.to_owned() };
     let said = said.map(str::trim).filter(|said| !said.is_empty());
@@ -110,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn failure_is_what_the_program_says_or_its_log_or_kubernetes() {
+    fn failure_comes_from_the_report_or_the_log_or_kubernetes() {
         let why = "Job was active longer than specified deadline";
         for (said, reason, message) in [
             (Some("{\"reason\":\"PlaceFull\",\"message\":\"no room\"}"), "PlaceFull", "no room"),
@@ -125,15 +126,12 @@ mod tests {
     }
 
     #[test]
-    fn restore_tells_what_is_not_there() {
+    fn restore_summary_names_what_was_not_restored() {
         for (said, expected) in [
             (r#"{"name":"snapshot.db"}"#, "snapshot.db"),
             (r#"{"name":"b","revision":12,"time":"2026-01-01T00:00:00Z","keys":3}"#, "b up to revision 12"),
-            (
-                r#"{"name":"b","until":"2026-01-01T00:00:09Z"}"#,
-                "b with all that was written up to 2026-01-01T00:00:09Z",
-            ),
-            (r#"{"name":"b","revision":9,"missingRevision":30}"#, "b up to revision 9; what leads from there to"),
+            (r#"{"name":"b","until":"2026-01-01T00:00:09Z"}"#, "b with all changes up to 2026-01-01T00:00:09Z"),
+            (r#"{"name":"b","revision":9,"missingRevision":30}"#, "b up to revision 9; the later changes up to"),
             (r#"{"name":"b","revision":9,"laterRevision":8}"#, "b up to revision 9; another cluster has later changes"),
         ] {
             let words = Restored::read(Some(said)).unwrap().words();

@@ -1,7 +1,8 @@
-//! The life of one backup: a Job makes it, and another one restores it to see whether it is good. Its status is written before each Job is
-//! created, and is the only record: an operator that takes over finds the Job that the status asks for, or creates it.
+//! The lifecycle of one backup: one Job creates it, and another verifies it by restoring it. The status is written
+//! before each Job is created and is the only record, so an operator that takes over finds or creates the Job that the
+//! status calls for.
 //!
-//! A cluster makes one backup at a time.
+//! A cluster runs one backup at a time.
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
@@ -14,12 +15,12 @@ use crate::render::job;
 use super::report::{self, Failure, Made, Verified};
 use super::{Act, BackupSeen, Backups, Cluster, JobSeen, JobState, inventory, kept, origin};
 
-/// A backup that is not complete after this time is given up, whatever was tried again meanwhile.
-const LIFE_MAX: SignedDuration = SignedDuration::from_hours(24);
-const SENDS: &str = "copying the data from a member";
-const QUORUM: &str = "no member can be read from: the backup begins when a quorum of them serves";
-const SLEEPS: &str = "the cluster is hibernated: the backup begins when it is woken";
-/// What a message begins with that passes by itself.
+/// A backup that is not complete after this time fails, regardless of retries.
+const BACKUP_TIMEOUT: SignedDuration = SignedDuration::from_hours(24);
+const COPYING: &str = "copying the data from a member";
+const QUORUM: &str = "no member is available to read from: the backup starts when the cluster has a quorum";
+const HIBERNATED: &str = "the cluster is hibernated: the backup starts when it resumes";
+/// Prefix of the message while the pod cannot run. It is matched in stored statuses, so it must not change.
 const STUCK: &str = "its pod does not run: ";
 /// The condition of a backup while its pod cannot run.
 const POD_BLOCKED: &str = "PodBlocked";
@@ -31,7 +32,7 @@ pub(super) const DESTINATION_CHANGED: &str = "DestinationChanged";
 /// Longest message in a status.
 const MESSAGE_CHARS_MAX: usize = 1_024;
 
-/// The next act for the backup that is under way, or for the oldest one that waits.
+/// The next action for the running backup, or else for the oldest waiting one.
 pub(super) fn next(cluster: Option<&Cluster<'_>>, seen: &Backups, now: Timestamp) -> Option<(Act, String)> {
     let open = || seen.made.iter().filter(|backup| !backup.status.phase.is_over());
     let Some(cluster) = cluster else { return open().find_map(|backup| without_cluster(backup, now)) };
@@ -39,18 +40,19 @@ pub(super) fn next(cluster: Option<&Cluster<'_>>, seen: &Backups, now: Timestamp
     let backup = &origin::current(cluster.desired, seen, first);
     Run { cluster, seen, backup, requested: first.spec.destination.as_ref(), now }.next().or_else(|| {
         let mut others = open().filter(|backup| backup.name != first.name);
-        others
-            .find_map(|backup| waits(backup, "AwaitBackup", format!("{} comes first{}", first.name, stuck(first)), now))
+        others.find_map(|backup| {
+            waits(backup, "AwaitBackup", format!("waiting for backup {} to finish{}", first.name, stuck(first)), now)
+        })
     })
 }
 
-/// The status of a backup that failed for a reason outside of it, such as a Job that Kubernetes refuses.
+/// Fails a backup for an external reason, such as a Job that Kubernetes rejects.
 pub fn refused(backup: &BackupSeen, why: &str, now: Timestamp) -> Option<(Act, String)> {
     let failure = Failure { reason: "Refused".to_owned(), message: why.to_owned() };
     fails(backup, &failure, now)
 }
 
-/// Why the pod of a backup that is not over does not run, after a colon; empty if nothing says so.
+/// Why the pod of an unfinished backup is not running, prefixed with a colon. Empty if no cause is known.
 pub(super) fn stuck(backup: &BackupSeen) -> String {
     let message = &backup.status.message;
     if message.starts_with(STUCK) { format!(": {message}") } else { String::new() }
@@ -69,7 +71,7 @@ fn without_cluster(backup: &BackupSeen, now: Timestamp) -> Option<(Act, String)>
     let (name, reason) = (&backup.spec.cluster, "NoSuchCluster");
     let message = format!("there is no QuorateCluster {name} in this namespace");
     match backup.status.phase {
-        BackupPhase::Waiting => waits(backup, reason, format!("{message}: the backup begins when there is"), now),
+        BackupPhase::Waiting => waits(backup, reason, format!("{message}: the backup starts when it is created"), now),
         _ => fails(backup, &Failure { reason: reason.to_owned(), message }, now),
     }
 }
@@ -82,7 +84,7 @@ fn fails(backup: &BackupSeen, failure: &Failure, now: Timestamp) -> Option<(Act,
     tell(backup, BackupPhase::Failed, &failure.reason, failure.message.clone(), now, |_| {})
 }
 
-/// Writes a status, unless it says the same already.
+/// Plans a status write, unless the status is unchanged.
 pub(super) fn tell(
     backup: &BackupSeen,
     phase: BackupPhase,
@@ -115,7 +117,7 @@ pub(super) fn tell(
 struct Run<'a> {
     cluster: &'a Cluster<'a>,
     seen: &'a Backups,
-    /// With the settings that apply now.
+    /// The backup, with the settings that apply now.
     backup: &'a BackupSeen,
     /// The destination that it was created with.
     requested: Option<&'a DestinationSpec>,
@@ -126,15 +128,15 @@ impl Run<'_> {
     fn next(&self) -> Option<(Act, String)> {
         let Self { cluster, backup, now, .. } = *self;
         let Some(destination) = backup.destination(cluster.desired) else {
-            let message =
-                "neither it nor spec.backup of the cluster names a place: create another one with a destination";
+            let message = "neither this backup nor the cluster's spec.backup has a destination: create another \
+                 QuorateBackup with one";
             return self.fails("NoDestination", message);
         };
-        // One that waits has not begun, or begins anew.
+        // A waiting backup has not started, or will start over.
         let under_way = Some(&backup.status).filter(|status| status.phase != BackupPhase::Waiting);
         let started_at = under_way.and_then(|status| status.started_at.as_ref()).map(|at| at.0);
-        if started_at.is_some_and(|at| now.duration_since(at) >= LIFE_MAX) {
-            let message = "it was not complete after a day; the logs of its pods say what took so long";
+        if started_at.is_some_and(|at| now.duration_since(at) >= BACKUP_TIMEOUT) {
+            let message = "the backup did not complete within 24 hours; check the logs of its pods";
             return self.fails("TimedOut", message);
         }
         if self.requested.is_some_and(|requested| !destination.continues(requested)) {
@@ -148,20 +150,22 @@ impl Run<'_> {
         }
         let place = destination.place();
         if let Some(before) = under_way.and_then(|status| status.place.as_ref()).filter(|before| **before != place) {
-            let message = format!("it began in {before}, and spec.backup names {place} now: create another one");
+            let message = format!(
+                "the backup started in {before}, but spec.backup now names {place}: create another QuorateBackup"
+            );
             return self.fails(DESTINATION_CHANGED, &message);
         }
         match backup.status.phase {
-            BackupPhase::Waiting if cluster.sleeps => waits(backup, "Hibernated", SLEEPS.to_owned(), now),
+            BackupPhase::Waiting if cluster.sleeps => waits(backup, "Hibernated", HIBERNATED.to_owned(), now),
             BackupPhase::Waiting if cluster.sources.is_empty() => waits(backup, "AwaitQuorum", QUORUM.to_owned(), now),
             BackupPhase::Waiting => {
                 let begun = |status: &mut QuorateBackupStatus| {
                     (status.started_at, status.place) = (Some(whole_seconds(now)), Some(place));
                 };
-                tell(backup, BackupPhase::Running, "Creating", SENDS.to_owned(), now, begun)
+                tell(backup, BackupPhase::Running, "Creating", COPYING.to_owned(), now, begun)
             }
             BackupPhase::Running if cluster.sleeps && !self.is_made() => self.interrupted(),
-            // Its Job was not created before the quorum went, or is gone.
+            // The Job was not created before the quorum was lost, or has been deleted.
             BackupPhase::Running if cluster.sources.is_empty() && !self.has_job() => {
                 waits(backup, "AwaitQuorum", QUORUM.to_owned(), now)
             }
@@ -169,7 +173,7 @@ impl Run<'_> {
                 let create = Act::Create {
                     backup: Box::new(backup.clone()),
                     destination: Box::new(destination.clone()),
-                    unless_taken: self.begins_in(&place),
+                    unless_taken: self.is_new_to(&place),
                     archive: self.own_in(&place).find_map(|one| one.status.archive.clone()),
                 };
                 self.job(&job::create_name(&backup.name), create, |made: Made| self.made(made))
@@ -191,41 +195,41 @@ impl Run<'_> {
         }
     }
 
-    /// Whether the cluster has nothing to do with backups that are there already. They may be what it was restored from, or its own from before
-    /// a recovery of its quorum.
-    fn begins_in(&self, place: &str) -> bool {
+    /// Whether any backups already in this destination are unrelated to the cluster. Related ones are those it was
+    /// restored from, and its own from before a quorum recovery.
+    fn is_new_to(&self, place: &str) -> bool {
         let desired = self.cluster.desired;
         let is_origin = job::source(desired).is_some_and(|source| source.place() == place);
         !is_origin && self.own_in(place).next().is_none()
     }
 
-    /// The cluster's backups in a place, the newest first.
+    /// The cluster's backups in a destination, newest first.
     fn own_in(&self, place: &str) -> impl Iterator<Item = &BackupSeen> {
         self.seen.made.iter().rev().filter(move |one| one.is_of(self.cluster.desired) && one.is_stored_in(place))
     }
 
-    /// Whether there is the first Job.
+    /// Whether the create Job exists.
     fn has_job(&self) -> bool {
         self.seen.jobs.contains_key(&job::create_name(&self.backup.name))
     }
 
-    /// Whether the first Job has an end, good or not.
+    /// Whether the create Job has finished, successfully or not.
     fn is_made(&self) -> bool {
         let job = self.seen.jobs.get(&job::create_name(&self.backup.name));
         job.is_some_and(|job| !job.deleting && !matches!(job.state, JobState::Running { .. }))
     }
 
-    /// No member can send its state any more: the Job goes, and the backup waits again.
+    /// Hibernation has stopped all members: deletes the Job and returns the backup to Waiting.
     fn interrupted(&self) -> Option<(Act, String)> {
         let job = job::create_name(&self.backup.name);
         match self.seen.jobs.get(&job) {
             Some(JobSeen { deleting: true, .. }) => None,
-            Some(JobSeen { uid, .. }) => Some((Act::DeleteJob { job, uid: uid.clone() }, SLEEPS.to_owned())),
-            None => waits(self.backup, "Hibernated", SLEEPS.to_owned(), self.now),
+            Some(JobSeen { uid, .. }) => Some((Act::DeleteJob { job, uid: uid.clone() }, HIBERNATED.to_owned())),
+            None => waits(self.backup, "Hibernated", HIBERNATED.to_owned(), self.now),
         }
     }
 
-    /// Sees to a Job: `act` creates it, and `done` takes its report.
+    /// Drives a Job: `act` creates it, and `done` handles its report.
     fn job<T: serde::de::DeserializeOwned>(
         &self,
         name: &str,
@@ -236,7 +240,7 @@ impl Run<'_> {
         let Some(JobSeen { uid, owner_uid, deleting, state, made_of }) = self.seen.jobs.get(name) else {
             return Some((act, format!("{name} does not exist")));
         };
-        // That of an earlier backup with this name goes with it.
+        // A Job of an earlier backup with the same name is garbage collected with that backup.
         if *deleting || *owner_uid != backup.uid {
             return None;
         }
@@ -251,17 +255,18 @@ impl Run<'_> {
                 let QuorateBackupStatus { phase, reason, message, .. } = &backup.status;
                 let said = match trouble.as_str() {
                     "" if !message.starts_with(STUCK) => return None,
-                    "" if *phase == BackupPhase::Running => SENDS.to_owned(),
-                    "" => "it is restored".to_owned(),
+                    "" if *phase == BackupPhase::Running => COPYING.to_owned(),
+                    "" => "restoring the backup to verify it".to_owned(),
                     trouble => format!("{STUCK}{trouble}"),
                 };
                 tell(backup, *phase, reason, said, now, |_| {})
             }
             JobState::Complete { said: Some(said) } => match report::read(Some(said.as_str())) {
                 Some(report) => done(report),
-                // Another try would end in the same way.
+                // A retry would have the same result.
                 None => {
-                    let message = format!("its image may be of another release: the report of {name} is {said:?}");
+                    let message =
+                        format!("cannot parse the report of {name}, whose image may be from another release: {said:?}");
                     self.fails("NotSupported", &message)
                 }
             },
@@ -273,7 +278,7 @@ impl Run<'_> {
             JobState::Failed { said, why } => {
                 let mut failure = report::failure(said.as_deref(), why);
                 if failure.reason == "TimedOut" {
-                    // The pod may have waited all the time, such as for a Secret that does not exist.
+                    // The pod may have been pending throughout, for example on a missing Secret.
                     failure.message.push_str(&stuck(backup));
                 }
                 fails(backup, &failure, now)
@@ -282,7 +287,7 @@ impl Run<'_> {
     }
 
     fn made(&self, made: Made) -> Option<(Act, String)> {
-        // While it is Running its report is at hand, so what went for it comes first.
+        // The report is only read in phase Running, so handle the pruned backups first.
         if let Some(forgotten) = kept::deleted(self.seen, self.backup, &made, self.now) {
             return Some(forgotten);
         }
@@ -304,12 +309,12 @@ impl Run<'_> {
         })
     }
 
-    /// The end of a message that names its etcd snapshot, if it has one.
+    /// A message suffix that names the backup's etcd snapshot, if it has one.
     fn snapshot(&self) -> String {
         let QuorateBackupStatus { archive, name, .. } = &self.backup.status;
         match (archive, name) {
             (Some(archive), Some(name)) if self.backup.spec.etcd_snapshot => {
-                format!("; etcd's tools restore {archive}/etcd/{name}.db")
+                format!("; etcd's tools can restore {archive}/etcd/{name}.db")
             }
             _ => String::new(),
         }
@@ -318,7 +323,7 @@ impl Run<'_> {
     fn verified(&self, verified: &Verified) -> Option<(Act, String)> {
         let (revision, snapshot) = (self.backup.status.revision, self.snapshot());
         let message = format!(
-            "it was restored in {:.1} s, and had the hash that the cluster had at revision {}{snapshot}",
+            "the backup was restored in {:.1} s and matches the cluster's hash at revision {}{snapshot}",
             verified.seconds,
             revision.unwrap_or_default()
         );

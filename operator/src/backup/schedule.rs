@@ -1,5 +1,6 @@
-//! The schedules of a cluster, that of `spec.backup` and each `QuorateBackupSchedule`: creates a `QuorateBackup` when one is due, and says on
-//! the schedule what comes next or waits too long. The next backup of a schedule begins only after the one before is over.
+//! Runs a cluster's schedules: `spec.backup` and each `QuorateBackupSchedule`. Creates a `QuorateBackup` when one is
+//! due, and reports the next run or an overdue one in the schedule's status. A backup starts only after the schedule's
+//! previous one has finished.
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
@@ -12,26 +13,28 @@ use crate::desired::{Desired, InvalidTimes, Times};
 use super::due::{due, last, overdue};
 use super::{Act, BackupSeen, Backups, Cluster, Key, OF_CLUSTER, ScheduleSeen, run};
 
-/// After the first backup in a place has failed, the next attempt follows so soon. The pause doubles with each further failure that is remembered.
+/// Initial backoff after the first backup to a destination fails. It doubles with each further failed backup that still
+/// exists.
 const RETRY_PAUSE: SignedDuration = SignedDuration::from_mins(10);
 
-/// One schedule, and the backups that were made for it.
+/// A schedule and the backups that it created.
 struct Schedule<'a> {
-    /// By this its backups know it.
+    /// The `spec.schedule` of its backups.
     key: &'a str,
-    /// What their names begin with.
+    /// The name prefix of its backups.
     prefix: &'a str,
     times: Result<Times, InvalidTimes>,
     spec: QuorateBackupScheduleSpec,
-    /// The time for which a backup was begun last.
+    /// The scheduled time of the most recently started backup.
     last: Option<Timestamp>,
-    /// The backup that is not over.
+    /// The unfinished backup.
     open: Option<&'a BackupSeen>,
-    /// The one that ended last.
+    /// The most recently finished backup.
     ended: Option<&'a BackupSeen>,
-    /// When a failed backup is tried again, whatever the times are, because there is no good one yet.
+    /// When to retry a failed backup ahead of the schedule, because there is no successful one yet.
     retry_at: Option<Timestamp>,
-    /// Whether the cluster shall be hibernated: nothing changes meanwhile, and a missed time is made up for afterwards.
+    /// Whether the spec requests hibernation. The data does not change during it, and a missed run is caught up
+    /// afterwards.
     is_hibernated: bool,
     object: Option<&'a ScheduleSeen>,
 }
@@ -39,14 +42,16 @@ struct Schedule<'a> {
 /// Creates the next backup that is due, or writes the next status.
 pub(super) fn next(cluster: &Cluster<'_>, seen: &Backups, now: Timestamp) -> Option<(Act, String)> {
     let schedules = || schedules(cluster.desired, seen, now);
-    schedules().find_map(|schedule| schedule.ask(now)).or_else(|| schedules().find_map(|schedule| schedule.tell(now)))
+    schedules()
+        .find_map(|schedule| schedule.ask(now))
+        .or_else(|| schedules().find_map(|schedule| schedule.update_status(now)))
 }
 
-/// Writes on a schedule that its cluster does not exist.
+/// Reports in a schedule's status that its cluster does not exist.
 pub(super) fn without_cluster(seen: &Backups, now: Timestamp) -> Option<(Act, String)> {
     seen.schedules.iter().find_map(|object| {
         let message = format!(
-            "there is no QuorateCluster {} in this namespace: backups begin when there is",
+            "there is no QuorateCluster {} in this namespace: backups start when it is created",
             object.spec.cluster
         );
         let last = object.status.last_run_at.as_ref().map(|at| at.0);
@@ -54,21 +59,21 @@ pub(super) fn without_cluster(seen: &Backups, now: Timestamp) -> Option<(Act, St
     })
 }
 
-/// When the next one is due.
+/// When the next backup of any schedule is due.
 pub(super) fn wakes(cluster: &Cluster<'_>, seen: &Backups, now: Timestamp) -> Option<Timestamp> {
-    schedules(cluster.desired, seen, now).filter_map(|schedule| schedule.coming(now)).min()
+    schedules(cluster.desired, seen, now).filter_map(|schedule| schedule.next_run(now)).min()
 }
 
-/// Why the next backup of `spec.backup` waits, if that takes too long.
+/// Why the next backup of `spec.backup` is overdue, if it is.
 pub(super) fn late(desired: &Desired, made: &[BackupSeen], now: Timestamp) -> Option<String> {
     of_cluster(desired, made, now)?.late(now)
 }
 
-/// Why `spec.backup` has no times.
+/// Why the schedule in `spec.backup` is invalid, if it is.
 pub(super) fn trouble(desired: &Desired) -> Option<String> {
     let backup = desired.backup.as_ref()?;
     let error = Times::parse(backup.schedule.as_ref()?, &backup.time_zone).err()?;
-    Some(format!("no backup is made at any time: spec.backup.{error}"))
+    Some(format!("no backups are scheduled: spec.backup.{error}"))
 }
 
 fn schedules<'a>(desired: &'a Desired, seen: &'a Backups, now: Timestamp) -> impl Iterator<Item = Schedule<'a>> {
@@ -106,7 +111,8 @@ impl<'a> Schedule<'a> {
     ) -> Self {
         let is_own = |backup: &BackupSeen| backup.spec.schedule.as_deref() == Some(key) && backup.is_of(desired);
         let own: Vec<&BackupSeen> = made.iter().filter(|backup| is_own(backup)).collect();
-        // What was begun for another place, or with another key, protects nothing where that is gone: the first one begins at once.
+        // Backups to another destination or with another key do not count, so the first backup after such a change
+        // starts immediately.
         let is_here = |backup: &&&BackupSeen| match (&spec.destination, &backup.spec.destination) {
             (Some(here), Some(there)) => here.continues(there),
             (_, there) => there.is_none(),
@@ -139,7 +145,7 @@ impl<'a> Schedule<'a> {
         }
     }
 
-    /// Its times, unless no backup is made at them.
+    /// The run times, unless the schedule is invalid or suspended, or the cluster is hibernated.
     fn times(&self) -> Option<&Times> {
         self.times.as_ref().ok().filter(|_| !self.spec.suspend && !self.is_hibernated)
     }
@@ -168,60 +174,61 @@ impl<'a> Schedule<'a> {
             schedule: Some(self.key.to_owned()),
             scheduled_at: Some(whole_seconds(at)),
         };
-        // A schedule may have the name of a cluster, also of another one. With the seconds theirs are never the same.
+        // A schedule may have the same name as any cluster. Adding seconds keeps the names of their backups distinct.
         let format = if self.object.is_some() { "%Y%m%d%H%M%S" } else { "%Y%m%d%H%M" };
         let name = format!("{}-{}", self.prefix, at.strftime(format));
-        Some((Act::Ask { name, spec: Box::new(spec) }, format!("it is due since {}", whole_seconds(at).0)))
+        Some((Act::Ask { name, spec: Box::new(spec) }, format!("due since {}", whole_seconds(at).0)))
     }
 
-    /// When the next one is due.
-    fn coming(&self, now: Timestamp) -> Option<Timestamp> {
+    /// When the next backup is due.
+    fn next_run(&self, now: Timestamp) -> Option<Timestamp> {
         let next = self.times()?.next(now);
         self.retry_at.filter(|at| *at > now).into_iter().chain(next).min()
     }
 
-    /// Why the next one waits, if that takes too long.
+    /// Why the next backup is overdue, if it is.
     fn late(&self, now: Timestamp) -> Option<String> {
         let (times, open) = (self.times()?, self.open?);
         let since = overdue(times, self.last, now)?;
-        Some(format!("the backup of {since} waits until {} is over{}", open.name, run::stuck(open)))
+        Some(format!("the backup scheduled for {since} is waiting for {} to finish{}", open.name, run::stuck(open)))
     }
 
-    /// Its last backup, if that has failed. The object of a good one after it may be gone already, by the retention of others in its place.
+    /// The last backup, if it failed. The object of a later successful one may already have been deleted by another
+    /// schedule's retention.
     fn failed(&self) -> Option<&BackupSeen> {
         let failed = self.ended.filter(|ended| ended.status.phase == BackupPhase::Failed)?;
         let is_last = failed.spec.scheduled_at.as_ref().map(|at| at.0) == self.last;
         (is_last || self.open.is_some()).then_some(failed)
     }
 
-    /// Writes the status of the object, unless it says the same.
-    fn tell(&self, now: Timestamp) -> Option<(Act, String)> {
-        write(self.object?, self.said(now), self.last, self.coming(now), now)
+    /// Plans a write of the schedule's status, unless it is unchanged.
+    fn update_status(&self, now: Timestamp) -> Option<(Act, String)> {
+        write(self.object?, self.readiness(now), self.last, self.next_run(now), now)
     }
 
-    /// Whether all is well, with a reason and a message.
-    fn said(&self, now: Timestamp) -> (bool, &'static str, String) {
+    /// The status, reason and message of the Ready condition.
+    fn readiness(&self, now: Timestamp) -> (bool, &'static str, String) {
         if let Err(error) = &self.times {
-            return (false, "InvalidSchedule", format!("no backup is made: spec.{error}"));
+            return (false, "InvalidSchedule", format!("no backups are scheduled: spec.{error}"));
         }
         if self.spec.suspend {
-            return (true, "Suspended", "no backup is made while spec.suspend is true".to_owned());
+            return (true, "Suspended", "no backups are taken while spec.suspend is true".to_owned());
         }
         if self.is_hibernated {
-            return (true, "Hibernated", "no backup is made while the cluster is hibernated".to_owned());
+            return (true, "Hibernated", "no backups are taken while the cluster is hibernated".to_owned());
         }
         if let Some(failed) = self.failed() {
             return (false, "BackupFailed", format!("{} failed: {}", failed.name, failed.status.message));
         }
         match self.late(now) {
             Some(why) => (false, "RunLate", why),
-            None => (true, "Scheduled", "backups are made at these times".to_owned()),
+            None => (true, "Scheduled", "backups are taken on schedule".to_owned()),
         }
     }
 }
 
-/// Writes the status of a schedule, unless it says the same: whether all is well, with a reason and a message, and when the last and the next backup
-/// are due.
+/// Plans a write of a schedule's status, unless it is unchanged: the Ready condition and the times of the last and next
+/// run.
 fn write(
     object: &ScheduleSeen,
     (is_ready, reason, message): (bool, &str, String),

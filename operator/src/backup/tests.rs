@@ -7,7 +7,7 @@ use super::*;
 use crate::crd::backup::ClusterBackupSpec;
 use crate::plan::fixture;
 
-/// A cluster with a yearly schedule, and an API server that performs the acts.
+/// A cluster with a yearly schedule, and a simulated API server that performs the actions.
 struct World {
     desired: Desired,
     seen: Backups,
@@ -37,7 +37,7 @@ impl World {
         self.desired.backup.as_mut().unwrap()
     }
 
-    /// Advances by a minute and performs all acts. Returns the reason of each backup.
+    /// Advances by a minute and performs all actions. Returns the reason of each backup.
     fn settle(&mut self) -> Vec<&str> {
         self.now += SignedDuration::from_mins(1);
         let (cluster, seen) = (Cluster { missing: self.missing.clone(), ..cluster(&self.desired) }, &mut self.seen);
@@ -62,7 +62,7 @@ impl World {
                 other => panic!("{other:?}"),
             }
         }
-        panic!("the acts never end")
+        panic!("the actions do not converge")
     }
 
     /// Changes the state of the only running Job.

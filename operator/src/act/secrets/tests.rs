@@ -1,4 +1,5 @@
-//! Whatever is lost, everybody accepts everybody once the operator has put the Secrets right. Certificates are judged as members and clients do it.
+//! Tests that all parties trust each other once the operator has repaired the Secrets, whichever were lost.
+//! Certificates are verified the way members and clients verify them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,9 +21,9 @@ use crate::plan::fixture;
 use crate::render::Drift;
 use crate::tls::LeafKind;
 
-/// Rounds until the Secrets are right: one for each, and one more for those that are judged by another one.
+/// Most reconciles needed to repair the Secrets: one for each, plus one for each that depends on another.
 const ROUNDS_MAX: usize = 16;
-/// Authorities that one Secret trusts: who signs now, and the signers of both leaves.
+/// Most CAs that one Secret trusts: the current CA and the issuers of both leaves.
 const TRUSTED_MAX: usize = 3;
 const PLANES: [Plane; 3] = [Plane::Peers, Plane::Clients, Plane::Admin];
 
@@ -32,21 +33,21 @@ type Stored = BTreeMap<SecretKind, Secret>;
 enum Loss {
     Deleted,
     Damaged,
-    /// It is as it was before all others were made anew.
+    /// The Secret is rolled back to before all others were recreated.
     Restored,
 }
 
 struct World {
     desired: Desired,
     now: Timestamp,
-    /// What the operator remembers.
+    /// The operator's cached credentials.
     credentials: Credentials,
     losses: Vec<(SecretKind, Loss)>,
     backup: Stored,
 }
 
 impl World {
-    /// Secrets of one plane are lost: the planes have nothing in common.
+    /// Loses Secrets of one plane only, because the planes are independent.
     fn new(plane: Plane, losses: &[Loss]) -> Self {
         let desired = fixture::desired(3);
         let is_lost = |kind: &SecretKind| match kind {
@@ -62,7 +63,7 @@ impl World {
         world
     }
 
-    /// What the operator makes of these Secrets, one in each round.
+    /// Repairs these Secrets as the operator does, one per reconcile.
     fn settle(&self, stored: &Stored) -> Stored {
         let mut stored = stored.clone();
         for _ in 0..ROUNDS_MAX {
@@ -72,7 +73,7 @@ impl World {
             let document = document_of(&self.desired, &secrets, *kind, true, self.now).unwrap();
             stored.insert(*kind, serde_json::from_value(document).unwrap());
         }
-        panic!("the operator comes to no end");
+        panic!("the operator does not converge");
     }
 
     fn lose(&self, stored: &Stored, kind: SecretKind, loss: Loss) -> Stored {
@@ -89,8 +90,8 @@ impl World {
         stored
     }
 
-    /// Every order of so many losses, with and without rounds of the operator in between. Without one their order makes no difference, so only those
-    /// from `first` on come next.
+    /// Tries every sequence of `left` losses, with and without reconciles in between. Without a reconcile their order
+    /// does not matter, so only losses from `first` on are tried next.
     fn explore(&self, before: &Stored, first: usize, left: usize, path: &[(SecretKind, Loss)]) {
         if left == 0 {
             return;
@@ -101,7 +102,7 @@ impl World {
             let settled = self.settle(&lost);
             self.check(&settled, &path);
             if first == 0 && *loss == Loss::Deleted {
-                self.check_meanwhile(before, &settled, *kind, &path);
+                self.check_transition(before, &settled, *kind, &path);
             }
             self.explore(&settled, 0, left - 1, &path);
             self.explore(&lost, at + 1, left - 1, &path);
@@ -123,14 +124,14 @@ impl World {
             let access = credentials.access(&self.desired, &secrets);
             let Some(Access::Tls { authority, client }) = access else { panic!("no access after {path:?}") };
             assert!(self.is_server(&authority, &admin.leaf), "the operator refuses members after {path:?}");
-            // It makes its own by the clock.
+            // The operator issues its own certificate using the real clock.
             assert!(is_client(&admin.trust, &client, Timestamp::now()), "members refuse the operator after {path:?}");
         }
     }
 
-    /// After a single loss, members that do not have their new files yet and clients that read theirs accept each other, and so do members that have
-    /// them and clients that did not read again, unless the clients' own certificate was deleted.
-    fn check_meanwhile(&self, before: &Stored, after: &Stored, lost: SecretKind, path: &[(SecretKind, Loss)]) {
+    /// Checks the transition after a single loss. Members with old files and clients with new files trust each other.
+    /// So do members with new files and clients with old files, unless the client certificate was deleted.
+    fn check_transition(&self, before: &Stored, after: &Stored, lost: SecretKind, path: &[(SecretKind, Loss)]) {
         let both = |stored: &Stored| {
             let secrets = Secrets::new(stored.clone());
             [LeafKind::Server, LeafKind::Client].map(|leaf| secrets.held(leaf).unwrap())
@@ -144,7 +145,7 @@ impl World {
         assert!(is_revoked || accept(&server, &old_client), "running clients are locked out after {path:?}");
     }
 
-    /// Whether those who trust these authorities take a leaf for that of a member.
+    /// Whether `leaf` is accepted as a member's server certificate under these CAs.
     fn is_server(&self, trust: &str, leaf: &Pair) -> bool {
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let verifier = WebPkiServerVerifier::builder_with_provider(roots(trust), provider).build().unwrap();
@@ -153,7 +154,7 @@ impl World {
     }
 }
 
-/// Whether those who trust these authorities let in who shows a leaf.
+/// Whether `leaf` is accepted as a client certificate under these CAs.
 fn is_client(trust: &str, leaf: &Pair, now: Timestamp) -> bool {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let verifier = WebPkiClientVerifier::builder_with_provider(roots(trust), provider).build().unwrap();
@@ -177,7 +178,7 @@ fn unix(time: Timestamp) -> UnixTime {
 }
 
 #[test]
-fn everybody_accepts_everybody_whichever_three_secrets_are_deleted_in_whatever_order() {
+fn trust_is_restored_after_any_three_secrets_are_deleted_in_any_order() {
     for plane in PLANES {
         let world = World::new(plane, &[Loss::Deleted]);
         world.explore(&world.backup, 0, 3, &[]);
@@ -185,21 +186,21 @@ fn everybody_accepts_everybody_whichever_three_secrets_are_deleted_in_whatever_o
 }
 
 #[test]
-fn everybody_accepts_everybody_after_secrets_were_damaged_or_restored_from_an_old_backup() {
+fn trust_is_restored_after_secrets_are_corrupted_or_restored_from_an_old_backup() {
     for plane in PLANES {
         let world = World::new(plane, &[Loss::Deleted, Loss::Damaged, Loss::Restored]);
-        // Nobody knows the authorities of the backup any more.
+        // The CAs in the backup are no longer trusted.
         let present = world.settle(&Stored::new());
         world.explore(&present, 0, 2, &[]);
     }
 }
 
 #[test]
-fn everybody_accepts_everybody_while_certificates_and_authorities_end_one_after_the_other() {
+fn trust_is_kept_while_certificates_and_cas_expire() {
     let mut world = World::new(Plane::Clients, &[]);
     let mut stored = world.backup.clone();
     let first = stored.clone();
-    // Past the end of the first authorities, and often enough that no leaf ends.
+    // Runs past the expiry of the first CAs, in steps short enough that no leaf expires.
     for _ in 0..130 {
         world.now += SignedDuration::from_hours(29 * 24);
         stored = world.settle(&stored);
@@ -210,7 +211,7 @@ fn everybody_accepts_everybody_while_certificates_and_authorities_end_one_after_
 }
 
 #[test]
-fn authority_is_trusted_no_more_once_all_that_it_has_signed_is_deleted_also_if_the_operator_acts_in_between() {
+fn ca_is_untrusted_once_all_its_leaves_are_deleted_even_with_reconciles_in_between() {
     let world = World::new(Plane::Clients, &[]);
     let authority = SecretKind::Authority(Plane::Clients);
     let leaves = [LeafKind::Server, LeafKind::Client];
@@ -231,7 +232,7 @@ fn authority_is_trusted_no_more_once_all_that_it_has_signed_is_deleted_also_if_t
 }
 
 #[test]
-fn certificates_that_people_brought_are_left_alone_and_make_members_trust_nobody_else() {
+fn user_supplied_certificates_are_kept_and_do_not_extend_the_members_trust() {
     let world = World::new(Plane::Clients, &[]);
     let leaves = [LeafKind::Server, LeafKind::Client];
     let [server, client] = leaves.map(SecretKind::Leaf);
@@ -250,7 +251,7 @@ fn certificates_that_people_brought_are_left_alone_and_make_members_trust_nobody
         data.get_mut(TRUST).unwrap().0.extend(foreign.certificate.as_bytes());
         assert!(world.settle(&stored) == stored, "its authority in {kind:?}");
     }
-    // That clients trust somebody else lets nobody in.
+    // A CA that only clients trust must not become trusted by members.
     stored.remove(&server);
     let document = document_of(&world.desired, &Secrets::new(stored), server, true, world.now).unwrap();
     let made: Secret = serde_json::from_value(document).unwrap();

@@ -1,4 +1,4 @@
-//! When every change is shipped, and what is said of that.
+//! Tests of when continuous backup runs and how its lag is reported.
 
 use serde_json::json;
 
@@ -11,7 +11,7 @@ fn asking() -> Desired {
     Desired { backup: Some(asks("0 0 * * *")), ..fixture::desired(3) }
 }
 
-/// The next act, and what Kubernetes makes of it.
+/// Plans the next action and simulates its effect in Kubernetes.
 fn act(cluster: &Cluster<'_>, seen: &mut Backups) -> &'static str {
     let Some((act, _)) = next(cluster, seen) else { return "nothing" };
     match &act {
@@ -30,17 +30,17 @@ fn act(cluster: &Cluster<'_>, seen: &mut Backups) -> &'static str {
 }
 
 #[test]
-fn changes_are_shipped_from_the_first_backup_on_until_nobody_asks_for_it() {
+fn continuous_backup_runs_from_the_first_backup_until_it_is_disabled() {
     let mut desired = asking();
     let mut seen = Backups { made: vec![backup("first")], ..Backups::default() };
     assert_eq!(act(&cluster(&desired), &mut seen), "nothing", "the log begins with a backup");
     seen.made = vec![complete("first", 2)];
     assert_eq!(act(&cluster(&desired), &mut seen), "ShipChanges");
-    assert_eq!(act(&cluster(&desired), &mut seen), "nothing", "it is as it shall be");
+    assert_eq!(act(&cluster(&desired), &mut seen), "nothing", "it is up to date");
     seen.made.clear();
     let mut updated = cluster(&desired);
     updated.template.version = "0.2.0".to_owned();
-    assert_eq!(act(&updated, &mut seen), "nothing", "nobody knows where the backups are");
+    assert_eq!(act(&updated, &mut seen), "nothing", "no backup is known in the destination");
     seen.made = vec![complete("later", 3)];
     assert_eq!(act(&updated, &mut seen), "ShipChanges");
     let asleep = Cluster { sleeps: true, ..cluster(&desired) };
@@ -51,7 +51,7 @@ fn changes_are_shipped_from_the_first_backup_on_until_nobody_asks_for_it() {
 }
 
 #[test]
-fn another_place_gets_the_log_after_its_first_backup() {
+fn new_destination_is_used_after_its_first_backup() {
     let mut desired = asking();
     let mut seen = Backups { made: vec![complete("first", 2)], ..Backups::default() };
     assert_eq!(act(&cluster(&desired), &mut seen), "ShipChanges");
@@ -85,7 +85,7 @@ fn another_key_is_used_after_the_first_backup_with_it() {
 }
 
 #[test]
-fn deployment_of_somebody_else_or_that_is_deleted_is_left_alone() {
+fn foreign_or_terminating_deployment_is_left_alone() {
     let desired = asking();
     let mut seen = Backups { made: vec![complete("first", 2)], ..Backups::default() };
     act(&cluster(&desired), &mut seen);
@@ -104,7 +104,7 @@ fn deployment_of_somebody_else_or_that_is_deleted_is_left_alone() {
 }
 
 #[test]
-fn what_is_missing_is_told_with_its_reason_when_it_is_more_than_usual() {
+fn high_lag_is_reported_with_its_reason() {
     let mut observed = fixture::running(&fixture::desired(3), 3);
     assert_eq!((trouble(&observed), shown(&observed, None)), (None, None));
     let report = |reason: &str| Shipped {
@@ -118,10 +118,10 @@ fn what_is_missing_is_told_with_its_reason_when_it_is_more_than_usual() {
     for (seconds, answer, pod, status, said) in [
         (10, Some(report("")), None, (0, Some(0)), None),
         (60, Some(report("PlaceFull")), None, (64, Some(1_024)), None),
-        (61, Some(report("PlaceFull")), None, (64, Some(1_024)), Some(("PlaceFull", "last 64 s are not stored: no"))),
-        (99, Some(report("")), Some(refused.clone()), (128, Some(1_024)), Some(("Behind", "the place is slow"))),
+        (61, Some(report("PlaceFull")), None, (64, Some(1_024)), Some(("PlaceFull", "lags by up to 64 s: no"))),
+        (99, Some(report("")), Some(refused.clone()), (128, Some(1_024)), Some(("Behind", "the destination is slow"))),
         (99, None, Some(refused), (128, None), Some(("PlaceRefuses", "the bucket refuses"))),
-        (99, None, None, (128, None), Some(("NoAnswer", "does not answer"))),
+        (99, None, None, (128, None), Some(("NoAnswer", "does not respond"))),
     ] {
         let behind = SignedDuration::from_secs(seconds);
         let seen = ContinuousSeen { report: answer, trouble: pod, behind, ..ContinuousSeen::default() };
@@ -138,7 +138,7 @@ fn what_is_missing_is_told_with_its_reason_when_it_is_more_than_usual() {
 }
 
 #[test]
-fn question_that_is_missed_changes_nothing_while_no_more_than_usual_is_missing() {
+fn missed_query_changes_nothing_while_the_lag_is_normal() {
     let mut observed = fixture::running(&fixture::desired(3), 3);
     let mut revisions = |seconds, before: Option<i64>| {
         observed.continuous =
@@ -147,7 +147,7 @@ fn question_that_is_missed_changes_nothing_while_no_more_than_usual_is_missing()
         shown(&observed, Some(&before)).unwrap().behind_revisions
     };
     assert_eq!([revisions(10, Some(0)), revisions(11, Some(0))], [Some(0), None]);
-    assert_eq!([revisions(10, None), revisions(10, Some(64))], [None, None], "nobody has said so");
+    assert_eq!([revisions(10, None), revisions(10, Some(64))], [None, None], "the pod did not report it");
 }
 
 #[test]

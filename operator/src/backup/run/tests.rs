@@ -1,4 +1,4 @@
-//! What becomes of a backup, whatever its Jobs say.
+//! Tests of a backup's lifecycle for every outcome of its Jobs.
 
 use serde_json::json;
 
@@ -18,15 +18,15 @@ fn failed(said: &str) -> JobState {
     JobState::Failed { said: Some(said.to_owned()), why: "BackoffLimitExceeded".to_owned() }
 }
 
-/// The next act, of one backup in a cluster that asks for some.
+/// The next action in a cluster that has backups configured.
 fn act(seen: &Backups, hours: i64) -> Option<Act> {
     let mut desired = desired(3);
     desired.backup = Some(asks("0 0 * * *"));
     next(Some(&cluster(&desired)), seen, time(1) + SignedDuration::from_hours(hours)).map(|(act, _)| act)
 }
 
-/// Takes what was written into account, as the next look does.
-fn tell(seen: &mut Backups) -> QuorateBackupStatus {
+/// Applies the next status write, as the next pass would observe it.
+fn apply_status(seen: &mut Backups) -> QuorateBackupStatus {
     let Some(Act::WriteStatus { backup, status }) = act(seen, 0) else { panic!("{:?}", act(seen, 0)) };
     let told = seen.made.iter_mut().find(|one| one.name == backup.name).unwrap();
     told.status = (*status).clone();
@@ -37,18 +37,18 @@ fn tell(seen: &mut Backups) -> QuorateBackupStatus {
 fn backup_is_complete_when_it_was_restored() {
     let mut seen = Backups { made: vec![backup("b")], ..Backups::default() };
     seen.made[0].spec.etcd_snapshot = true;
-    assert_eq!(tell(&mut seen).phase, BackupPhase::Running);
+    assert_eq!(apply_status(&mut seen).phase, BackupPhase::Running);
     assert!(matches!(act(&seen, 0), Some(Act::Create { .. })));
     seen.jobs.insert("b-create".to_owned(), job(&seen.made[0], JobState::Running { trouble: String::new() }));
     assert_eq!(act(&seen, 0), None, "it is under way");
     seen.jobs.insert("b-create".to_owned(), job(&seen.made[0], complete(MADE)));
-    let status = tell(&mut seen);
+    let status = apply_status(&mut seen);
     assert_eq!((status.phase, status.revision, status.keys), (BackupPhase::Verifying, Some(9), Some(3)));
     assert_eq!(status.place.as_deref(), Some("s3://b"));
     let Some(Act::Verify { stored, .. }) = act(&seen, 0) else { panic!("it is restored") };
     assert_eq!(stored, "20260101T000000Z-r9");
     seen.jobs.insert("b-verify".to_owned(), job(&seen.made[0], complete("{\"seconds\":1.2}")));
-    let status = tell(&mut seen);
+    let status = apply_status(&mut seen);
     assert_eq!((status.phase, status.restore_seconds), (BackupPhase::Complete, Some(2)));
     assert!(status.message.ends_with("restore 00c1-ab/etcd/20260101T000000Z-r9.db"), "{}", status.message);
     assert_eq!((status.conditions[0].type_.as_str(), status.finished_at), ("Complete", Some(whole_seconds(time(1)))));
@@ -56,7 +56,7 @@ fn backup_is_complete_when_it_was_restored() {
 }
 
 #[test]
-fn what_the_bucket_deleted_for_a_backup_says_so_though_the_operator_counts_fewer() {
+fn backups_reported_as_pruned_are_deleted_even_if_the_operator_counts_fewer() {
     let mut one = backup("b");
     (one.status.phase, one.status.place) = (BackupPhase::Running, Some("s3://b".to_owned()));
     let mut of_schedule = good("first", 1);
@@ -68,13 +68,16 @@ fn what_the_bucket_deleted_for_a_backup_says_so_though_the_operator_counts_fewer
     let Some(Act::DeleteBackup { backup }) = act(&seen, 0) else { panic!("{:?}", act(&seen, 0)) };
     assert_eq!(backup.name, "first");
     seen.made.remove(0);
-    assert_eq!((tell(&mut seen).phase, seen.made[0].status.phase), (BackupPhase::Deleted, BackupPhase::Deleted));
-    assert_eq!(tell(&mut seen).phase, BackupPhase::Verifying);
+    assert_eq!(
+        (apply_status(&mut seen).phase, seen.made[0].status.phase),
+        (BackupPhase::Deleted, BackupPhase::Deleted)
+    );
+    assert_eq!(apply_status(&mut seen).phase, BackupPhase::Verifying);
     assert_eq!(seen.made[1].status.phase, BackupPhase::Complete, "it is still there");
 }
 
 #[test]
-fn what_goes_wrong_is_said_with_its_reason() {
+fn failures_are_reported_with_their_reason() {
     let running = |phase| {
         let mut one = backup("b");
         (one.status.phase, one.status.started_at) = (phase, Some(whole_seconds(time(1))));
@@ -88,18 +91,18 @@ fn what_goes_wrong_is_said_with_its_reason() {
     ] {
         let mut seen = Backups { made: vec![running(phase)], ..Backups::default() };
         seen.jobs.insert(name.to_owned(), job(&seen.made[0], state));
-        let status = tell(&mut seen);
+        let status = apply_status(&mut seen);
         assert_eq!((status.phase, status.reason.as_str()), (BackupPhase::Failed, reason));
         assert_eq!(status.conditions[0].type_, "Failed");
     }
-    // A pod that cannot start is no failure yet, and its trouble passes.
+    // A pod that cannot start is not a failure yet, and the message is cleared when it starts.
     let mut seen = Backups { made: vec![running(BackupPhase::Running)], ..Backups::default() };
     let pending = |trouble: &str| JobState::Running { trouble: trouble.to_owned() };
     seen.jobs.insert("b-create".to_owned(), job(&seen.made[0], pending("no node has room")));
-    assert_eq!(tell(&mut seen).message, "its pod does not run: no node has room");
+    assert_eq!(apply_status(&mut seen).message, "its pod does not run: no node has room");
     assert_eq!(act(&seen, 0), None, "it is said already");
     seen.jobs.insert("b-create".to_owned(), job(&seen.made[0], pending("")));
-    assert_eq!(tell(&mut seen).message, "copying the data from a member");
+    assert_eq!(apply_status(&mut seen).message, "copying the data from a member");
     assert!(matches!(act(&seen, 24), Some(Act::DeleteJob { .. })));
     seen.jobs.clear();
     let Some(Act::WriteStatus { status, .. }) = act(&seen, 24) else { panic!("it is given up") };
@@ -107,7 +110,7 @@ fn what_goes_wrong_is_said_with_its_reason() {
 }
 
 #[test]
-fn backup_whose_pod_never_ran_says_why_when_its_time_is_over() {
+fn backup_whose_pod_never_ran_reports_why_when_it_times_out() {
     let mut one = backup("b");
     (one.status.phase, one.status.started_at) = (BackupPhase::Running, Some(whole_seconds(time(1))));
     let seen = Backups { made: vec![one], ..Backups::default() };
@@ -119,15 +122,15 @@ fn backup_whose_pod_never_ran_says_why_when_its_time_is_over() {
         let waiting = JobState::Running { trouble: trouble.to_owned() };
         seen.jobs.insert("b-create".to_owned(), job(&seen.made[0], waiting));
         if !trouble.is_empty() {
-            tell(&mut seen);
+            apply_status(&mut seen);
         }
         seen.jobs.insert("b-create".to_owned(), job(&seen.made[0], late()));
-        assert_eq!(tell(&mut seen).message, expected);
+        assert_eq!(apply_status(&mut seen).message, expected);
     }
 }
 
 #[test]
-fn operator_that_was_away_repeats_what_has_no_result() {
+fn job_without_a_result_is_repeated_after_operator_downtime() {
     let mut one = backup("b");
     (one.status.phase, one.status.started_at) = (BackupPhase::Running, Some(whole_seconds(time(1))));
     let mut seen = Backups { made: vec![one], ..Backups::default() };
@@ -145,17 +148,17 @@ fn operator_that_was_away_repeats_what_has_no_result() {
 }
 
 #[test]
-fn backup_is_never_looked_for_in_another_place_than_it_was_stored_in() {
+fn backup_fails_if_its_destination_changes_before_verification() {
     let mut one = backup("b");
     (one.status.phase, one.status.started_at) = (BackupPhase::Verifying, Some(whole_seconds(time(1))));
     one.status.place = Some("s3://before".to_owned());
     let mut seen = Backups { made: vec![one], ..Backups::default() };
-    let status = tell(&mut seen);
+    let status = apply_status(&mut seen);
     assert_eq!((status.phase, status.reason.as_str()), (BackupPhase::Failed, "DestinationChanged"));
 }
 
 #[test]
-fn first_backup_is_made_where_others_have_some_only_if_the_cluster_comes_from_there() {
+fn first_backup_shares_a_destination_only_if_the_cluster_was_restored_from_it() {
     let mut desired = desired(3);
     desired.backup = Some(asks("0 0 * * *"));
     let mut one = backup("b");
@@ -180,14 +183,14 @@ fn first_backup_is_made_where_others_have_some_only_if_the_cluster_comes_from_th
 #[test]
 fn one_backup_is_made_at_a_time() {
     let mut seen = Backups { made: vec![backup("first"), backup("second")], ..Backups::default() };
-    assert_eq!(tell(&mut seen).phase, BackupPhase::Running);
+    assert_eq!(apply_status(&mut seen).phase, BackupPhase::Running);
     seen.jobs.insert("first-create".to_owned(), job(&seen.made[0], JobState::Running { trouble: String::new() }));
-    let status = tell(&mut seen);
-    assert_eq!((status.phase, status.message.as_str()), (BackupPhase::Waiting, "first comes first"));
+    let status = apply_status(&mut seen);
+    assert_eq!((status.phase, status.message.as_str()), (BackupPhase::Waiting, "waiting for backup first to finish"));
     assert_eq!(act(&seen, 0), None);
     seen.jobs.insert("first-create".to_owned(), job(&seen.made[0], failed("")));
-    assert_eq!(tell(&mut seen).phase, BackupPhase::Failed);
-    assert_eq!(tell(&mut seen).phase, BackupPhase::Running, "the second");
+    assert_eq!(apply_status(&mut seen).phase, BackupPhase::Failed);
+    assert_eq!(apply_status(&mut seen).phase, BackupPhase::Running, "the second");
 }
 
 #[test]
@@ -204,7 +207,7 @@ fn backup_waits_for_a_quorum_and_for_a_cluster() {
     asking.backup = Some(asks("0 0 * * *"));
     let silent = Cluster { sources: Vec::new(), ..cluster(&asking) };
     assert_eq!(reason(Some(&silent)), (BackupPhase::Waiting, "AwaitQuorum".to_owned()));
-    // It has begun, and its Job is still to be created.
+    // The backup has started, but its Job does not exist yet.
     let mut begun = backup("b");
     (begun.status.phase, begun.status.place) = (BackupPhase::Running, Some("s3://b".to_owned()));
     let seen = Backups { made: vec![begun], ..Backups::default() };
@@ -215,7 +218,7 @@ fn backup_waits_for_a_quorum_and_for_a_cluster() {
 }
 
 #[test]
-fn leader_is_read_from_last_and_a_fenced_member_never_with_the_version_that_runs() {
+fn sources_put_the_leader_last_and_omit_fenced_members_and_jobs_use_the_running_version() {
     let mut desired = desired(3);
     let mut observed = fixture::running(&desired, 3);
     desired.template.version = "0.2.0".to_owned();
@@ -229,12 +232,12 @@ fn leader_is_read_from_last_and_a_fenced_member_never_with_the_version_that_runs
 }
 
 #[test]
-fn backup_that_a_hibernation_interrupts_begins_anew_when_the_cluster_is_woken() {
+fn backup_interrupted_by_hibernation_restarts_when_the_cluster_resumes() {
     let mut desired = desired(3);
     desired.backup = Some(asks("0 0 * * *"));
     let asleep = Cluster { sources: Vec::new(), sleeps: true, ..cluster(&desired) };
     let mut seen = Backups { made: vec![backup("b")], ..Backups::default() };
-    tell(&mut seen);
+    apply_status(&mut seen);
     seen.jobs.insert("b-create".to_owned(), job(&seen.made[0], JobState::Running { trouble: String::new() }));
     let sleeping = |seen: &Backups| next(Some(&asleep), seen, time(1)).map(|(act, _)| act);
     assert!(matches!(sleeping(&seen), Some(Act::DeleteJob { .. })), "its Job waits for members in vain");
@@ -248,7 +251,7 @@ fn backup_that_a_hibernation_interrupts_begins_anew_when_the_cluster_is_woken() 
     let Some(Act::WriteStatus { status, .. }) = act(&seen, 99) else { panic!("days do not count that it slept") };
     let woken = whole_seconds(time(1) + SignedDuration::from_hours(99));
     assert_eq!((status.phase, status.started_at), (BackupPhase::Running, Some(woken)));
-    // What a member has sent is restored without any.
+    // Verification needs no running member.
     let mut sent = backup("sent");
     (sent.status.phase, sent.status.name) = (BackupPhase::Verifying, Some("stored".to_owned()));
     assert!(matches!(sleeping(&Backups { made: vec![sent], ..Backups::default() }), Some(Act::Verify { .. })));

@@ -1,4 +1,4 @@
-//! When backups are asked for, and what a schedule says.
+//! Tests of when schedules create backups and what their status reports.
 
 use serde_json::json;
 
@@ -18,7 +18,7 @@ fn object(name: &str, suspend: bool) -> ScheduleSeen {
     }
 }
 
-/// Acts until nothing is left to do at this hour of January, and returns the names of the backups that were asked for.
+/// Performs all actions that are due at this hour of January, and returns the names of the created backups.
 fn asked(desired: &Desired, seen: &mut Backups, hour: i64) -> Vec<String> {
     let now = time(1) + SignedDuration::from_hours(hour);
     let mut names = Vec::new();
@@ -44,7 +44,7 @@ fn ready(seen: &Backups) -> (&str, &str) {
 }
 
 #[test]
-fn each_schedule_begins_at_once_and_then_at_its_times() {
+fn each_schedule_runs_immediately_and_then_at_its_times() {
     let mut desired = desired(3);
     desired.backup = Some(asks("0 */6 * * *"));
     let mut seen = Backups { schedules: vec![object("main", false)], ..Backups::default() };
@@ -62,7 +62,7 @@ fn each_schedule_begins_at_once_and_then_at_its_times() {
 }
 
 #[test]
-fn first_backup_in_another_bucket_or_with_another_key_begins_at_once_and_once() {
+fn new_bucket_or_key_triggers_exactly_one_immediate_backup() {
     let mut desired = desired(3);
     desired.backup = Some(asks("0 0 * * 0"));
     let mut seen = Backups::default();
@@ -116,14 +116,14 @@ fn schedule_is_not_ready_while_its_last_backup_has_failed() {
     (status.phase, status.finished_at) = (BackupPhase::Complete, Some(whole_seconds(time(2))));
     assert_eq!(asked(&desired(3), &mut seen, 4), Vec::<String>::new());
     assert_eq!(ready(&seen), ("True", "Scheduled"));
-    // Another schedule keeps fewer in the same place.
+    // Another schedule's retention deletes the newer backup.
     seen.made.pop();
     assert_eq!(asked(&desired(3), &mut seen, 5), Vec::<String>::new());
     assert_eq!(ready(&seen), ("True", "Scheduled"));
 }
 
 #[test]
-fn suspended_and_unreadable_schedules_ask_for_nothing_and_say_so() {
+fn suspended_and_invalid_schedules_create_no_backups_and_report_why() {
     let mut seen = Backups { schedules: vec![object("nightly", true)], ..Backups::default() };
     assert_eq!(asked(&desired(3), &mut seen, 1), Vec::<String>::new());
     assert_eq!((ready(&seen), &seen.schedules[0].status.next_run_at), (("True", "Suspended"), &None));
@@ -150,7 +150,7 @@ fn schedule_says_that_its_cluster_does_not_exist() {
 }
 
 #[test]
-fn hibernated_cluster_is_backed_up_when_it_is_woken_and_not_missed_before() {
+fn hibernated_cluster_is_not_overdue_and_is_backed_up_when_it_resumes() {
     let mut desired = desired(3);
     desired.backup = Some(asks("0 */6 * * *"));
     let mut seen = Backups { schedules: vec![object("nightly", false)], ..Backups::default() };
@@ -171,7 +171,7 @@ fn last_time_is_known_after_its_backup_was_deleted() {
     assert_eq!(asked(&desired(3), &mut seen, 1).len(), 1);
     seen.made.clear();
     assert_eq!(asked(&desired(3), &mut seen, 2), Vec::<String>::new());
-    // Of an earlier cluster nothing counts for `spec.backup`.
+    // Backups of an earlier cluster do not count for `spec.backup`.
     let mut new = desired(3);
     (new.backup, new.created_at) = (Some(asks("0 3 * * *")), Some(time(5)));
     let mut before = complete("before", 4);
