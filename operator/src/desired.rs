@@ -1,5 +1,5 @@
-//! The spec, parsed once into a valid type. Every rule of the schema is checked again here, because an object may have
-//! been stored under an older schema or with the rules switched off.
+//! Parses the spec into a validated type. Every rule of the schema is checked again, because an object may have been
+//! stored under an older schema or with validation disabled.
 
 mod invalid;
 mod maintenance;
@@ -32,15 +32,17 @@ pub use quantity::{InvalidQuantity, bytes as quantity_bytes, is_same as is_same_
 pub use schedule::InvalidSchedule;
 pub use times::{InvalidTimes, Times};
 
-/// Revision of `render`'s pod template. An operator rejects a record with a higher one, so it rises only if earlier operators cannot manage the pods.
+/// Version of the pod renderer (`render`). An operator rejects a record with a higher one, so it rises only if earlier
+/// operators cannot manage the pods.
 pub const TEMPLATE_EPOCH: u32 = 2;
 
-/// An update is watched for no longer.
+/// Longest allowed soak time.
 const SOAK_SECONDS_MAX: i64 = 3_600;
-/// From the time for which a node that registers again may be missing, up to a week.
+/// From the time that a re-registering node may be missing, up to a week.
 const LOST_NODE_SECONDS: RangeInclusive<i64> = 10..=604_800;
 
-/// What shall be. Invariant: `replicas` is 1, 3, 5, 7 or 9, or as many as vote while the spec is invalid.
+/// The desired state of a cluster. Invariant: `replicas` is 1, 3, 5, 7 or 9, or the current number of voters while the
+/// spec is invalid.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Desired {
     pub namespace: String,
@@ -51,12 +53,12 @@ pub struct Desired {
     pub deleting: bool,
     /// When the deletion was requested.
     pub deleted_at: Option<Timestamp>,
-    /// Why the spec cannot be acted on; then this asks for what there is.
+    /// Why the spec is invalid. If set, the other fields describe the current state.
     pub invalid: Option<String>,
     pub paused: bool,
-    /// Whether no pod shall run.
+    /// Whether all pods should be stopped.
     pub hibernated: bool,
-    /// Cluster whose retained disks shall be taken over.
+    /// ID of the cluster whose retained volumes should be adopted.
     pub adopt: Option<Id>,
     pub replicas: u32,
     pub template: Template,
@@ -65,10 +67,10 @@ pub struct Desired {
     pub limits: Limits,
     pub storage: Storage,
     pub tls: Tls,
-    /// Names by which clients from outside know the members.
+    /// Additional names in the server certificate, for external clients.
     pub server_names: Vec<String>,
     pub backup: Option<ClusterBackupSpec>,
-    /// What the cluster begins with; `None`: nothing.
+    /// The initial data; `None` for an empty cluster.
     pub bootstrap: Option<BootstrapSpec>,
     /// How long a member has to serve after its update before the next one follows.
     pub soak: SignedDuration,
@@ -76,20 +78,21 @@ pub struct Desired {
     pub strategy: UpdateStrategy,
     /// Whether updates are paused.
     pub update_paused: bool,
-    /// Whether a person decides when an upgrade is finalized.
+    /// Whether upgrades are finalized manually.
     pub finalized_by_hand: bool,
     pub maintenance: Maintenance,
-    /// Time after which a member is replaced whose node was deleted; `None`: never.
+    /// Delay before replacing a member whose node was deleted; `None` disables this.
     pub lost_node: Option<SignedDuration>,
-    /// Whether the object shall not be deleted.
+    /// Whether deletion protection is requested.
     pub is_protected: bool,
-    /// Whether an admission policy sees to that. The controller knows, as soon as the operator has tried to create it.
+    /// Whether the admission policy enforces it. Set by the controller once the operator has tried to create the
+    /// policy.
     pub has_policy: Option<bool>,
-    /// The Kubernetes that it runs in. The controller knows it.
+    /// Properties of the Kubernetes cluster. Set by the controller.
     pub platform: Platform,
 }
 
-/// What the pods are made of. The record keeps the one that was proven.
+/// The inputs of the pod template. The record keeps the last known good one.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Template {
@@ -99,21 +102,21 @@ pub struct Template {
     pub snapshot_entries: i64,
     #[serde(default = "pre_vote_default")]
     pub pre_vote: bool,
-    /// What an empty directory starts with; later changes are pushed.
+    /// Initial values for an empty data directory. Later changes are pushed to running members.
     pub timers: Timers,
     pub limits: Limits,
 }
 
 impl Template {
-    /// Whether pods of both are alike. Timers and limits count for nothing: an empty directory begins with them, and members that run are
-    /// given others without a restart.
+    /// Whether both templates yield equivalent pods. Timers and limits are ignored: they only initialize an empty data
+    /// directory, and running members get new values without a restart.
     pub fn is_alike(&self, other: &Self) -> bool {
         let Self { version, image, pods, snapshot_entries, pre_vote, timers: _, limits: _ } = self;
         (version, image, pods) == (&other.version, &other.image, &other.pods)
             && (*snapshot_entries, *pre_vote) == (other.snapshot_entries, other.pre_vote)
     }
 
-    /// Whether a node that takes a pod of one takes a pod of the other, too.
+    /// Whether both templates have the same scheduling constraints.
     pub fn is_placed_alike(&self, other: &Self) -> bool {
         let (own, other) = (&self.pods, &other.pods);
         (&own.resources, &own.node_selector, &own.tolerations)
@@ -124,7 +127,7 @@ impl Template {
                 == (&other.affinity, &other.topology_spread_constraints, &other.metadata.labels)
     }
 
-    /// A hash that templates have in common whose pods are alike, as far as the same release of the operator made it.
+    /// A hash that is equal for equivalent templates, within one operator release.
     pub fn fingerprint(&self) -> String {
         let Self { version, image, pods, snapshot_entries, pre_vote, timers: _, limits: _ } = self;
         let text = json!([version, image, pods, snapshot_entries, pre_vote]).to_string();
@@ -132,7 +135,7 @@ impl Template {
     }
 }
 
-/// Records that were written before the field had it switched on.
+/// Pre-vote was always enabled in records written before this field existed.
 fn pre_vote_default() -> bool {
     RaftSpec::default().pre_vote
 }
@@ -145,7 +148,7 @@ pub struct Timers {
     pub election_milliseconds: u64,
 }
 
-/// Limits of store and requests.
+/// The storage quota and request limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Limits {
@@ -158,10 +161,10 @@ pub struct Limits {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Storage {
     pub size: String,
-    /// Size in bytes up to which the volume of a full disk grows.
+    /// Size in bytes up to which a full data volume is expanded.
     pub max_bytes: Option<i64>,
     pub class: Option<String>,
-    /// Of the log, where it has a volume of its own.
+    /// The WAL volume, if it is separate.
     pub wal: Option<WalStorage>,
     pub when_deleted: VolumePolicy,
     pub when_scaled: VolumePolicy,
@@ -174,7 +177,7 @@ pub struct WalStorage {
     pub class: Option<String>,
 }
 
-/// Which planes are encrypted. The admin plane is, unless the client plane is not.
+/// Which planes are encrypted. The admin plane follows the client plane.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Tls {
     pub client: bool,
@@ -182,7 +185,7 @@ pub struct Tls {
     pub peer: bool,
 }
 
-/// Why a spec cannot be acted on; each message says what is allowed.
+/// Why a spec is invalid. Each message says what is allowed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     #[error("the object lacks metadata.{field}, which the API server sets")]
@@ -198,26 +201,27 @@ pub enum Error {
     #[error("spec.{field} is {value}: {allowed} is allowed")]
     Range { field: &'static str, value: i64, allowed: String },
     #[error(
-        "spec.raft: profile Custom needs both timers, the election timeout at least 5 times the heartbeat; the other profiles allow neither"
+        "spec.raft: profile Custom needs both timers, with an election timeout of at least 5 times the \
+         heartbeat; the other profiles allow neither"
     )]
     Timers,
     #[error(
-        "spec.pods.env holds {variable}, which belongs to the operator: take it out, and use the field of the spec where there is one"
+        "spec.pods.env contains {variable}, which the operator manages: remove it, and use the corresponding \
+         spec field if there is one"
     )]
     Variable { variable: String },
     #[error("spec.maintenance.windows[{index}].schedule: {source}")]
     Schedule { index: usize, source: InvalidSchedule },
-    #[error(
-        "spec.maintenance.windows[{index}].timeZone is {name:?}: a name of the IANA time zone database such as Europe/Berlin is allowed"
-    )]
+    #[error("spec.maintenance.windows[{index}].timeZone is {name:?}: use an IANA time zone name such as Europe/Berlin")]
     TimeZone { index: usize, name: String },
     #[error("annotation quorate.io/adopt: {0}")]
     Adopt(#[from] InvalidId),
     #[error(
-        "spec.tls.peer.mode is Disabled: anyone who reaches the peer port could speak raft; set the annotation {ANNOTATION_PLAINTEXT_PEERS}: \"true\" to accept that, or use mode Operator"
+        "spec.tls.peer.mode is Disabled: anyone who can reach the peer port could act as a member; set the \
+         annotation {ANNOTATION_PLAINTEXT_PEERS}: \"true\" to accept that, or use mode Operator"
     )]
     PlaintextPeers,
-    #[error("spec.tls.serverNames holds {name:?}: DNS names in lower case and IP addresses are allowed")]
+    #[error("spec.tls.serverNames contains {name:?}: only lower-case DNS names and IP addresses are allowed")]
     ServerName { name: String },
 }
 
@@ -321,18 +325,18 @@ impl Desired {
         pod.strip_prefix(&self.name)?.strip_prefix('-')?.parse().ok()
     }
 
-    /// Name of a volume claim of an ordinal.
+    /// Name of a PVC of an ordinal.
     pub fn claim(&self, claim: Claim, ordinal: u32) -> String {
         format!("{}-{}", claim.name(), self.pod(ordinal))
     }
 
-    /// Names of the volume claims that the member of an ordinal shall have.
+    /// Names of all PVCs that the member with this ordinal should have.
     pub fn claims(&self, ordinal: u32) -> Vec<String> {
         let is_wanted = |claim: &Claim| *claim == Claim::Data || self.storage.wal.is_some();
         Claim::ALL.into_iter().filter(is_wanted).map(|claim| self.claim(claim, ordinal)).collect()
     }
 
-    /// Name of the headless Service that gives pods their names.
+    /// Name of the headless Service that gives pods their DNS names.
     pub fn peers_service(&self) -> String {
         format!("{}-peers", self.name)
     }
@@ -347,23 +351,23 @@ impl Desired {
         format!("{}.{}.{}.svc", self.pod(ordinal), self.peers_service(), self.namespace)
     }
 
-    /// URL under which the other members reach an ordinal.
+    /// The advertised peer URL of an ordinal.
     pub fn peer_url(&self, ordinal: u32) -> String {
         format!("{}://{}:2380", scheme(self.tls.peer), self.pod_host(ordinal))
     }
 
-    /// URL that an ordinal gives to clients.
+    /// The advertised client URL of an ordinal.
     pub fn client_url(&self, ordinal: u32) -> String {
         format!("{}://{}:2379", scheme(self.tls.client), self.pod_host(ordinal))
     }
 
-    /// Whether somebody wants to know how far the place is behind in which every change is stored: while the cluster is hibernated, or is about
-    /// to be, nobody does.
+    /// Whether continuous backup lag is tracked: continuous backup is enabled, and the cluster is neither hibernated
+    /// nor about to be.
     pub fn ships_changes(&self) -> bool {
         !self.hibernated && self.backup.as_ref().is_some_and(|backup| backup.continuous)
     }
 
-    /// `namespace/name`, which a disk keeps as its owner's name.
+    /// `namespace/name`, which a data directory stores as its owner's name.
     pub fn owner_name(&self) -> String {
         format!("{}/{}", self.namespace, self.name)
     }
@@ -393,7 +397,7 @@ fn timers(raft: &RaftSpec) -> Option<Timers> {
             let (heartbeat_milliseconds, election_milliseconds) = (heartbeat.unsigned_abs(), election.unsigned_abs());
             Some(Timers { heartbeat_milliseconds, election_milliseconds })
         }
-        // What `Auto` begins with.
+        // The initial timers of `Auto`.
         (RaftProfile::Auto, (None, None)) => RaftProfile::LowLatency.timers(),
         (profile, (None, None)) => profile.timers(),
         _ => None,
@@ -413,7 +417,7 @@ fn limits(object: &QuorateCluster) -> Result<Limits, Error> {
     })
 }
 
-/// A number in the spec, if it is in its range.
+/// Checks that a number in the spec is within its range.
 fn within(field: &'static str, value: i64, range: RangeInclusive<i64>) -> Result<i64, Error> {
     let allowed = || format!("{} to {}", range.start(), range.end());
     if range.contains(&value) { Ok(value) } else { Err(Error::Range { field, value, allowed: allowed() }) }

@@ -1,5 +1,5 @@
-//! Objects that the API server must take or refuse (`objects.json`), run through the CEL rules of the schema; the same
-//! table runs against a real API server in e2e.
+//! Runs the objects in `objects.json`, which the API server must accept or reject, through the schema's CEL rules. The
+//! e2e tests run the same table against a real API server.
 
 #![allow(clippy::unwrap_used)]
 
@@ -10,13 +10,13 @@ use quorate_operator::crd::operation::QuorateOperation;
 use quorate_operator::crd::schedule::QuorateBackupSchedule;
 use serde_json::{Value, json};
 
-/// A line of the table: what is set where, and what the refusal says, if it is one.
+/// A row of the table: the value to set, its path, and the expected rejection message, if any.
 #[derive(serde::Deserialize)]
 struct Case {
     name: String,
     #[serde(default)]
     founded: bool,
-    /// Size of the log's volume before the change, where there is one.
+    /// Size of the WAL volume before the change, if there is one.
     #[serde(rename = "walStorage")]
     wal_storage: Option<String>,
     path: String,
@@ -54,14 +54,14 @@ impl Case {
 }
 
 #[test]
-fn creation_takes_what_is_allowed_and_says_what_is() {
+fn creation_accepts_valid_specs_and_explains_rejections() {
     for case in table().create {
         case.judge(validate_cel(&object(|object| set(object, &case.path, &case.value))));
     }
 }
 
 #[test]
-fn updates_refuse_what_cannot_change_and_let_status_writes_through() {
+fn updates_reject_immutable_changes_and_allow_status_writes() {
     for case in table().update {
         let found = |object: &mut Value| {
             if let Some(size) = &case.wal_storage {
@@ -84,7 +84,7 @@ fn updates_refuse_what_cannot_change_and_let_status_writes_through() {
 }
 
 #[test]
-fn operation_asks_for_exactly_one_thing_and_never_for_another() {
+fn operation_has_exactly_one_action_and_is_immutable() {
     let operation = |spec: Value| -> QuorateOperation {
         let mut value = json!({
             "apiVersion": "quorate.io/v1alpha1", "kind": "QuorateOperation", "metadata": {"name": "once"}, "spec": spec,
@@ -118,7 +118,7 @@ fn operation_asks_for_exactly_one_thing_and_never_for_another() {
 }
 
 #[test]
-fn backup_is_never_another_one_and_its_jobs_can_be_named_after_it() {
+fn backup_is_immutable_and_its_name_is_valid_for_jobs() {
     let backup = |name: &str, spec: Value| -> QuorateBackup {
         let mut value = json!({
             "apiVersion": "quorate.io/v1alpha1", "kind": "QuorateBackup", "metadata": {"name": name}, "spec": spec,
@@ -133,7 +133,7 @@ fn backup_is_never_another_one_and_its_jobs_can_be_named_after_it() {
     assert!(refusal(&backup(&"a".repeat(57), json!({}))).contains("at most 56 characters"));
     assert!(refusal(&backup("a.b", json!({}))).contains("lower-case letters, digits and '-'"));
     let encrypted = json!({"etcdSnapshot": true, "destination": {"gcs": {"bucket": "b"}, "encryptionKeySecret": "k"}});
-    assert!(refusal(&backup("a", encrypted)).contains("etcdSnapshot cannot go with"));
+    assert!(refusal(&backup("a", encrypted)).contains("etcdSnapshot cannot be combined with"));
     let changed = validate_cel_update(&backup("before-the-move", json!({"etcdSnapshot": true})), &plain);
     assert!(changed.unwrap_err().to_string().contains("create another QuorateBackup"));
 }
@@ -157,7 +157,7 @@ fn schedule_can_be_changed_and_backups_can_be_named_after_it() {
     }
 }
 
-/// Sets a field; objects on the way are made.
+/// Sets a field, creating its parent objects as needed.
 fn set(object: &mut Value, path: &str, value: &Value) {
     let mut place = object;
     for key in path.trim_start_matches('/').split('/') {

@@ -1,4 +1,4 @@
-//! The committed CRDs are what the types say.
+//! Checks that the committed CRDs match the Rust types.
 
 #![allow(clippy::unwrap_used)]
 

@@ -7,12 +7,12 @@ use futures::future::{Either, select};
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::Api;
 use quorate_e2e::scenario::Outcome;
+use quorate_fixtures::Error;
+use quorate_fixtures::load::{Change, Load};
+use quorate_fixtures::world::World;
 use serde_json::json;
 
 use crate::ELECTION;
-use crate::common::Error;
-use crate::load::{Change, Load};
-use crate::world::World;
 
 /// The default heartbeat interval of the profile LowLatency.
 const HEARTBEAT: Duration = Duration::from_millis(100);
@@ -113,8 +113,8 @@ pub async fn volumes(world: &World) -> Outcome {
     assert_eq!(world.member_ids("grown").await?, ids);
     assert_eq!(world.session("grown", 0).await?.get("small").await?.as_deref(), Some("disk"));
     for (smaller, expected) in [
-        (json!({"size": "512Mi"}), "cannot be made smaller than status.storage.minCapacity"),
-        (json!({"walStorage": {"size": "512Mi"}}), "cannot be made smaller than status.storage.minWalCapacity"),
+        (json!({"size": "512Mi"}), "cannot be less than status.storage.minCapacity"),
+        (json!({"walStorage": {"size": "512Mi"}}), "cannot be less than status.storage.minWalCapacity"),
     ] {
         let error = world.patch("grown", json!({"spec": {"storage": smaller}})).await.expect_err("it was given");
         assert!(error.to_string().contains(expected), "{error}");

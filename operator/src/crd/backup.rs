@@ -31,11 +31,13 @@ use super::verification::VerificationSpec;
     printcolumn(name = "Message", type_ = "string", json_path = ".status.message", priority = 1),
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
     validation = Rule::new("size(self.metadata.name) <= 56 && self.metadata.name.matches('^[a-z0-9]([-a-z0-9]*[a-z0-9])?$')")
-        .message("metadata.name must have at most 56 characters, lower-case letters, digits and '-', because Jobs are named after it"),
+        .message("metadata.name must have at most 56 characters and contain only lower-case letters, digits and '-', \
+            because Jobs are named after it"),
     validation = Rule::new("self.spec == oldSelf.spec")
         .message("spec cannot be changed after creation: create another QuorateBackup"),
     validation = Rule::new("!self.spec.etcdSnapshot || !has(self.spec.destination) || !has(self.spec.destination.encryptionKeySecret)")
-        .message("etcdSnapshot cannot go with destination.encryptionKeySecret: etcd's tools read no encrypted snapshot")
+        .message("etcdSnapshot cannot be combined with destination.encryptionKeySecret: etcd's tools cannot read an \
+            encrypted snapshot")
 )]
 #[serde(rename_all = "camelCase")]
 pub struct QuorateBackupSpec {
@@ -80,7 +82,8 @@ pub struct RetentionSpec {
 /// `spec.backup`: the backups of a cluster.
 #[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, PartialEq)]
 #[schemars(extend("x-kubernetes-validations" = rules(&[
-    ("!self.etcdSnapshot || !has(self.destination.encryptionKeySecret)", "backup.etcdSnapshot cannot go with backup.destination.encryptionKeySecret: etcd's tools read no encrypted snapshot"),
+    ("!self.etcdSnapshot || !has(self.destination.encryptionKeySecret)", "backup.etcdSnapshot cannot be combined with backup.destination.encryptionKeySecret: etcd's tools cannot \
+        read an encrypted snapshot"),
 ])))]
 #[serde(rename_all = "camelCase")]
 pub struct ClusterBackupSpec {

@@ -10,7 +10,7 @@ use super::schema::rules;
 /// The initial data of a new cluster. Ignored after bootstrap, and never overwrites existing data.
 #[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, PartialEq, Default)]
 #[schemars(extend("x-kubernetes-validations" = rules(&[
-    ("has(self.backup) != has(self.etcdSnapshot)", "bootstrap must hold exactly one of backup and etcdSnapshot"),
+    ("has(self.backup) != has(self.etcdSnapshot)", "bootstrap must set exactly one of backup and etcdSnapshot"),
 ])))]
 #[serde(rename_all = "camelCase", default)]
 pub struct BootstrapSpec {
@@ -25,7 +25,7 @@ pub struct BootstrapSpec {
 /// The backup to restore. Defaults to the newest state.
 #[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, PartialEq, Default)]
 #[schemars(extend("x-kubernetes-validations" = rules(&[
-    ("[has(self.name), has(self.time), has(self.revision)].exists_one(one, one) || !(has(self.name) || has(self.time) || has(self.revision))", "bootstrap.backup must hold at most one of name, time and revision"),
+    ("[has(self.name), has(self.time), has(self.revision)].exists_one(one, one) || !(has(self.name) || has(self.time) || has(self.revision))", "bootstrap.backup must set at most one of name, time and revision"),
 ])))]
 #[serde(rename_all = "camelCase", default)]
 pub struct BackupSourceSpec {
@@ -35,7 +35,7 @@ pub struct BackupSourceSpec {
     /// Name of the backup in the destination, such as 20261224T020000Z-r91. This is a QuorateBackup's status.name, not its metadata.name.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 64))]
-    #[schemars(extend("x-kubernetes-validations" = rules(&[("self.matches('^[0-9]{8}T[0-9]{6}Z-r[0-9]+$')", "bootstrap.backup.name must be the name under which it is stored, such as 20261224T020000Z-r91, and not that of its QuorateBackup; kubectl get qb shows both")])))]
+    #[schemars(extend("x-kubernetes-validations" = rules(&[("self.matches('^[0-9]{8}T[0-9]{6}Z-r[0-9]+$')", "bootstrap.backup.name must be the name of the backup in the destination, such as 20261224T020000Z-r91, not the name of its QuorateBackup; kubectl get qb shows both")])))]
     pub name: Option<String>,
     /// Target time for point-in-time recovery, in RFC 3339 format.
     #[serde(skip_serializing_if = "Option::is_none")]

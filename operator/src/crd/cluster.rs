@@ -1,7 +1,7 @@
 //! `QuorateCluster`: one replicated cluster of 1, 3, 5, 7 or 9 members.
 //!
-//! Every rule that the API server can check stands here as CEL with a message that says what is allowed; `desired`
-//! checks them again, because an object may have been stored under an older schema.
+//! Every rule that the API server can check is expressed here in CEL, with a message that says what is allowed.
+//! `desired` checks them again, because an object may have been stored under an older schema.
 
 use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
@@ -50,13 +50,17 @@ use super::update::UpdateSpec;
     validation = Rule::new("size(self.metadata.name) <= 40")
         .message("metadata.name must have at most 40 characters, so that pod names and their labels fit into 63"),
     validation = Rule::new("self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$')")
-        .message("metadata.name must start with a letter and hold only lower-case letters, digits and '-', because Services are named after it"),
+        .message("metadata.name must start with a letter and contain only lower-case letters, digits and '-', because \
+            Services are named after it"),
     validation = Rule::new("self.spec.storage.size == oldSelf.spec.storage.size || !has(self.status) || !has(self.status.storage) || quantity(string(self.spec.storage.size)).compareTo(quantity(self.status.storage.minCapacity)) >= 0")
-        .message("spec.storage.size cannot be made smaller than status.storage.minCapacity, which volumes were given: volumes do not shrink"),
+        .message("spec.storage.size cannot be less than status.storage.minCapacity, the capacity already provisioned: \
+            volumes cannot shrink"),
     validation = Rule::new("self.spec.version == oldSelf.spec.version || !has(self.status) || !has(self.status.versions) || self.status.versions.exists(one, self.spec.version.startsWith(one + '.'))")
-        .message("spec.version must be of one of the minor versions in status.versions: members change by one minor version at a time, and none goes back behind features that are in use"),
+        .message("spec.version must belong to one of the minor versions in status.versions: the version changes by one \
+            minor version at a time, and cannot go below that of the features in use"),
     validation = Rule::new("!has(self.spec.storage.walStorage) || !has(oldSelf.spec.storage.walStorage) || self.spec.storage.walStorage.size == oldSelf.spec.storage.walStorage.size || !has(self.status) || !has(self.status.storage) || !has(self.status.storage.minWalCapacity) || quantity(string(self.spec.storage.walStorage.size)).compareTo(quantity(self.status.storage.minWalCapacity)) >= 0")
-        .message("spec.storage.walStorage.size cannot be made smaller than status.storage.minWalCapacity, which volumes were given: volumes do not shrink")
+        .message("spec.storage.walStorage.size cannot be less than status.storage.minWalCapacity, the capacity already \
+            provisioned: volumes cannot shrink")
 )]
 #[serde(rename_all = "camelCase")]
 pub struct QuorateClusterSpec {
@@ -149,7 +153,7 @@ fn default_replicas() -> i32 {
 pub struct ImageSpec {
     /// Image repository, without a tag or digest. The tag is spec.version. Defaults to quorate.
     #[schemars(length(min = 1, max = 255))]
-    #[schemars(extend("x-kubernetes-validations" = rules(&[("!self.matches('(@|:[^/]*$)')", "image.repository must not hold a tag or a digest: the tag is spec.version")])))]
+    #[schemars(extend("x-kubernetes-validations" = rules(&[("!self.matches('(@|:[^/]*$)')", "image.repository must not contain a tag or a digest: the tag is spec.version")])))]
     pub repository: String,
     /// Digest that pins the image, as sha256: and 64 hex digits. It must belong to spec.version. By default, the tag selects the image.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -184,7 +188,7 @@ pub enum PullPolicy {
 }
 
 impl PullPolicy {
-    /// The word Kubernetes uses.
+    /// The name used in the Kubernetes API.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Always => "Always",

@@ -12,7 +12,7 @@ use super::schema::rules;
 /// A bucket, container or PVC. Each cluster needs a separate prefix or PVC.
 #[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, PartialEq, Default)]
 #[schemars(extend("x-kubernetes-validations" = rules(&[
-    ("[has(self.s3), has(self.gcs), has(self.azure), has(self.volumeClaim)].exists_one(one, one)", "destination must hold exactly one of s3, gcs, azure and volumeClaim"),
+    ("[has(self.s3), has(self.gcs), has(self.azure), has(self.volumeClaim)].exists_one(one, one)", "destination must set exactly one of s3, gcs, azure and volumeClaim"),
 ])))]
 #[serde(rename_all = "camelCase", default)]
 pub struct DestinationSpec {
@@ -154,7 +154,7 @@ pub struct AzureSpec {
     /// Blob service URL of the storage account. Defaults to its URL in Azure's public cloud.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 512))]
-    #[schemars(extend("x-kubernetes-validations" = rules(&[("self.matches('^https?://[^/]+(/[^/]+)?/?$')", "azure.endpoint must be the URL of the account's blobs, such as https://main.blob.core.chinacloudapi.cn")])))]
+    #[schemars(extend("x-kubernetes-validations" = rules(&[("self.matches('^https?://[^/]+(/[^/]+)?/?$')", "azure.endpoint must be the Blob service URL of the storage account, such as https://main.blob.core.chinacloudapi.cn")])))]
     pub endpoint: Option<String>,
     /// Name of a Secret whose entry `ca.crt` holds a private CA for the endpoint. By default, only the system's CAs are trusted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -183,12 +183,12 @@ pub struct JobPodsSpec {
     pub service_account_name: Option<String>,
     /// Additional pod labels, such as azure.workload.identity/use.
     #[schemars(extend("maxProperties" = 32))]
-    #[schemars(extend("x-kubernetes-validations" = rules(&[("self.all(key, !key.startsWith('quorate.io/') && !(key in ['app.kubernetes.io/managed-by', 'app.kubernetes.io/component']))", "destination.pods.labels must not begin with quorate.io/ or be app.kubernetes.io/managed-by or app.kubernetes.io/component, which the operator sets")])))]
+    #[schemars(extend("x-kubernetes-validations" = rules(&[("self.all(key, !key.startsWith('quorate.io/') && !(key in ['app.kubernetes.io/managed-by', 'app.kubernetes.io/component']))", "destination.pods.labels must not start with quorate.io/ or be app.kubernetes.io/managed-by or app.kubernetes.io/component, which the operator sets")])))]
     pub labels: BTreeMap<String, String>,
     /// Additional annotations. They override the operator's defaults for service meshes and the cluster autoscaler.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 32, "additionalProperties" = serde_json::json!({"type": "string", "maxLength": 16384})))]
-    #[schemars(extend("x-kubernetes-validations" = rules(&[("self.all(key, !key.startsWith('quorate.io/'))", "destination.pods.annotations must not begin with quorate.io/, which the operator sets")])))]
+    #[schemars(extend("x-kubernetes-validations" = rules(&[("self.all(key, !key.startsWith('quorate.io/'))", "destination.pods.annotations must not start with quorate.io/, which the operator sets")])))]
     pub annotations: BTreeMap<String, String>,
     /// Environment variables, such as HTTPS_PROXY or QUORATECTL_USER. They override credentialsSecret, but not fields such as s3.region.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -249,7 +249,7 @@ fn server_rules(message: &str) -> serde_json::Value {
 fn bucket_rules() -> serde_json::Value {
     rules(&[(
         "self.matches('^[A-Za-z0-9][A-Za-z0-9._-]*$')",
-        "the name of a bucket holds letters, digits, '.', '_' and '-' only",
+        "a bucket or container name may contain only letters, digits, '.', '_' and '-'",
     )])
 }
 
@@ -257,6 +257,7 @@ fn bucket_rules() -> serde_json::Value {
 fn prefix_rules() -> serde_json::Value {
     rules(&[(
         "self.matches('^/?[A-Za-z0-9._=-]+(/[A-Za-z0-9._=-]+)*/?$')",
-        "prefix must be parts of letters, digits, '.', '_', '=' and '-' with '/' between them, such as team/main; omit it for the whole bucket",
+        "prefix must consist of segments of letters, digits, '.', '_', '=' and '-', separated by '/', such as \
+         team/main; omit it to use the whole bucket",
     )])
 }

@@ -1,7 +1,7 @@
 //! The API group `quorate.io/v1alpha1`: types, schema and validation rules of each kind.
 //!
-//! The spec is intent only and the operator never writes it; defaults live in the schema, so what `kubectl get` shows is
-//! what the operator acts on. `schema` renders the CRD that `crdgen` writes to `crds/`.
+//! The operator never writes the spec. Defaults are in the schema, so `kubectl get` shows what the operator acts on.
+//! `schema` renders the CRDs that `crdgen` writes to `crds/`.
 
 pub mod backup;
 pub mod bootstrap;
@@ -38,30 +38,30 @@ pub use update::{Finalize, UpdateSpec, UpdateStrategy};
 
 /// API group of every kind of this operator.
 pub const GROUP: &str = "quorate.io";
-/// Kept on a cluster while volumes, the record or certificate authorities have to be dealt with before it goes.
+/// Keeps a deleted cluster until its volumes, record and CAs have been deleted or retained.
 pub const FINALIZER: &str = "quorate.io/cluster";
 /// Label on every child: the name of its `QuorateCluster`.
 pub const LABEL_CLUSTER: &str = "quorate.io/cluster";
-/// Set by the user to the cluster id of retained disks that this `QuorateCluster` shall take over.
+/// Set by the user to the cluster ID of the retained volumes that this `QuorateCluster` should adopt.
 pub const ANNOTATION_ADOPT: &str = "quorate.io/adopt";
 /// Set by the user to `true` to stop every mutation; status is still refreshed.
 pub const ANNOTATION_PAUSED: &str = "quorate.io/paused";
-/// Set by the user to `true` to let `tls.peer.mode: Disabled` through.
+/// Set by the user to `true` to allow `tls.peer.mode: Disabled`.
 pub const ANNOTATION_PLAINTEXT_PEERS: &str = "quorate.io/allow-plaintext-peers";
-/// On a volume claim: cluster id (16 hex digits) of the cluster whose member lives on it.
+/// On a PVC: the cluster ID (16 hex digits) of the member whose data it holds.
 pub const ANNOTATION_CLUSTER_ID: &str = "quorate.io/cluster-id";
-/// On a volume claim: member id (16 hex digits) that its disk was added for.
+/// On a PVC: the member ID (16 hex digits) that its data directory was added as.
 pub const ANNOTATION_MEMBER_ID: &str = "quorate.io/member-id";
-/// On a volume claim: disk id that the member's directory was born with.
+/// On a PVC: the disk ID that was generated when its data directory was created.
 pub const ANNOTATION_DISK_ID: &str = "quorate.io/disk-id";
-/// On a volume claim: its own UID. On one that was restored with all its annotations it is that of the original.
+/// On a PVC: its own UID. A PVC that was restored with its annotations has the original's UID here.
 pub const ANNOTATION_CLAIM_UID: &str = "quorate.io/claim-uid";
-/// On a volume claim: when the operator asked for another size last.
+/// On a PVC: when the operator last requested a resize.
 pub const ANNOTATION_RESIZED_AT: &str = "quorate.io/resized-at";
-/// On the StatefulSet: when the operator had its controller try again last to make pods that were refused.
+/// On the StatefulSet: when the operator last made its controller retry rejected pods.
 pub const ANNOTATION_RETRIED_AT: &str = "quorate.io/retried-at";
 
-/// What the API server stores of a time. With more than that, what was read would never be what was written.
+/// Truncates a time to seconds, as the API server does, so that a status compares equal after it is read back.
 pub fn whole_seconds(time: Timestamp) -> Time {
     Time(Timestamp::from_second(time.as_second()).unwrap_or(time))
 }

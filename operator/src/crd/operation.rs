@@ -26,7 +26,7 @@ use super::schema::rules;
     printcolumn(name = "Message", type_ = "string", json_path = ".status.message"),
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
     validation = Rule::new("[has(self.spec.moveLeader), has(self.spec.restart), has(self.spec.replaceMember), has(self.spec.defragment), has(self.spec.compact), has(self.spec.finalizeUpgrade), has(self.spec.fence), has(self.spec.recoverQuorum)].exists_one(one, one)")
-        .message("spec must hold exactly one of moveLeader, restart, replaceMember, defragment, compact, finalizeUpgrade, fence and recoverQuorum"),
+        .message("spec must set exactly one of moveLeader, restart, replaceMember, defragment, compact, finalizeUpgrade, fence and recoverQuorum"),
     validation = Rule::new("self.spec == oldSelf.spec")
         .message("spec cannot be changed after creation: create another QuorateOperation")
 )]
@@ -172,7 +172,7 @@ pub struct QuorateOperationStatus {
     pub conditions: Vec<Condition>,
 }
 
-/// The phase of an operation.
+/// Phase of the operation. Waiting: it has not started. Running: it is in progress. Complete and Failed are final.
 #[derive(JsonSchema, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum OperationPhase {
     Waiting,

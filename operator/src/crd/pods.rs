@@ -55,7 +55,7 @@ const RESERVED: [&str; 36] = [
     "WAL_DIR",
 ];
 
-/// Whether `pods.env` must not hold this variable.
+/// Whether this variable is forbidden in `pods.env`.
 pub fn is_reserved(variable: &str) -> bool {
     let flag = FLAGS.iter().find_map(|prefix| variable.strip_prefix(prefix));
     let is_flag = |flag: &str| RESERVED.contains(&flag) || RESERVED_GROUPS.iter().any(|group| flag.starts_with(group));
@@ -69,10 +69,10 @@ fn env_rules() -> serde_json::Value {
     let (prefixes, groups, names) = (FLAGS.join("|"), RESERVED_GROUPS.join("|"), RESERVED.join("|"));
     let flags = format!("self.all(one, !one.name.matches('^({prefixes})(({groups}).*|{names})$'))");
     rules(&[
-        (own.as_str(), "pods.env must not hold POD_NAME or TMPDIR, which the operator sets"),
+        (own.as_str(), "pods.env must not contain POD_NAME or TMPDIR, which the operator sets"),
         (
             flags.as_str(),
-            "pods.env must not hold variables of flags that belong to the operator: names, directories, URLs, certificates and bootstrap (such as ETCD_INITIAL_CLUSTER, ETCD_FORCE_NEW_CLUSTER and ETCD_CONFIG_FILE). Use spec.limits instead of ETCD_QUOTA_BACKEND_BYTES and the other limits, and spec.raft for timers",
+            "pods.env must not set flags that the operator manages: names, directories, URLs, certificates and bootstrap (such as ETCD_INITIAL_CLUSTER, ETCD_FORCE_NEW_CLUSTER and ETCD_CONFIG_FILE). Use spec.limits instead of ETCD_QUOTA_BACKEND_BYTES and the other limits, and spec.raft for timers",
         ),
     ])
 }
@@ -154,11 +154,11 @@ pub struct Variable {
 pub struct PodMetadata {
     /// Additional labels. app.kubernetes.io/name defaults to quorate.
     #[schemars(extend("maxProperties" = 32))]
-    #[schemars(extend("x-kubernetes-validations" = rules(&[("self.all(key, !key.startsWith('quorate.io/') && key != 'app.kubernetes.io/managed-by')", "pods.metadata.labels must not begin with quorate.io/ or be app.kubernetes.io/managed-by, which the operator sets")])))]
+    #[schemars(extend("x-kubernetes-validations" = rules(&[("self.all(key, !key.startsWith('quorate.io/') && key != 'app.kubernetes.io/managed-by')", "pods.metadata.labels must not start with quorate.io/ or be app.kubernetes.io/managed-by, which the operator sets")])))]
     pub labels: BTreeMap<String, String>,
     /// Additional annotations. Changing one triggers a rolling restart.
     #[schemars(extend("maxProperties" = 32, "additionalProperties" = json!({"type": "string", "maxLength": 16384})))]
-    #[schemars(extend("x-kubernetes-validations" = rules(&[("self.all(key, !key.startsWith('quorate.io/'))", "pods.metadata.annotations must not begin with quorate.io/, which the operator sets")])))]
+    #[schemars(extend("x-kubernetes-validations" = rules(&[("self.all(key, !key.startsWith('quorate.io/'))", "pods.metadata.annotations must not start with quorate.io/, which the operator sets")])))]
     pub annotations: BTreeMap<String, String>,
 }
 
@@ -172,11 +172,14 @@ fn resources_schema(field: &str) -> Schema {
         let is_enough =
             format!("!isQuantity(string(self)) || quantity(string(self)).compareTo(quantity('{minimum}')) >= 0");
         let rules = rules(&[
-            ("isQuantity(string(self))", &format!("pods.resources.{field} must hold quantities such as {name}: 1Gi")),
+            (
+                "isQuantity(string(self))",
+                &format!("pods.resources.{field} must contain quantities such as {name}: 1Gi"),
+            ),
             (
                 &is_enough,
                 &format!(
-                    "pods.resources.{field}.{name} must be {minimum} at least: m means thousandths, and Mi means mebibytes"
+                    "pods.resources.{field}.{name} must be at least {minimum}: m means thousandths, and Mi means mebibytes"
                 ),
             ),
         ]);

@@ -8,7 +8,7 @@ use crate::desired::Timers;
 
 /// Raft settings. Timer changes apply without a restart.
 #[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, PartialEq)]
-#[schemars(extend("x-kubernetes-validations" = rules(&[("self.profile == 'Custom' ? has(self.heartbeatIntervalMilliseconds) && has(self.electionTimeoutMilliseconds) && self.electionTimeoutMilliseconds >= 5 * self.heartbeatIntervalMilliseconds : !has(self.heartbeatIntervalMilliseconds) && !has(self.electionTimeoutMilliseconds)", "profile Custom needs heartbeatIntervalMilliseconds and electionTimeoutMilliseconds, the election timeout at least 5 times the heartbeat; the other profiles (Auto, LowLatency, CrossZone, WAN) allow neither")])))]
+#[schemars(extend("x-kubernetes-validations" = rules(&[("self.profile == 'Custom' ? has(self.heartbeatIntervalMilliseconds) && has(self.electionTimeoutMilliseconds) && self.electionTimeoutMilliseconds >= 5 * self.heartbeatIntervalMilliseconds : !has(self.heartbeatIntervalMilliseconds) && !has(self.electionTimeoutMilliseconds)", "profile Custom needs heartbeatIntervalMilliseconds and electionTimeoutMilliseconds, with an election timeout of at least 5 times the heartbeat; the other profiles (Auto, LowLatency, CrossZone, WAN) allow neither")])))]
 #[serde(rename_all = "camelCase", default)]
 pub struct RaftSpec {
     /// Preset for the heartbeat interval and election timeout, applied without a restart. LowLatency (100 ms, 1 s) suits one data center,

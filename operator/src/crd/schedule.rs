@@ -36,9 +36,11 @@ use super::verification::VerificationSpec;
     ),
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
     validation = Rule::new("size(self.metadata.name) <= 40 && self.metadata.name.matches('^[a-z0-9]([-a-z0-9]*[a-z0-9])?$')")
-        .message("metadata.name must have at most 40 characters, lower-case letters, digits and '-', because QuorateBackups are named after it"),
+        .message("metadata.name must have at most 40 characters and contain only lower-case letters, digits and '-', \
+            because QuorateBackups are named after it"),
     validation = Rule::new("!self.spec.etcdSnapshot || !has(self.spec.destination) || !has(self.spec.destination.encryptionKeySecret)")
-        .message("etcdSnapshot cannot go with destination.encryptionKeySecret: etcd's tools read no encrypted snapshot")
+        .message("etcdSnapshot cannot be combined with destination.encryptionKeySecret: etcd's tools cannot read an \
+            encrypted snapshot")
 )]
 #[serde(rename_all = "camelCase")]
 pub struct QuorateBackupScheduleSpec {

@@ -1,4 +1,4 @@
-//! `status`: a view of what was observed. Nothing is decided from it; wiping it changes nothing.
+//! `status`: a view of the observed state. The operator's decisions do not depend on it, so it can be wiped safely.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use schemars::JsonSchema;
@@ -119,7 +119,7 @@ pub struct StorageStatus {
     pub resizing: Vec<String>,
 }
 
-/// The operation in the record.
+/// The operation in progress, as stored in the record.
 #[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, PartialEq, Default)]
 #[serde(rename_all = "camelCase")]
 pub struct OperationStatus {

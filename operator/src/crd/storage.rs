@@ -24,7 +24,7 @@ pub(super) fn size_rules(field: &str) -> serde_json::Value {
 #[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, PartialEq)]
 #[schemars(extend("x-kubernetes-validations" = rules(&[
     ("has(self.storageClassName) == has(oldSelf.storageClassName) && (!has(self.storageClassName) || self.storageClassName == oldSelf.storageClassName)", "storage.storageClassName cannot be changed or set later: create a new cluster with the other class"),
-    ("has(self.walStorage) == has(oldSelf.walStorage) && (!has(self.walStorage) || has(self.walStorage.storageClassName) == has(oldSelf.walStorage.storageClassName) && (!has(self.walStorage.storageClassName) || self.walStorage.storageClassName == oldSelf.walStorage.storageClassName))", "storage.walStorage cannot be added or removed later, and its storageClassName cannot be changed: keep it as it was when the cluster was created, or create a new cluster with the other"),
+    ("has(self.walStorage) == has(oldSelf.walStorage) && (!has(self.walStorage) || has(self.walStorage.storageClassName) == has(oldSelf.walStorage.storageClassName) && (!has(self.walStorage.storageClassName) || self.walStorage.storageClassName == oldSelf.walStorage.storageClassName))", "storage.walStorage cannot be added or removed later, and its storageClassName cannot be changed: keep it as it was when the cluster was created, or create a new cluster with the other settings"),
     ("!has(self.maxSize) || !isQuantity(string(self.maxSize)) || !isQuantity(string(self.size)) || quantity(string(self.maxSize)).compareTo(quantity(string(self.size))) >= 0", "storage.maxSize must not be smaller than storage.size"),
 ])))]
 #[serde(rename_all = "camelCase")]

@@ -1,22 +1,22 @@
-//! Reads a `QuorateCluster` as it is stored. A schema of another release may have let through what this one cannot read: that is the
-//! trouble of the one object, which is shown on it and keeps it neither from being deleted nor others from being served.
+//! Parses a stored `QuorateCluster` leniently. The schema of another release may have admitted values that this one
+//! cannot parse. The error is reported on that object, and blocks neither its deletion nor other clusters.
 
 use kube::api::DynamicObject;
 use serde_json::{Value, json};
 
 use super::{QuorateCluster, QuorateClusterSpec};
 
-/// An object, as far as it can be read.
+/// An object, as far as it can be parsed.
 pub struct Stored {
     pub object: QuorateCluster,
-    /// What of its spec cannot be; then the rest of it must not be acted on.
+    /// Why part of the spec cannot be parsed. If set, the rest of the spec must not be applied.
     pub trouble: Option<String>,
-    /// Whether how members speak, and where their logs are, could be read. Without that nothing can be done for them.
+    /// Whether the TLS and WAL settings could be parsed. Without them the members cannot be managed at all.
     pub is_certain: bool,
 }
 
 impl Stored {
-    /// Reads it. A status that cannot be read is written anew, like one that is absent.
+    /// Parses the object. An unparsable status is treated as absent, and rewritten.
     pub fn read(object: DynamicObject) -> Self {
         let DynamicObject { metadata, data, .. } = object;
         let (spec, trouble, is_certain) = spec(&data["spec"]);
@@ -30,15 +30,16 @@ fn spec(stored: &Value) -> (QuorateClusterSpec, Option<String>, bool) {
         Ok(spec) => return (spec, None, true),
         Err(error) => error,
     };
-    // Field after field into a spec that can be read: it names the wrong ones, and says what becomes of the volumes.
-    let mut sound = json!({"version": "0.0.0", "storage": {"size": "1Gi"}});
+    // Add one field at a time to a valid spec. This identifies the invalid fields, and preserves the volume retention
+    // policy.
+    let mut valid = json!({"version": "0.0.0", "storage": {"size": "1Gi"}});
     let mut wrong = Vec::new();
     let mut is_certain = stored["storage"].is_object();
     for (path, value) in fields(stored) {
-        let mut next = sound.clone();
-        *path.iter().fold(&mut next, |place, key| &mut place[key]) = value;
+        let mut next = valid.clone();
+        *path.iter().fold(&mut next, |parent, key| &mut parent[key]) = value;
         match serde_json::from_value::<QuorateClusterSpec>(next.clone()) {
-            Ok(_) => sound = next,
+            Ok(_) => valid = next,
             Err(error) => {
                 is_certain &= path != ["tls"] && path != ["storage", "walStorage"];
                 wrong.push(format!("spec.{}: {error}", path.join(".")));
@@ -48,12 +49,12 @@ fn spec(stored: &Value) -> (QuorateClusterSpec, Option<String>, bool) {
     if wrong.is_empty() {
         wrong.push(format!("spec: {error}"));
     }
-    let spec = serde_json::from_value(sound).expect("it was read after each change");
-    let remedy = "put a value there that this operator knows, or run the release of the operator that does";
+    let spec = serde_json::from_value(valid).expect("the spec parsed after each accepted field");
+    let remedy = "set a value that this operator supports, or run an operator release that supports it";
     (spec, Some(format!("{}: {remedy}", wrong.join("; "))), is_certain)
 }
 
-/// The fields of a spec with their paths; those of `storage` one by one.
+/// The top-level fields of a spec with their paths. `storage` is split into its fields.
 fn fields(stored: &Value) -> Vec<(Vec<String>, Value)> {
     let within = |value: &Value, above: &[String]| -> Vec<(Vec<String>, Value)> {
         let fields = value.as_object().into_iter().flatten();
@@ -78,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_read_is_named_and_the_rest_is_kept() {
+    fn unparsable_fields_are_named_and_the_rest_is_kept() {
         let storage = json!({"size": true, "retention": {"whenDeleted": "Delete"}});
         let stored = read(json!({"version": "0.1.0", "replicas": "many", "storage": storage}));
         let trouble = stored.trouble.unwrap();
@@ -89,9 +90,9 @@ mod tests {
         assert!(stored.is_certain);
         let later = json!({"peer": {"mode": "Later"}});
         let stored = read(json!({"version": "0.1.0", "storage": {"size": "1Gi"}, "tls": later}));
-        assert!(!stored.is_certain, "nobody knows how its members speak");
+        assert!(!stored.is_certain, "the TLS modes are unknown");
         let stored = read(json!({"version": "0.1.0", "storage": {"size": "1Gi", "walStorage": 1}}));
-        assert!(!stored.is_certain, "nobody knows where their logs are");
+        assert!(!stored.is_certain, "the WAL location is unknown");
         let trouble = read(json!({"storage": {"size": "1Gi"}})).trouble.unwrap();
         assert!(trouble.starts_with("spec: missing field `version`"), "{trouble}");
         assert!(read(json!({"version": "0.1.0", "storage": {"size": "1Gi"}, "later": 1})).trouble.is_none());

@@ -16,7 +16,7 @@ pub struct TlsSpec {
     /// Additional DNS names and IP addresses for the server certificate, such as those of a load balancer. Changes apply without a restart.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 32), inner(length(min = 1, max = 253)))]
-    #[schemars(extend("x-kubernetes-validations" = rules(&[("self.all(one, one.matches('^(([*][.])?[a-z0-9]([a-z0-9-]*[a-z0-9])?([.][a-z0-9]([a-z0-9-]*[a-z0-9])?)*|[0-9a-f]*:[0-9a-f]*:[0-9a-f:.]*)$'))", "tls.serverNames must hold DNS names in lower case, or IP addresses, such as etcd.example.org and 192.0.2.7")])))]
+    #[schemars(extend("x-kubernetes-validations" = rules(&[("self.all(one, one.matches('^(([*][.])?[a-z0-9]([a-z0-9-]*[a-z0-9])?([.][a-z0-9]([a-z0-9-]*[a-z0-9])?)*|[0-9a-f]*:[0-9a-f]*:[0-9a-f:.]*)$'))", "tls.serverNames must contain lower-case DNS names or IP addresses, such as etcd.example.org and 192.0.2.7")])))]
     pub server_names: Vec<String>,
 }
 

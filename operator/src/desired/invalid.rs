@@ -1,5 +1,5 @@
-//! What is asked for by a spec that cannot be acted on: that everything stays as it is. So what must never stop goes on, such as the renewal of
-//! certificates, and a wrong spec never keeps an object from going.
+//! The desired state of a cluster with an invalid spec: everything stays as it is. Essential work such as certificate
+//! renewal continues, and the object can still be deleted.
 
 use crate::claim::Claim;
 use crate::crd::{
@@ -9,12 +9,12 @@ use crate::observed::Observed;
 
 use super::{Desired, Error, is_server_name, quantity, timers};
 
-/// In the place of a size that cannot be read.
+/// Substitute for a size that cannot be parsed.
 const SIZE: &str = "1Gi";
 
 impl Desired {
-    /// Parses what is certain whatever the rest of the spec says: names, planes, where logs are, and what becomes of volumes. It keeps what is
-    /// independent of the rest, such as the backups.
+    /// Parses only what holds regardless of the rest of the spec: names, TLS modes, the WAL location and volume
+    /// retention. Independent settings, such as backups, are kept too.
     pub fn parse_certain(object: &QuorateCluster) -> Result<Self, Error> {
         let mut object = object.clone();
         let annotations = object.metadata.annotations.get_or_insert_default();
@@ -34,12 +34,12 @@ impl Desired {
         spec.limits = LimitsSpec::default();
         (spec.update, spec.repair) = (UpdateSpec::default(), RepairSpec::default());
         spec.pods.env.clear();
-        // Certificates keep the others.
+        // The valid names stay in the certificates.
         spec.tls.server_names.retain(|name| is_server_name(name));
         Self::parse(&object)
     }
 
-    /// Asks for what there is, if the spec cannot be acted on.
+    /// If the spec is invalid, replaces the desired state with the observed one.
     pub fn kept(mut self, observed: &Observed) -> Self {
         if self.invalid.is_none() {
             return self;
@@ -73,7 +73,7 @@ mod tests {
     use crate::plan::fixture;
 
     #[test]
-    fn spec_that_cannot_be_acted_on_asks_for_what_there_is() {
+    fn invalid_spec_keeps_the_current_state() {
         let object = json!({
             "apiVersion": "quorate.io/v1alpha1", "kind": "QuorateCluster",
             "metadata": {"name": "main", "namespace": "team", "uid": "uid-1", "generation": 2},

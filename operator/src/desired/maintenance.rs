@@ -1,4 +1,4 @@
-//! `spec.maintenance`: when healthy members are maintained, and from how much reclaimable space on.
+//! Parses `spec.maintenance`: maintenance windows and the defragmentation threshold.
 
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
@@ -7,26 +7,26 @@ use super::schedule::Schedule;
 use super::{Error, quantity, within};
 use crate::crd::{MaintenanceSpec, WindowSpec};
 
-/// Windows open at the beginning of a minute; this is its length in seconds.
+/// Seconds in a minute. Windows open at the start of a minute.
 const MINUTE: i64 = 60;
-/// Longest window in seconds: one that lasts longer is no window.
+/// The longest allowed window, in seconds.
 const DAY: i64 = 86_400;
 /// Allowed values of `minReclaimable`: 1 MiB to 100 GiB.
 const RECLAIMABLE: std::ops::RangeInclusive<i64> = 1 << 20..=100 << 30;
 
-/// What is done to healthy members, and when it may begin.
+/// The maintenance settings for healthy members.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Maintenance {
     windows: Vec<Window>,
-    /// A member that can free at least so many bytes is defragmented; `None`: never.
+    /// Reclaimable bytes at which a member is defragmented; `None` disables defragmentation.
     pub reclaimable_min: Option<i64>,
     /// Whether the history may be compacted when the quota is reached.
     pub compacts_when_full: bool,
-    /// Why no member is defragmented although the spec asks for it.
+    /// The error in the spec that disables defragmentation, if any.
     pub trouble: Option<String>,
 }
 
-/// A recurring time for maintenance.
+/// A recurring maintenance window.
 #[derive(Clone, Debug, PartialEq)]
 struct Window {
     opens: Schedule,
@@ -62,7 +62,7 @@ impl Maintenance {
         })
     }
 
-    /// Whether maintenance may begin now.
+    /// Whether maintenance may start now.
     pub fn may_begin(&self, now: Timestamp) -> bool {
         self.windows.is_empty() || self.windows.iter().any(|window| window.is_open(now))
     }
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn window_is_open_for_its_time_by_the_clocks_of_its_zone() {
+    fn window_is_open_for_its_duration_in_its_time_zone() {
         let window = json!({"schedule": "30 2 * * *", "durationSeconds": 5_430, "timeZone": "Europe/Berlin"});
         let maintenance = parse(json!([window])).unwrap();
         for (now, expected) in [
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_read_keeps_nobody_from_compacting() {
+    fn invalid_maintenance_settings_do_not_disable_compaction() {
         for (part, expected) in [
             (json!({"windows": [{"schedule": "daily"}]}), "windows[0].schedule: \"daily\" has 1 fields"),
             (json!({"defragmentation": {"minReclaimable": "much"}}), "maintenance.defragmentation.minReclaimable"),
@@ -147,9 +147,9 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_window_is_refused_by_its_place() {
+    fn invalid_window_is_rejected_with_its_index() {
         for (window, expected) in [
-            (json!({"schedule": "0 25 * * *"}), "spec.maintenance.windows[1].schedule: \"25\" is no hour"),
+            (json!({"schedule": "0 25 * * *"}), "spec.maintenance.windows[1].schedule: \"25\" is not a valid hour"),
             (json!({"schedule": "0 2 * * *", "timeZone": "Mars/Olympus"}), "windows[1].timeZone is \"Mars/Olympus\""),
             (json!({"schedule": "0 2 * * *", "durationSeconds": 59}), "60 to 86400 is allowed"),
         ] {

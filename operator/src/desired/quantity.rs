@@ -1,15 +1,15 @@
-//! Kubernetes quantities of bytes, such as `10Gi`, as whole bytes.
+//! Parses and compares Kubernetes quantities such as `10Gi`.
 
 use std::cmp::Ordering;
 
-/// The text is not a positive whole number of bytes in a form that Kubernetes takes.
+/// The text is not a positive Kubernetes quantity of bytes.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{text:?} is not a positive quantity such as 10Gi, 500M or 1073741824")]
 pub struct InvalidQuantity {
     text: String,
 }
 
-/// Suffixes and their factors. Below one: how many make a byte.
+/// Suffixes and their multipliers. `PARTS` has the fractional suffixes and their divisors.
 const SUFFIXES: [(&str, u64); 13] = [
     ("", 1),
     ("k", 1_000),
@@ -26,16 +26,17 @@ const SUFFIXES: [(&str, u64); 13] = [
     ("Ei", 1 << 60),
 ];
 const PARTS: [(&str, u64); 3] = [("m", 1_000), ("u", 1_000_000), ("n", 1_000_000_000)];
-/// More digits than a number of bytes has, before or behind the point, and a larger exponent.
+/// Limit on the digits before or after the decimal point, and on the exponent.
 const DIGITS_MAX: usize = 18;
 
-/// Bytes of a quantity in any form that Kubernetes takes (`1.5Gi`, `2e9`, `1500m`); fractions of a byte are rounded up as there.
+/// Converts a quantity in any form that Kubernetes accepts (`1.5Gi`, `2e9`, `1500m`) to bytes, rounding up as
+/// Kubernetes does.
 pub fn bytes(text: &str) -> Result<i64, InvalidQuantity> {
     let total = ratio(text).and_then(|(number, parts)| i64::try_from(number.div_ceil(parts)).ok());
     total.filter(|total| *total > 0).ok_or_else(|| InvalidQuantity { text: text.to_owned() })
 }
 
-/// Whether both texts are quantities, and the same one: the API server keeps `1.5e9` as `1500e6`.
+/// Whether both texts are equal quantities. The API server stores `1.5e9` as `1500e6`.
 pub fn is_same(one: &str, other: &str) -> bool {
     compare(one, other).is_some_and(Ordering::is_eq)
 }
@@ -46,7 +47,7 @@ pub(crate) fn compare(one: &str, other: &str) -> Option<Ordering> {
     Some(one.0.checked_mul(other.1)?.cmp(&other.0.checked_mul(one.1)?))
 }
 
-/// A quantity as a whole number and what it is divided by.
+/// A quantity as numerator and denominator.
 fn ratio(text: &str) -> Option<(u128, u128)> {
     let unsigned = text.strip_prefix('+').unwrap_or(text);
     let end = unsigned.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(unsigned.len());
@@ -62,7 +63,7 @@ fn ratio(text: &str) -> Option<(u128, u128)> {
     Some((number.checked_mul(factor)?, parts))
 }
 
-/// What a suffix multiplies by, and divides by.
+/// The multiplier and divisor of a suffix.
 fn scale(suffix: &str) -> Option<(u128, u128)> {
     let named =
         |all: &[(&str, u64)]| all.iter().find(|(name, _)| *name == suffix).map(|(_, factor)| u128::from(*factor));

@@ -1,5 +1,5 @@
-//! Cron expressions. croner parses and matches them. The search for the next time is ours, so that a time that daylight saving skips has
-//! no run, as with a CronJob.
+//! Cron expressions. croner parses and matches them. The search for the next run is implemented here, so that a time
+//! skipped by daylight saving has no run, as with a CronJob.
 
 use croner::parser::{CronParser, Seconds};
 use croner::{CronPattern, Weekday};
@@ -7,14 +7,17 @@ use jiff::Timestamp;
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 
-/// Why a text is not a schedule.
+/// Why a text is not a valid schedule.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidSchedule {
     #[error(
         "{text:?} has {fields} fields: minute, hour, day of the month, month and day of the week are needed, as in 0 2 * * SUN, or a macro such as @daily"
     )]
     Fields { text: String, fields: usize },
-    #[error("{part:?} is no {field}: {min} to {max} are allowed, and *, 1-5, */10 and lists of them")]
+    #[error(
+        "{part:?} is not a valid {field}: {min} to {max} are allowed, as well as *, ranges (1-5), steps (*/10) and \
+        lists"
+    )]
     Part { part: String, field: &'static str, min: u32, max: u32 },
 }
 
@@ -26,7 +29,7 @@ pub struct Schedule(Box<CronPattern>);
 const FIELDS: [(&str, u32, u32); 5] =
     [("minute", 0, 59), ("hour", 0, 23), ("day of the month", 1, 31), ("month", 1, 12), ("day of the week", 0, 7)];
 const MINUTE_SECONDS: i64 = 60;
-/// The 29th of February comes every eight years at least.
+/// February 29 occurs at least every eight years.
 const DAYS_AHEAD_MAX: i64 = 10 * 366;
 const LATE_HOUR: i8 = 22;
 
@@ -62,7 +65,7 @@ impl Schedule {
             && self.0.day_match(time.year().into(), month, day, weekday).unwrap_or(false)
     }
 
-    /// The first minute after this time that it selects by the clocks of a zone. `None` if there is none within ten years.
+    /// The first selected minute after `after`, in this time zone. `None` if there is none within ten years.
     pub fn next(&self, zone: &TimeZone, after: Timestamp) -> Option<Timestamp> {
         let mut minute = after.as_second().div_euclid(MINUTE_SECONDS) + 1;
         let last = minute + DAYS_AHEAD_MAX * 24 * 60;
@@ -74,7 +77,7 @@ impl Schedule {
             }
             let (hour, past) = (i64::from(time.hour()), i64::from(time.minute()));
             minute += match time.hour() {
-                // The rest of the day at once, but not its last hours: clocks may be put forward or back in between.
+                // Skip most of the day, but not its last hours, because daylight saving may shift the clock in between.
                 0..LATE_HOUR if !self.is_on(time) => (i64::from(LATE_HOUR) - hour) * 60 - past,
                 _ if !self.is_on(time) || !self.is_in_hour(time) => 60 - past,
                 _ => 1,
@@ -142,18 +145,18 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_schedule_is_refused_with_what_is_allowed() {
+    fn invalid_schedule_is_rejected_with_the_allowed_values() {
         for (schedule, expected) in [
             ("0 2 * *", "has 4 fields"),
             ("@reboot", "has 1 fields"),
-            ("60 2 * * *", "\"60\" is no minute: 0 to 59 are allowed"),
-            ("0 24 * * *", "is no hour"),
-            ("0 2 0 * *", "is no day of the month: 1 to 31"),
-            ("0 2 * 13 *", "is no month"),
-            ("0 2 * * 8", "is no day of the week"),
-            ("0 2 * * FRI-MON", "\"FRI-MON\" is no day of the week"),
-            ("*/0 2 * * *", "\"*/0\" is no minute"),
-            ("1, 2 * * *", "\"\" is no minute"),
+            ("60 2 * * *", "\"60\" is not a valid minute: 0 to 59 are allowed"),
+            ("0 24 * * *", "is not a valid hour"),
+            ("0 2 0 * *", "is not a valid day of the month: 1 to 31"),
+            ("0 2 * 13 *", "is not a valid month"),
+            ("0 2 * * 8", "is not a valid day of the week"),
+            ("0 2 * * FRI-MON", "\"FRI-MON\" is not a valid day of the week"),
+            ("*/0 2 * * *", "\"*/0\" is not a valid minute"),
+            ("1, 2 * * *", "\"\" is not a valid minute"),
         ] {
             let message = Schedule::parse(schedule).unwrap_err().to_string();
             assert!(message.contains(expected), "{schedule}: {message}");

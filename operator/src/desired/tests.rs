@@ -1,4 +1,4 @@
-//! What a spec becomes, and which specs are refused.
+//! Tests of how a spec is parsed, and which specs are rejected.
 
 use serde_json::json;
 
@@ -28,7 +28,7 @@ fn names_and_urls_follow_the_cluster() {
 }
 
 #[test]
-fn refuses_what_an_older_schema_let_through() {
+fn rejects_what_an_older_schema_admitted() {
     for (path, value, expected) in [
         ("/spec/replicas", json!(4), "1, 3, 5, 7 or 9 are allowed"),
         ("/spec/version", json!("latest"), "a semantic version"),
@@ -43,10 +43,14 @@ fn refuses_what_an_older_schema_let_through() {
         (
             "/spec/pods",
             json!({"env": [{"name": "QUORATE_FORCE_NEW_CLUSTER", "value": "true"}]}),
-            "belongs to the operator",
+            "which the operator manages",
         ),
         ("/spec/tls", json!({"peer": {"mode": "Disabled"}}), "quorate.io/allow-plaintext-peers"),
-        ("/spec/tls", json!({"serverNames": ["*.example.org", "2001:db8::7", "1:2:3"]}), "serverNames holds \"1:2:3\""),
+        (
+            "/spec/tls",
+            json!({"serverNames": ["*.example.org", "2001:db8::7", "1:2:3"]}),
+            "serverNames contains \"1:2:3\"",
+        ),
         ("/metadata/annotations", json!({"quorate.io/adopt": "x"}), "16 lower-case hex digits"),
     ] {
         let (parent, key) = path.rsplit_once('/').unwrap();

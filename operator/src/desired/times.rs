@@ -1,4 +1,4 @@
-//! The times of backups: cron's notation by the clocks of a zone.
+//! Backup run times: a cron expression in a time zone.
 
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
@@ -6,21 +6,21 @@ use jiff::tz::TimeZone;
 use super::maintenance::time_zone;
 use super::schedule::{InvalidSchedule, Schedule};
 
-/// Times that recur.
+/// A schedule with its time zone.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Times {
     schedule: Schedule,
     zone: TimeZone,
 }
 
-/// Why there are no such times. The API server cannot check time zones, nor every mistake in a schedule.
+/// Why a schedule or time zone is invalid. The API server cannot check time zones, or every mistake in a schedule.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidTimes {
     #[error("schedule: {0}")]
     Schedule(#[from] InvalidSchedule),
-    #[error("timeZone is {name:?}: a name of the IANA time zone database such as Europe/Berlin is allowed")]
+    #[error("timeZone is {name:?}: use an IANA time zone name such as Europe/Berlin")]
     Zone { name: String },
-    #[error("schedule is {text:?}, which never comes: give a day that its month has")]
+    #[error("schedule is {text:?}, which never matches: use a day that exists in that month")]
     Never { text: String },
 }
 
@@ -36,7 +36,7 @@ impl Times {
         Ok(times)
     }
 
-    /// The first one after a time.
+    /// The first run after `after`.
     pub fn next(&self, after: Timestamp) -> Option<Timestamp> {
         self.schedule.next(&self.zone, after)
     }
@@ -47,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn next_time_is_by_the_clocks_of_the_zone() {
+    fn next_run_follows_the_time_zone() {
         for (schedule, zone, after, expected) in [
             ("30 2 * * *", "Etc/UTC", "2026-01-01T02:29:59Z", "2026-01-01T02:30:00Z"),
             ("30 2 * * *", "Etc/UTC", "2026-01-01T02:30:00Z", "2026-01-02T02:30:00Z"),
@@ -74,10 +74,10 @@ mod tests {
     }
 
     #[test]
-    fn what_never_comes_is_refused_with_what_is_wrong() {
+    fn invalid_or_impossible_schedule_is_rejected_with_the_reason() {
         for (schedule, zone, expected) in [
-            ("0 0 30 2 *", "Etc/UTC", "never comes"),
-            ("0 25 * * *", "Etc/UTC", "schedule: \"25\" is no hour"),
+            ("0 0 30 2 *", "Etc/UTC", "never matches"),
+            ("0 25 * * *", "Etc/UTC", "schedule: \"25\" is not a valid hour"),
             ("0 0 * * *", "Mars/Olympus", "timeZone is \"Mars/Olympus\""),
         ] {
             let error = Times::parse(schedule, zone).unwrap_err().to_string();
