@@ -1,4 +1,5 @@
-//! The client of the API server. Every request of it ends: one that is not answered is an error of the cluster that it was for.
+//! The Kubernetes API client. Every request has a timeout, which is reported as an error of the cluster being
+//! reconciled.
 
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -10,50 +11,50 @@ use kube::client::{Body, ClientBuilder};
 use kube::{Client, Config};
 use tower::{BoxError, Layer, Service};
 
-/// The API server itself gives a request up after 60 s. Watches are answered at once, and then go on.
-const ANSWER_MAX: Duration = Duration::from_secs(70);
-/// Longest silence on a connection. The API server ends a watch after 290 s, and sends a sign of life before.
-const SILENCE_MAX: Duration = Duration::from_secs(330);
+/// The API server's own request timeout is 60 s. A watch gets its response headers immediately and then streams.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(70);
+/// Read timeout of a connection. The API server closes a watch after 290 s, and sends a bookmark before that.
+const READ_TIMEOUT: Duration = Duration::from_secs(330);
 
-/// A request was not answered.
+/// A request timed out.
 #[derive(Debug, thiserror::Error)]
-#[error("the API server gave no answer within {} s", .0.as_secs())]
+#[error("the API server did not respond within {} s", .0.as_secs())]
 pub struct Unanswered(Duration);
 
-/// Connects as the environment says: by KUBECONFIG, or as a pod.
+/// Connects using KUBECONFIG or the in-cluster configuration.
 pub async fn connect() -> anyhow::Result<Client> {
     let mut config = Config::infer().await?;
-    (config.read_timeout, config.reset_reader_on_write) = (Some(SILENCE_MAX), true);
-    Ok(client(config, ANSWER_MAX)?)
+    (config.read_timeout, config.reset_reader_on_write) = (Some(READ_TIMEOUT), true);
+    Ok(client(config, RESPONSE_TIMEOUT)?)
 }
 
-fn client(config: Config, answer_max: Duration) -> Result<Client, kube::Error> {
-    Ok(ClientBuilder::try_from(config)?.with_layer(&Patience(answer_max)).build())
+fn client(config: Config, response_timeout: Duration) -> Result<Client, kube::Error> {
+    Ok(ClientBuilder::try_from(config)?.with_layer(&TimeoutLayer(response_timeout)).build())
 }
 
-/// Whether an error is that of a request that was not answered.
+/// Whether an error is a request timeout.
 pub fn is_unanswered(error: &kube::Error) -> bool {
     matches!(error, kube::Error::Service(source) if source.is::<Unanswered>())
 }
 
 #[derive(Clone)]
-struct Patience(Duration);
+struct TimeoutLayer(Duration);
 
 #[derive(Clone)]
-struct Patient<S> {
-    answer_max: Duration,
+struct TimeoutService<S> {
+    response_timeout: Duration,
     inner: S,
 }
 
-impl<S> Layer<S> for Patience {
-    type Service = Patient<S>;
+impl<S> Layer<S> for TimeoutLayer {
+    type Service = TimeoutService<S>;
 
     fn layer(&self, inner: S) -> Self::Service {
-        Patient { answer_max: self.0, inner }
+        TimeoutService { response_timeout: self.0, inner }
     }
 }
 
-impl<S> Service<Request<Body>> for Patient<S>
+impl<S> Service<Request<Body>> for TimeoutService<S>
 where
     S: Service<Request<Body>>,
     S::Error: Into<BoxError>,
@@ -68,11 +69,11 @@ where
     }
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
-        let (answer, answer_max) = (self.inner.call(request), self.answer_max);
+        let (answer, response_timeout) = (self.inner.call(request), self.response_timeout);
         async move {
-            match tokio::time::timeout(answer_max, answer).await {
+            match tokio::time::timeout(response_timeout, answer).await {
                 Ok(answer) => answer.map_err(Into::into),
-                Err(_) => Err(Unanswered(answer_max).into()),
+                Err(_) => Err(Unanswered(response_timeout).into()),
             }
         }
         .boxed()
@@ -88,10 +89,10 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn request_that_nobody_answers_is_given_up() {
+    async fn request_without_a_response_times_out() {
         // Another test may have installed it.
         let _ = rustls::crypto::ring::default_provider().install_default();
-        // The kernel takes connections to it, and nobody reads them.
+        // The kernel accepts connections to this listener, but nothing reads from them.
         let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let config = Config::new(format!("http://{}", silent.local_addr().unwrap()).parse().unwrap());
         let maps: Api<ConfigMap> = Api::namespaced(client(config, Duration::from_millis(50)).unwrap(), "team");

@@ -1,4 +1,5 @@
-//! kube-rs wiring: what triggers the rounds of a cluster, and what all of them share. `round` is what a round does.
+//! Sets up the kube-rs controller: the watches that trigger reconciles, and the state that all reconciles share.
+//! `round` has the reconcile itself.
 
 mod backups;
 #[cfg(test)]
@@ -55,28 +56,30 @@ use rest::Rests;
 use round::rounds;
 use shipping::Shipping;
 
-/// Clusters whose objects are read at the same time.
+/// Number of clusters whose objects are read concurrently.
 const READS_MAX: usize = 16;
-/// Clusters worked on at the same time. Most wait for the answers of members, and those that are silent let a round wait for seconds.
+/// Number of concurrent reconciles. Most wait for members to respond, which takes seconds if a member is unresponsive.
 const CONCURRENCY: u16 = 1_024;
-/// While something outside has to happen that no watch reports (a member catching up), at first; `pace` says how it goes on.
+/// Initial requeue interval while waiting for something that no watch reports, such as a member catching up. `pace`
+/// increases it.
 const WAITING: Duration = Duration::from_millis(500);
-/// Everything is as it shall be, or nothing can be done until a person acts; members are looked at this often.
+/// Interval at which members are polled while the cluster is steady or needs manual intervention.
 const STEADY: Duration = Duration::from_secs(5);
 
-/// What the watch delivers of a cluster. It must be readable whatever is stored: one object that is not would end the watch for all.
+/// The watch delivers only a cluster's metadata, which always parses. One unparsable object would break the watch for
+/// all clusters.
 type Trigger = PartialObjectMeta<QuorateCluster>;
 
-/// Why a round failed.
+/// Why a reconcile failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("this replica may not act: its lease was not renewed in time")]
+    #[error("this replica is no longer the leader: its lease was not renewed in time")]
     NotLeading,
-    #[error("observing: {0}")]
+    #[error("cannot observe the cluster: {0}")]
     Observe(#[source] kube::Error),
     #[error("{0}")]
     Rights(#[from] rights::Error),
-    #[error("writing status: {0}")]
+    #[error("cannot write the status: {0}")]
     Status(#[source] kube::Error),
     #[error("{action}: {source}")]
     Act { action: &'static str, source: act::Error },
@@ -94,7 +97,7 @@ impl Error {
     }
 }
 
-/// What all rounds share.
+/// State shared by all reconciles.
 pub struct Shared {
     client: Client,
     platform: Platform,
@@ -102,14 +105,15 @@ pub struct Shared {
     credentials: Credentials,
     recorder: Recorder,
     own_lease: OwnLease,
-    /// Failures in a row by UID; entries go with success, or the object.
+    /// Consecutive failures by UID. An entry is removed on success or with its object.
     failures: Mutex<HashMap<String, u32>>,
-    /// What profile `Auto` has seen by UID; entries go with the object.
+    /// Round-trip times by UID, for the Raft profile `Auto`. An entry is removed with its object.
     round_trips: Mutex<HashMap<String, RoundTrips>>,
     clusters: Clusters,
     waits: Waits,
     refusals: Refusals,
-    /// To read the objects of a cluster. Nobody who waits for members holds one; they are closed when no round shall begin any more.
+    /// Permits to read a cluster's objects. They are not held while waiting for members, and are closed at shutdown to
+    /// stop new reconciles.
     read_permits: Semaphore,
     open_orders: OpenOrders,
     rests: Rests,
@@ -118,7 +122,7 @@ pub struct Shared {
 }
 
 impl Shared {
-    /// Makes it for a client of such a Kubernetes; nothing is written once the lease is over.
+    /// Creates the shared state. Nothing is written after `own_lease` has expired.
     pub fn new(
         client: Client,
         platform: Platform,
@@ -147,7 +151,8 @@ impl Shared {
         })
     }
 
-    /// Adds what the spec does not say: what profile `Auto` makes of what was seen of a cluster until now, and whether a policy protects clusters.
+    /// Adds the inputs that are not in the spec: the timers that the profile `Auto` selects, and whether the admission
+    /// policy is in force.
     fn settle(&self, desired: Desired, observed: &Observed, now: Timestamp) -> Desired {
         let desired = Desired { has_policy: protection::holds(), ..desired };
         let mut all = self.round_trips.lock().expect("nothing panics while it holds this lock");
@@ -158,20 +163,20 @@ impl Shared {
         auto::settle(desired, observed.record.record().map(|record| &record.tuning), seen.baseline(now), now)
     }
 
-    /// Adds to an observation of this object what only the controller remembers of the backups.
+    /// Adds the controller's in-memory backup state to an observation.
     fn recall(&self, object: &QuorateCluster, desired: &Desired, observed: &mut Observed, now: Timestamp) {
         let shown = object.status.as_ref().and_then(|status| status.continuous_backup.as_ref());
         self.shipping.complete(desired, observed, shown, now);
         observed.refused_backup = self.backups.refused(&desired.owner_name());
     }
 
-    /// Failures in a row of the object with this UID.
+    /// Number of consecutive failed reconciles of this object.
     fn tries(&self, object: &QuorateCluster) -> u32 {
         let failures = self.failures.lock().expect("nothing panics while it holds this lock");
         object.metadata.uid.as_ref().and_then(|uid| failures.get(uid)).copied().unwrap_or(0)
     }
 
-    /// Forgets an object that was deleted or is no longer ours; its members are not watched any more.
+    /// Drops the state of an object that was deleted or is no longer managed, and stops probing its members.
     fn forget(&self, object: &impl ResourceExt) {
         let uid = &object.uid().unwrap_or_default();
         self.metrics.forget(&object.namespace().unwrap_or_default(), &object.name_any());
@@ -184,11 +189,11 @@ impl Shared {
         self.refusals.end(uid);
     }
 
-    /// Like `forget`, by namespace and name. If a person removed the finalizer of an object, nothing else is known of it.
+    /// Like `forget`, by namespace and name. Nothing else is known of an object whose finalizer was removed manually.
     fn forget_named(&self, cluster: &str) {
         match self.clusters.named(cluster) {
             Some(known) => self.forget(&known.object),
-            // Its spec could not be acted on.
+            // Its spec was invalid.
             None => {
                 let (namespace, name) = cluster.split_once('/').unwrap_or_default();
                 self.metrics.forget(namespace, name);
@@ -197,13 +202,13 @@ impl Shared {
         }
     }
 
-    /// Asked right before every write: a process that slept since it observed must not act on it.
+    /// Called immediately before every write, so that a process that was suspended does not act on an old observation.
     fn check_lease(&self) -> Result<(), Error> {
         if self.own_lease.holds() { Ok(()) } else { Err(Error::NotLeading) }
     }
 }
 
-/// Runs until `stop` is done; `namespaces` empty means all of them.
+/// Runs until `stop` completes. Empty `namespaces` means all namespaces.
 pub async fn run(shared: Arc<Shared>, namespaces: &[String], stop: impl Future<Output = ()> + Send + Sync + 'static) {
     let others = shared.clone();
     let stop = async move {
@@ -217,9 +222,9 @@ pub async fn run(shared: Arc<Shared>, namespaces: &[String], stop: impl Future<O
     tokio::select! {
         _ = futures::future::join_all(scopes) => {}
         () = pulse::listen(shared.clone()) => {}
-        () = backups::look_after(shared.clone()) => {}
+        () = backups::run_workers(shared.clone()) => {}
     }
-    shutdown::take_back_all(&shared).await;
+    shutdown::revert_all(&shared).await;
 }
 
 async fn run_scope(shared: Arc<Shared>, scope: Option<&str>, stop: impl Future<Output = ()> + Send + Sync + 'static) {
@@ -231,7 +236,7 @@ async fn run_scope(shared: Arc<Shared>, scope: Option<&str>, stop: impl Future<O
     let (arrivals, with_new_orders) = mpsc::channel(open_orders::ARRIVALS_MAX);
     let orders = open_orders::watch(&others, &client, scope, arrivals);
     let (mut missing, arrivals) = mpsc::channel(open_orders::ARRIVALS_MAX);
-    let orders_of_missing = open_orders::tell_of_missing(&others, &client, arrivals);
+    let orders_of_missing = open_orders::report_missing_clusters(&others, &client, arrivals);
     let controller = Controller::new(api::<Trigger>(&client, scope), watcher::Config::default())
         .with_config(config)
         .watches(api::<StatefulSet>(&client, scope), children(), of_set(&others))
@@ -245,7 +250,7 @@ async fn run_scope(shared: Arc<Shared>, scope: Option<&str>, stop: impl Future<O
         .for_each(|ended| {
             match ended {
                 Err(ControllerError::QueueError(error)) => {
-                    tracing::warn!(%error, "a watch failed; trying again");
+                    tracing::warn!(%error, "watch failed; retrying");
                     metrics.failure("watch");
                     others.rests.doubt_all(scope, Instant::now());
                 }
@@ -253,11 +258,11 @@ async fn run_scope(shared: Arc<Shared>, scope: Option<&str>, stop: impl Future<O
                     let (namespace, name) = (gone.namespace.unwrap_or_default(), gone.name);
                     others.forget_named(&format!("{namespace}/{name}"));
                     if others.open_orders.is_due(&namespace, &name, Timestamp::now()) {
-                        // It fails when there are too many, and when the operator ends.
+                        // Fails if the queue is full or the operator is shutting down.
                         let _ = missing.try_send((namespace, name));
                     }
                 }
-                // `after_failure` reports failed rounds.
+                // `after_failure` reports failed reconciles.
                 _ => {}
             }
             std::future::ready(())
@@ -281,7 +286,8 @@ where
     }
 }
 
-/// Pods and claims belong to the StatefulSet; a label names their cluster. A change of them ends the cluster's rest.
+/// Maps a child to its cluster by label, because pods and PVCs belong to the StatefulSet. A change ends the cluster's
+/// idle state.
 fn of_label<K: ResourceExt>(shared: &Arc<Shared>) -> impl Fn(K) -> Option<ObjectRef<Trigger>> + use<K> {
     let shared = shared.clone();
     move |child| {
@@ -291,7 +297,7 @@ fn of_label<K: ResourceExt>(shared: &Arc<Shared>) -> impl Fn(K) -> Option<Object
     }
 }
 
-/// As [`of_label`], but that the operator has had refused pods tried again is no change.
+/// Like [`of_label`], but ignores the operator's own annotation that retries rejected pods.
 fn of_set(shared: &Arc<Shared>) -> impl Fn(StatefulSet) -> Option<ObjectRef<Trigger>> + use<> {
     let shared = shared.clone();
     move |set| {
@@ -309,7 +315,7 @@ fn after_failure(object: Arc<Trigger>, error: &Error, shared: Arc<Shared>) -> Ne
     let count = failures.entry(uid).or_insert(0);
     *count = count.saturating_add(1);
     let delay = pace::after_failures(*count);
-    tracing::warn!(cluster = %name_of(&*object), %error, retry_milliseconds = delay.as_millis(), "round failed");
+    tracing::warn!(cluster = %name_of(&*object), %error, retry_milliseconds = delay.as_millis(), "reconcile failed");
     Next::requeue(delay)
 }
 

@@ -13,7 +13,7 @@ use tokio::net::TcpListener;
 
 use crate::metrics::Metrics;
 
-/// Serves until the process ends.
+/// Serves until the process exits.
 pub async fn serve(address: SocketAddr, metrics: Arc<Metrics>) -> io::Result<()> {
     let listener = listen(address).await?;
     tracing::info!(address = %listener.local_addr()?, "serving metrics and health");
@@ -25,7 +25,7 @@ pub async fn serve(address: SocketAddr, metrics: Arc<Metrics>) -> io::Result<()>
     axum::serve(listener, router).await
 }
 
-/// `[::]` stands for all addresses. On a machine without IPv6 these are those of IPv4.
+/// `[::]` means all addresses, and falls back to `0.0.0.0` on a machine without IPv6.
 async fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     match TcpListener::bind(address).await {
         Err(error) if address.ip() == Ipv6Addr::UNSPECIFIED && error.kind() != io::ErrorKind::AddrInUse => {
@@ -53,7 +53,7 @@ mod tests {
         let listener = listen("[::]:0".parse().unwrap()).await.unwrap();
         let port = listener.local_addr().unwrap().port();
         TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await.unwrap();
-        // Else this machine has no IPv6.
+        // Skipped on a machine without IPv6.
         if TcpListener::bind((Ipv6Addr::LOCALHOST, 0)).await.is_ok() {
             TcpStream::connect((Ipv6Addr::LOCALHOST, port)).await.unwrap();
         }

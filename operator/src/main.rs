@@ -1,4 +1,4 @@
-//! The operator's program: flags, leadership, and an end that loses nothing.
+//! The operator binary: flags, leader election and graceful shutdown.
 
 use std::net::SocketAddr;
 use std::process::ExitCode;
@@ -12,43 +12,44 @@ use quorate_operator::platform::{self, Platform, PodUsers};
 use quorate_operator::{api, http, protection, telemetry};
 use tokio::signal::unix::{SignalKind, signal};
 
-/// Runs Quorate clusters on Kubernetes: acts on QuorateCluster objects.
+/// Runs Quorate clusters on Kubernetes by reconciling QuorateCluster objects.
 #[derive(Parser, Debug)]
 #[command(name = "quorate-operator", version)]
 struct Flags {
-    /// Namespaces to watch, separated by commas; all when empty.
+    /// Comma-separated namespaces to watch. Empty means all.
     #[arg(long, env = "WATCH_NAMESPACES", value_delimiter = ',', value_parser = platform::parse_namespace)]
     namespaces: Vec<String>,
-    /// Namespace of the lease.
+    /// Namespace of the leader election Lease.
     #[arg(long, env = "POD_NAMESPACE", default_value = "quorate-system")]
     lease_namespace: String,
-    /// Name of the lease that the replicas of the operator compete for.
+    /// Name of the leader election Lease.
     #[arg(long, env = "LEASE_NAME", default_value = "quorate-operator")]
     lease_name: String,
-    /// Seconds that the lease lasts without renewal: another replica takes over so long after the leader has died.
+    /// Lease duration in seconds. Another replica takes over this long after the leader fails.
     #[arg(long, env = "LEASE_SECONDS", default_value_t = 15, value_parser = clap::value_parser!(u64).range(3..=300))]
     lease_seconds: u64,
-    /// Name of this replica in the lease; random when empty.
+    /// Identity of this replica in the Lease. Random if empty.
     #[arg(long, env = "POD_NAME", default_value = "")]
     identity: String,
-    /// Address of /metrics, /healthz and /readyz; `[::]` stands for all, those of IPv4 among them.
+    /// Listen address for /metrics, /healthz and /readyz. `[::]` means all IPv6 and IPv4 addresses.
     #[arg(long, env = "METRICS_ADDRESS", default_value = "[::]:8080")]
     metrics_address: SocketAddr,
-    /// DNS domain of this Kubernetes, for the names in certificates; that of the operator's pod when empty.
+    /// DNS domain of the Kubernetes cluster, used in certificates. If empty, it is detected from the operator's pod.
     #[arg(long, env = "CLUSTER_DOMAIN", default_value = "", value_parser = platform::parse_domain)]
     cluster_domain: String,
-    /// Who chooses the user and the groups that members run as.
+    /// Whether the operator or the platform chooses the user and groups that members run as.
     #[arg(long, env = "POD_USERS", value_enum, default_value = "auto")]
     pod_users: PodUsers,
-    /// Level, or a list of target=level.
+    /// Log level, or a list of target=level directives.
     #[arg(long, env = "LOG_LEVEL", default_value = "info")]
     log_level: String,
-    /// Format of the log.
+    /// Log format.
     #[arg(long, env = "LOG_FORMAT", value_enum, default_value = "json")]
     log_format: telemetry::Format,
 }
 
-// Several threads would wake each other for each message: 53 clusters at rest cost 2.1 % of a core with two, and 1.5 % with one (`--test quiet`).
+// Multiple threads would wake each other for every message: 53 idle clusters cost 2.1 % of a core with two threads, and
+// 1.5 % with one (`--test quiet`).
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {
     let flags = Flags::parse();
@@ -59,7 +60,7 @@ async fn main() -> ExitCode {
     match run(flags).await {
         Ok(code) => code,
         Err(error) => {
-            tracing::error!(error = format!("{error:#}"), "the operator ends");
+            tracing::error!(error = format!("{error:#}"), "the operator is exiting on an error");
             ExitCode::FAILURE
         }
     }
@@ -67,7 +68,7 @@ async fn main() -> ExitCode {
 
 async fn run(flags: Flags) -> anyhow::Result<ExitCode> {
     if rustls::crypto::ring::default_provider().install_default().is_err() {
-        anyhow::bail!("another provider of cryptography is installed already");
+        anyhow::bail!("another crypto provider is already installed");
     }
     let metrics = Arc::new(Metrics::default());
     let mut server = tokio::spawn(http::serve(flags.metrics_address, metrics.clone()));
@@ -91,7 +92,7 @@ async fn run(flags: Flags) -> anyhow::Result<ExitCode> {
         leading = leading => leading,
         _ = terminate.recv() => return Ok(ExitCode::SUCCESS),
         _ = interrupt.recv() => return Ok(ExitCode::SUCCESS),
-        ended = &mut server => { ended??; anyhow::bail!("the metrics server ended") }
+        ended = &mut server => { ended??; anyhow::bail!("the metrics server stopped") }
     };
     tracing::info!(lease = settings.lease, identity, "leading");
     metrics.set_leader(true);
@@ -100,19 +101,19 @@ async fn run(flags: Flags) -> anyhow::Result<ExitCode> {
     let namespaces: Vec<String> = flags.namespaces.into_iter().filter(|one| !one.is_empty()).collect();
     let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
     let stopping = async move {
-        // The sender lives until it fires; an error means the process is ending anyway.
+        // The sender lives until it fires, so an error means that the process is exiting anyway.
         let _ = stopped.await;
     };
     let controller = controller::run(shared, &namespaces, stopping);
     tokio::pin!(controller);
     let code = tokio::select! {
-        () = &mut controller => { tracing::error!("the controller ended by itself"); return Ok(ExitCode::FAILURE) }
-        () = held.lost() => { tracing::error!("not leading any more; the operator ends and starts anew"); return Ok(ExitCode::FAILURE) }
-        ended = &mut server => { ended??; anyhow::bail!("the metrics server ended") }
+        () = &mut controller => { tracing::error!("the controller stopped unexpectedly"); return Ok(ExitCode::FAILURE) }
+        () = held.lost() => { tracing::error!("leadership lost; exiting so that the operator restarts"); return Ok(ExitCode::FAILURE) }
+        ended = &mut server => { ended??; anyhow::bail!("the metrics server stopped") }
         _ = terminate.recv() => ExitCode::SUCCESS,
         _ = interrupt.recv() => ExitCode::SUCCESS,
     };
-    // A round that is under way ends first; then the next replica may lead at once.
+    // Let running reconciles finish, then release the lease so that the next replica can take over immediately.
     let _ = stop.send(());
     protecting.abort();
     controller.await;

@@ -1,5 +1,6 @@
-//! Speaks `quorate.v1.Admin` with one member: to the pod's address, so that no DNS is needed, with the TLS name that
-//! only this member's certificate carries, and with the operator's certificate or a token.
+//! The `quorate.v1.Admin` client for one member. It connects to the pod's IP address, so that no DNS is needed,
+//! verifies a TLS name that only this member's certificate has, and authenticates with the operator's certificate or a
+//! token.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,17 +27,17 @@ use crate::tls::Pair;
 
 /// Port of the admin service in every pod.
 pub const PORT: u16 = 2_382;
-/// A member that cannot be connected to in this time is silent.
+/// A member that does not accept a connection within this time is unresponsive.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Longer than an election, so that a change survives one.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
-/// A membership change waits for its commit, a hand-over for another leader.
+/// A membership change waits for its commit, and a leadership transfer for the new leader.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How the operator shows who it is.
+/// How the operator authenticates.
 #[derive(Clone)]
 pub enum Access {
-    /// Mutual TLS by the admin authority.
+    /// mTLS with the admin CA.
     Tls {
         authority: String,
         client: Pair,
@@ -44,32 +45,36 @@ pub enum Access {
     Token(String),
 }
 
-/// Why a member gave no answer.
+/// Why a call to a member failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("no connection: {}", chain(.0))]
     Connect(#[from] tonic::transport::Error),
     #[error("{}: {}", .0.code(), .0.message())]
     Refused(#[from] Status),
-    #[error("the answer lacks {field}")]
+    #[error("the response lacks {field}")]
     Incomplete { field: &'static str },
     #[error(
-        "its release cannot say that it is fenced, so that its copy of a disk cannot be adopted: delete this QuorateCluster (storage.retention.whenDeleted: Retain) and create it again with a later spec.version"
+        "the member's version cannot report that it is fenced, so its copied volume cannot be adopted: delete \
+         this QuorateCluster (storage.retention.whenDeleted: Retain) and recreate it with a later spec.version"
     )]
     SilentOnFence,
-    #[error("the token holds characters that a header cannot carry: delete the Secret, and a new one is made")]
+    #[error(
+        "the admin token contains characters that are invalid in a header: delete its Secret so that the operator \
+        creates a new one"
+    )]
     Token,
     #[error("the admin CA bundle has no usable certificate: {0}")]
     Ca(#[from] rustls::client::VerifierBuilderError),
 }
 
 impl Error {
-    /// The world moved on since the action was planned: observing again is the remedy.
+    /// Whether the state has changed since the action was planned, so that observing again is enough.
     pub fn is_stale(&self) -> bool {
         matches!(self, Self::Refused(status) if matches!(status.code(), tonic::Code::Aborted | tonic::Code::FailedPrecondition))
     }
 
-    /// The member's release does not know the call or its outcome, or says that it cannot do it yet.
+    /// Whether the member's version does not implement the call or cannot report its outcome.
     pub fn is_unsupported(&self) -> bool {
         match self {
             Self::Refused(status) => status.code() == tonic::Code::Unimplemented,
@@ -79,7 +84,7 @@ impl Error {
     }
 }
 
-/// An error with its causes; what a layer repeats of the one above it is said once.
+/// Formats an error with its causes, omitting text that a cause repeats.
 fn chain(error: &dyn std::error::Error) -> String {
     let mut parts = vec![error.to_string()];
     let mut source = error.source();
@@ -125,8 +130,8 @@ impl Member {
         Self::connect_within(CONNECT_TIMEOUT, address, host, access).await
     }
 
-    /// `limit` is TCP's and that of TLS after it: of a process that stands still, or is gone while the network loses packets, the
-    /// kernel accepts connections that nobody ever answers.
+    /// `limit` applies to the TCP connect and to the TLS handshake. The handshake needs it because the kernel accepts
+    /// connections for a frozen process, and a dead one looks the same when packets are lost.
     async fn connect_within(limit: Duration, address: &str, host: &str, access: &Access) -> Result<Self, Error> {
         let authority = authority(address);
         let (endpoint, bearer) = match access {
@@ -150,7 +155,7 @@ impl Member {
         Ok(Self { client: AdminClient::with_interceptor(channel, Bearer(bearer)) })
     }
 
-    /// The facts about the member.
+    /// The member's state.
     pub async fn state(&mut self) -> Result<MemberState, Error> {
         let state = self.client.member_state(timed(proto::MemberStateRequest {}, CONNECT_TIMEOUT)).await?;
         Ok(member_state(state.into_inner()))
@@ -162,13 +167,13 @@ impl Member {
         answer.configuration.map(configuration).ok_or(Error::Incomplete { field: "configuration" })
     }
 
-    /// Founds a cluster of this member.
+    /// Bootstraps a cluster with this member as its only one.
     pub async fn found(&mut self, request: proto::FoundRequest) -> Result<(), Error> {
         self.client.found(timed(request, CHANGE_TIMEOUT)).await?;
         Ok(())
     }
 
-    /// Admits the member into the configuration that holds it.
+    /// Admits the member, given a configuration that contains it.
     pub async fn admit(
         &mut self,
         member_id: Id,
@@ -187,7 +192,7 @@ impl Member {
         Ok(())
     }
 
-    /// Hands the member's disk to another owner.
+    /// Transfers the member's data directory to another owner.
     pub async fn adopt(&mut self, cluster_id: Id, owner: (&str, &str)) -> Result<(), Error> {
         let request = proto::AdoptRequest {
             cluster_id: cluster_id.0,
@@ -217,26 +222,26 @@ impl Member {
         Ok(())
     }
 
-    /// Hands leadership to a member.
+    /// Transfers leadership to a member.
     pub async fn hand_over(&mut self, to: Id) -> Result<(), Error> {
         self.client.hand_over(timed(proto::HandOverRequest { member_id: to.0 }, CHANGE_TIMEOUT)).await?;
         Ok(())
     }
 
-    /// Asks clients to go to other members, or no longer.
+    /// Starts or stops directing clients to other members.
     pub async fn drain(&mut self, draining: bool) -> Result<(), Error> {
         self.client.drain(timed(proto::DrainRequest { draining }, CALL_TIMEOUT)).await?;
         Ok(())
     }
 
-    /// Keeps the member on this disk from taking part in its cluster, or lets it again.
+    /// Fences or unfences the member with this disk ID. A fenced member takes no part in its cluster.
     pub async fn fence(&mut self, disk_id: &str, generation: u64, fenced: bool) -> Result<(), Error> {
         let request = proto::FenceRequest { generation, fenced, disk_id: disk_id.to_owned() };
         self.client.fence(timed(request, CHANGE_TIMEOUT)).await?;
         if fenced && is_silent_on_fence(&self.state().await?) { Err(Error::SilentOnFence) } else { Ok(()) }
     }
 
-    /// Makes the member the only one of a new cluster; its process ends for that.
+    /// Makes the member the only one of a new cluster. Its process exits to do so.
     pub async fn recover(&mut self, request: proto::RecoverRequest) -> Result<(), Error> {
         self.client.recover(timed(request, CHANGE_TIMEOUT)).await?;
         Ok(())
@@ -254,7 +259,7 @@ impl Member {
         Ok(())
     }
 
-    /// Disarms the alarm NOSPACE of a member.
+    /// Disarms a member's NOSPACE alarm.
     pub async fn disarm(&mut self, member: Id) -> Result<(), Error> {
         self.client.disarm(timed(proto::DisarmRequest { member_id: member.0 }, CHANGE_TIMEOUT)).await?;
         Ok(())
@@ -267,7 +272,7 @@ impl Member {
         Ok(())
     }
 
-    /// Sets the raft timers.
+    /// Sets the Raft timers.
     pub async fn set_timers(&mut self, generation: u64, timers: Timers) -> Result<(), Error> {
         let timers = proto::Timers {
             heartbeat_milliseconds: timers.heartbeat_milliseconds,
@@ -293,12 +298,13 @@ impl Member {
     }
 }
 
-/// Whether a member that was just fenced does not say so. One of an earlier release does not before it is adopted, and would be fenced for ever.
+/// Whether a member that was just fenced fails to report it. Earlier releases do not until they are adopted, so the
+/// operator would fence them in a loop.
 fn is_silent_on_fence(state: &MemberState) -> bool {
     state.phase == MemberPhase::AwaitingAdoption && !state.fenced
 }
 
-/// Address and port as they stand in a URL.
+/// The host and port part of a URL.
 fn authority(address: &str) -> String {
     if address.contains(':') { format!("[{address}]:{PORT}") } else { format!("{address}:{PORT}") }
 }
@@ -390,7 +396,7 @@ fn defragmentation(seen: proto::Defragmentation) -> Defragmentation {
 
 fn phase(phase: proto::Phase) -> MemberPhase {
     match phase {
-        // A phase from the future is treated as one that is not over yet: nothing is decided from it.
+        // An unknown phase is treated as Starting, from which nothing is decided.
         proto::Phase::Unspecified | proto::Phase::Starting => MemberPhase::Starting,
         proto::Phase::AwaitingAdmission => MemberPhase::AwaitingAdmission,
         proto::Phase::AwaitingAdoption => MemberPhase::AwaitingAdoption,
@@ -457,8 +463,8 @@ mod tests {
     use crate::tls;
 
     #[tokio::test]
-    async fn a_member_whose_process_stands_still_is_given_up() {
-        // The kernel accepts for it; nobody else uses this address of the loopback.
+    async fn connecting_to_a_frozen_member_times_out() {
+        // The kernel accepts the connection. No other test uses this loopback address.
         let address = "127.23.82.1";
         let _frozen = std::net::TcpListener::bind((address, PORT)).unwrap();
         let now = "2026-01-01T00:00:00Z".parse().unwrap();
@@ -472,7 +478,7 @@ mod tests {
     }
 
     #[test]
-    fn member_that_cannot_say_that_it_is_fenced_is_not_asked_for_ever() {
+    fn member_that_cannot_report_its_fence_is_not_fenced_in_a_loop() {
         let waits = MemberState { phase: MemberPhase::AwaitingAdoption, ..fixture::state(&fixture::desired(1), 0, 1) };
         assert!(is_silent_on_fence(&waits) && Error::SilentOnFence.is_unsupported());
         assert!(!is_silent_on_fence(&MemberState { fenced: true, ..waits.clone() }));
@@ -480,7 +486,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_of_ipv6_stand_in_brackets() {
+    fn ipv6_addresses_are_bracketed() {
         assert_eq!([authority("10.0.0.1"), authority("fd00::7")], ["10.0.0.1:2382", "[fd00::7]:2382"]);
     }
 

@@ -1,4 +1,4 @@
-//! What Prometheus can ask of the operator.
+//! The operator's Prometheus metrics.
 
 use std::cell::RefCell;
 
@@ -119,13 +119,13 @@ impl Metrics {
             .collect()
     }
 
-    /// Counts a round and times it until the guard is dropped.
+    /// Counts a reconcile, and times it until the guard is dropped.
     pub fn round(&self, namespace: &str, name: &str) -> prometheus::HistogramTimer {
         self.reconciles.with_label_values(&[namespace, name]).inc();
         self.duration.with_label_values::<&str>(&[]).start_timer()
     }
 
-    /// Counts a failed round.
+    /// Counts a failed reconcile.
     pub fn failure(&self, kind: &str) {
         self.failures.with_label_values(&[kind]).inc();
     }
@@ -135,17 +135,17 @@ impl Metrics {
         self.actions.with_label_values(&[action, result]).inc();
     }
 
-    /// Counts a round without a safe step.
+    /// Counts a stalled reconcile.
     pub fn stall(&self, reason: &str) {
         self.stalls.with_label_values(&[reason]).inc();
     }
 
-    /// Says whether this process leads.
+    /// Records whether this process is the leader.
     pub fn set_leader(&self, leads: bool) {
         self.leader.set(i64::from(leads));
     }
 
-    /// Shows a status.
+    /// Exports a cluster's status as gauges.
     pub fn show(&self, namespace: &str, name: &str, status: &QuorateClusterStatus) {
         for condition in &status.conditions {
             let gauge = self.conditions.with_label_values(&[namespace, name, &condition.type_]);
@@ -153,20 +153,20 @@ impl Metrics {
         }
         let is_shown = |kind: &&str| status.conditions.iter().any(|condition| condition.type_ == **kind);
         for kind in type_::ALL.iter().filter(|kind| !is_shown(kind)) {
-            // An absent series is what is wanted; there is nothing to do when it was never there.
+            // Fails only if the series is already absent.
             let _ = self.conditions.remove_label_values(&[namespace, name, kind]);
         }
         self.voters.with_label_values(&[namespace, name]).set(i64::from(status.voters));
         match &status.quorum {
             Some(quorum) => self.margin.with_label_values(&[namespace, name]).set(i64::from(quorum.margin)),
-            // Nobody is missed before the cluster is founded, and while it is hibernated.
+            // There is no quorum to report before bootstrap or during hibernation.
             None => {
                 let _ = self.margin.remove_label_values(&[namespace, name]);
             }
         }
         match &status.last_backup {
             Some(last) => self.last_backup.with_label_values(&[namespace, name]).set(last.time.0.as_second()),
-            // An absent series is what is wanted; there is nothing to do when it was never there.
+            // Fails only if the series is already absent.
             None => drop(self.last_backup.remove_label_values(&[namespace, name])),
         }
         match &status.continuous_backup {
@@ -188,16 +188,16 @@ impl Metrics {
 
     fn forget_operation(&self, namespace: &str, name: &str) {
         for kind in Operation::KINDS {
-            // An absent series is what is wanted; there is nothing to do when it was never there.
+            // Fails only if the series is already absent.
             let _ = self.operation_started.remove_label_values(&[namespace, name, kind]);
             let _ = self.operation_deadline.remove_label_values(&[namespace, name, kind]);
         }
     }
 
-    /// Forgets a cluster that is gone.
+    /// Removes the series of a deleted cluster.
     pub fn forget(&self, namespace: &str, name: &str) {
         for condition in type_::ALL {
-            // An absent series is what is wanted; there is nothing to do when it was never there.
+            // Fails only if the series is already absent.
             let _ = self.conditions.remove_label_values(&[namespace, name, condition]);
         }
         let _ = self.reconciles.remove_label_values(&[namespace, name]);
@@ -208,7 +208,7 @@ impl Metrics {
         self.forget_operation(namespace, name);
     }
 
-    /// The text that Prometheus reads.
+    /// Renders all metrics in the Prometheus text format.
     pub fn render(&self) -> Result<String, prometheus::Error> {
         TextEncoder::new().encode_to_string(&self.registry.gather())
     }
@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn what_continuous_backups_lack_is_shown_while_there_are_any() {
+    fn continuous_backup_lag_is_exported_until_the_cluster_is_deleted() {
         let metrics = Metrics::default();
         let continuous_backup = Some(ContinuousBackupStatus { behind_seconds: 64, behind_revisions: None });
         metrics.show("team", "main", &QuorateClusterStatus { continuous_backup, ..QuorateClusterStatus::default() });

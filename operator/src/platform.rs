@@ -1,4 +1,4 @@
-//! What the operator has to know of the Kubernetes that it runs in: its DNS domain, and who chooses the users of pods.
+//! Detects properties of the Kubernetes cluster: its DNS domain, and whether it assigns user IDs to pods.
 
 use std::time::Duration;
 
@@ -8,17 +8,17 @@ use kube::Client;
 const DOMAIN_DEFAULT: &str = "cluster.local";
 /// The kubelet writes the domain into this file of each pod.
 const RESOLVER: &str = "/etc/resolv.conf";
-/// Only OpenShift has this group of APIs.
+/// An API group that only OpenShift has.
 const OPENSHIFT: &str = "security.openshift.io";
-/// Between two questions for the API groups, while the API server does not answer.
+/// Retry interval for listing the API groups.
 const PAUSE: Duration = Duration::from_secs(5);
 
-/// The Kubernetes that the clusters run in.
+/// Properties of the Kubernetes cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Platform {
     /// The DNS domain of its Services.
     pub domain: String,
-    /// Whether it gives the pods of each namespace users and groups of their own, and refuses pods that name others.
+    /// Whether it assigns user and group IDs per namespace, and rejects pods that request others.
     pub assigns_users: bool,
 }
 
@@ -31,16 +31,16 @@ impl Default for Platform {
 /// Who chooses the user and the groups of members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum PodUsers {
-    /// The platform if it is OpenShift, else the operator.
+    /// Assigned on OpenShift, and fixed elsewhere.
     Auto,
-    /// The operator: 65532.
+    /// The operator sets user and group 65532.
     Fixed,
-    /// The platform.
+    /// The platform assigns the user and groups.
     Assigned,
 }
 
 impl Platform {
-    /// Finds out what is not given. An empty domain is that of this pod.
+    /// Detects the properties that are not configured. An empty domain is read from this pod's `resolv.conf`.
     pub async fn find(client: &Client, domain: &str, users: PodUsers) -> Self {
         let domain = if domain.is_empty() {
             let text = std::fs::read_to_string(RESOLVER).unwrap_or_default();
@@ -54,46 +54,47 @@ impl Platform {
             PodUsers::Assigned => true,
         };
         let platform = Self { domain, assigns_users };
-        tracing::info!(?platform, "what clusters have to fit");
+        tracing::info!(?platform, "detected the platform");
         platform
     }
 }
 
-/// Asks until there is an answer: with a wrong guess new members could not start.
+/// Retries until the API server responds, because a wrong guess would keep new members from starting.
 async fn is_openshift(client: &Client) -> bool {
     loop {
         match client.list_api_groups().await {
             Ok(found) => return found.groups.iter().any(|group| group.name == OPENSHIFT),
-            // OpenShift tells them to every account.
+            // OpenShift lets every account list them.
             Err(kube::Error::Api(status)) if status.is_forbidden() => return false,
-            Err(error) => tracing::warn!(%error, "the API server does not list its groups; trying again"),
+            Err(error) => tracing::warn!(%error, "cannot list the API groups; retrying"),
         }
         tokio::time::sleep(PAUSE).await;
     }
 }
 
-/// Takes a domain as people write it.
+/// Parses a DNS domain, with or without a trailing dot.
 ///
 /// # Errors
-/// It says what a domain consists of.
+/// The error says which characters are allowed.
 pub fn parse_domain(text: &str) -> Result<String, String> {
     let domain = text.trim_end_matches('.');
     if text.is_empty() || domain.split('.').all(is_label) {
         return Ok(domain.to_owned());
     }
-    Err("a DNS domain such as cluster.local has lower-case letters, digits and dashes between its dots".to_owned())
+    Err("a DNS domain such as cluster.local consists of lower-case letters, digits and dashes, separated by dots"
+        .to_owned())
 }
 
-/// Takes a namespace out of a list as people write it, with blanks. An empty one is none.
+/// Parses one item of a namespace list, ignoring surrounding spaces. It may be empty.
 ///
 /// # Errors
-/// It says what the name of a namespace consists of.
+/// The error says which characters are allowed.
 pub fn parse_namespace(text: &str) -> Result<String, String> {
     let name = text.trim();
     if name.is_empty() || is_label(name) {
         return Ok(name.to_owned());
     }
-    Err("a namespace has lower-case letters, digits and dashes; write a comma between two".to_owned())
+    Err("a namespace consists of lower-case letters, digits and dashes; separate namespaces with commas".to_owned())
 }
 
 fn is_label(label: &str) -> bool {
@@ -102,8 +103,8 @@ fn is_label(label: &str) -> bool {
     (1..=63).contains(&label.len()) && label.bytes().all(is_known) && !is_dashed
 }
 
-/// The domain in a pod's `resolv.conf`: `NAMESPACE.svc.DOMAIN` and `svc.DOMAIN` are searched one after the other. What the node searches stands
-/// behind them, and may begin with `svc`, too.
+/// The cluster domain in a pod's `resolv.conf`, whose search list has `NAMESPACE.svc.DOMAIN` followed by `svc.DOMAIN`.
+/// The node's search domains come after these, and may also start with `svc`.
 fn domain_of(resolver: &str) -> Option<&str> {
     let searched = resolver.lines().filter_map(|line| line.trim_start().strip_prefix("search"));
     let names: Vec<&str> = searched.flat_map(str::split_whitespace).map(|name| name.trim_end_matches('.')).collect();
@@ -136,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn domain_that_no_certificate_could_name_is_refused() {
+    fn domain_that_is_invalid_in_a_certificate_is_rejected() {
         for (text, expected) in [("", ""), ("cluster.local", "cluster.local"), ("k8s-1.example.", "k8s-1.example")] {
             assert_eq!(parse_domain(text).unwrap(), expected);
         }
@@ -146,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn namespaces_may_stand_apart_and_what_is_none_is_refused() {
+    fn namespaces_are_trimmed_and_invalid_ones_are_rejected() {
         for (text, expected) in [("", ""), (" ", ""), ("shop", "shop"), (" blog-2 ", "blog-2")] {
             assert_eq!(parse_namespace(text).unwrap(), expected);
         }

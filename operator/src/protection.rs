@@ -1,9 +1,9 @@
-//! Keeps the API server from deletions that nobody means, by admission policies. They hold while no operator runs.
+//! Prevents accidental deletions with admission policies, which also apply while no operator runs.
 //!
-//! One is about the definition of `QuorateCluster`: all clusters would be deleted with it, and `kubectl delete -f crds/` looks like the way to
-//! uninstall the operator. The other one is about clusters with `spec.deletionProtection`.
+//! One policy protects the `QuorateCluster` CRD: deleting it deletes all clusters, and `kubectl delete -f crds/` looks
+//! like the way to uninstall the operator. The other protects clusters with `spec.deletionProtection`.
 //!
-//! The operator applies these policies itself, because what stood in its manifests would go with them.
+//! The operator applies the policies itself, because anything in its manifests would be deleted with them.
 
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
@@ -17,20 +17,20 @@ use crate::act::FIELD_MANAGER;
 use crate::crd::GROUP;
 
 const DEFINITION: &str = "quorateclusters.quorate.io";
-/// Set on the definition by who wants to delete every cluster with it.
+/// An annotation on the CRD that confirms the deletion of every cluster.
 const CONSENT: &str = "quorate.io/delete-clusters";
 /// Name of the policy for clusters.
 pub const CLUSTERS: &str = "quorate-clusters";
-/// Between two attempts while the API server does not answer.
+/// Retry interval after an error.
 const PAUSE: Duration = Duration::from_secs(30);
-/// Between two looks after that: somebody may have deleted a policy, or given the operator the right to it.
-const LOOK_EVERY: Duration = Duration::from_secs(600);
+/// Interval at which the policies are reapplied, in case one was deleted or the operator was granted permission.
+const REAPPLY_INTERVAL: Duration = Duration::from_secs(600);
 
-/// Whether the policy for clusters holds, once that is known. There is one for all of them.
+/// Whether the cluster policy is in force, once known. One policy covers all clusters.
 static HOLDS: Mutex<Option<bool>> = Mutex::new(None);
 
-/// Whether the API server keeps clusters that their spec protects. It does not if the operator has no right to the policy; `None` until the
-/// operator has tried.
+/// Whether the API server enforces `spec.deletionProtection`. False if the operator lacks permission to create the
+/// policy, and `None` until it has tried.
 pub fn holds() -> Option<bool> {
     *known()
 }
@@ -39,25 +39,25 @@ fn known() -> MutexGuard<'static, Option<bool>> {
     HOLDS.lock().expect("nothing panics while it holds this lock")
 }
 
-/// What must not be deleted.
+/// An admission policy that restricts deletions.
 struct Policy {
-    /// Name of the policy and of its binding; the operator has rights to these names alone.
+    /// Name of the policy and its binding. The operator's RBAC permissions cover only these names.
     name: &'static str,
-    /// Which deletions it judges.
+    /// The deletions that it matches.
     rule: Value,
-    /// The condition under which one is allowed.
+    /// The CEL condition under which a deletion is allowed.
     allowed: String,
-    /// What a refusal says.
+    /// The rejection message.
     message: String,
 }
 
-/// Keeps the policies applied, and never returns. None waits for the other.
+/// Keeps both policies applied, independently of each other. Never returns.
 pub async fn protect(client: Client) {
     let (of_definition, of_clusters) = (definition(), clusters());
     futures::join!(of_definition.keep(&client, |_| {}), of_clusters.keep(&client, |holds| *known() = Some(holds)));
 }
 
-/// The spec of the policy for the definition. The Helm chart has the same, for operators that may not create it.
+/// The spec of the CRD's policy. The Helm chart has a copy, for operators that may not create it.
 pub fn of_definition() -> Value {
     definition().document()["spec"].take()
 }
@@ -90,14 +90,14 @@ fn clusters() -> Policy {
             "operations": ["DELETE"],
             "resources": ["quorateclusters"],
         }),
-        // With its namespace all that the cluster consists of is deleted, whatever becomes of this object.
+        // Deleting the namespace deletes all the cluster's children anyway.
         allowed: "!has(oldObject.spec.deletionProtection) || !oldObject.spec.deletionProtection || has(namespaceObject.metadata.deletionTimestamp)".to_owned(),
-        message: "spec.deletionProtection is true. To delete the cluster all the same: kubectl patch qc NAME --type=merge -p '{\"spec\":{\"deletionProtection\":false}}', then delete it".to_owned(),
+        message: "spec.deletionProtection is true. To delete the cluster anyway: kubectl patch qc NAME --type=merge -p '{\"spec\":{\"deletionProtection\":false}}', then delete it".to_owned(),
     }
 }
 
 impl Policy {
-    /// Applies it again and again. `note` hears each time whether it holds.
+    /// Applies the policy periodically, and passes whether it is in force to `note`.
     async fn keep(&self, client: &Client, note: impl Fn(bool)) {
         let mut before = None;
         loop {
@@ -106,24 +106,27 @@ impl Policy {
                 note(holds);
                 before = Some(holds);
             }
-            tokio::time::sleep(if holds.is_some() { LOOK_EVERY } else { PAUSE }).await;
+            tokio::time::sleep(if holds.is_some() { REAPPLY_INTERVAL } else { PAUSE }).await;
         }
     }
 
-    /// Applies it, and returns whether it holds; `None` if nobody knows.
+    /// Applies the policy, and returns whether it is in force; `None` if that is unknown.
     async fn establish(&self, client: &Client, before: Option<bool>) -> Option<bool> {
         let name = self.name;
         match self.apply(client).await {
             Ok(()) => Some(true),
-            // An operator of a few namespaces has no such right, and an old Kubernetes no such kind.
+            // A namespace-scoped operator lacks the permission, and an old Kubernetes lacks the kind.
             Err(kube::Error::Api(status)) if matches!(status.code, 403 | 404) => {
                 if before != Some(false) {
-                    tracing::info!(reason = status.message, "the admission policy {name} does not hold");
+                    tracing::info!(
+                        reason = status.message,
+                        "cannot create the admission policy {name}; it is not enforced"
+                    );
                 }
                 Some(false)
             }
             Err(error) => {
-                tracing::warn!(%error, "the admission policy {name} was not applied; trying again");
+                tracing::warn!(%error, "cannot apply the admission policy {name}; retrying");
                 None
             }
         }
@@ -175,7 +178,7 @@ mod tests {
 
     use super::*;
 
-    /// Answers with this code, and takes what is applied where that is a success.
+    /// Responds with this status code, and echoes the applied object on success.
     async fn answer(State(code): State<Arc<AtomicU16>>, body: Bytes) -> Response {
         let code = StatusCode::from_u16(code.load(Ordering::Relaxed)).unwrap();
         let status = json!({
@@ -185,7 +188,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn policy_holds_when_the_operator_gets_the_right_to_it_and_no_more_when_it_loses_that() {
+    async fn policy_is_in_force_only_while_the_operator_has_permission() {
         let code = Arc::new(AtomicU16::new(0));
         let server: Router = Router::new().fallback(answer).with_state(code.clone());
         let client = Client::new(server, "team");

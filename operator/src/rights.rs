@@ -1,5 +1,5 @@
-//! The right to use Secrets, which the operator has in the namespaces of its clusters alone. Where it is missing, the operator binds a role to
-//! itself. The binding belongs to the cluster that it was made for, and is deleted with it.
+//! RBAC for Secrets, which the operator may access only in the namespaces of its clusters. If the permission is
+//! missing, the operator binds a role to itself. The RoleBinding is owned by the cluster that it was created for.
 
 use k8s_openapi::api::authentication::v1::SelfSubjectReview;
 use k8s_openapi::api::rbac::v1::RoleBinding;
@@ -12,41 +12,46 @@ use crate::act::parameters;
 use crate::desired::Desired;
 use crate::render::{labels, owner_reference};
 
-/// What precedes namespace and name of a service account where it stands for a user.
+/// Prefix of a service account's user name.
 const SERVICE_ACCOUNT: &str = "system:serviceaccount:";
 /// The account in `config/operator.yaml`.
 const ACCOUNT_DEFAULT: &str = "quorate-operator";
-/// The ClusterRole is named like the account, with this behind.
+/// The ClusterRole has the name of the service account with this suffix.
 const ROLE_SUFFIX: &str = "-secrets";
-/// Why nothing can be created in a namespace that is being deleted.
+/// The cause of a create request's failure in a namespace that is being deleted.
 const TERMINATING: &str = "NamespaceTerminating";
 
-/// What became of the attempt to get the right.
+/// The result of an attempt to obtain the permission.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Obtained {
-    /// It holds in a moment.
+    /// The RoleBinding was created, and takes effect shortly.
     Now,
-    /// The binding is there already. The API server may not know it yet.
+    /// The RoleBinding already exists, but the authorizer may not have seen it yet.
     Before,
     /// The namespace is being deleted, with all its Secrets.
     Never,
 }
 
-/// Why the operator does not get the right.
+/// Why the operator cannot obtain the permission.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("the API server does not say who the operator is: {0}")]
+    #[error("cannot determine the operator's own identity: {0}")]
     Unknown(#[source] kube::Error),
-    #[error("the operator may not use the Secrets beside this cluster, nor allow that to itself ({reason}): {remedy}")]
+    #[error(
+        "the operator lacks permission to use Secrets in this namespace, and cannot grant it to itself ({reason}). \
+        Run: {remedy}"
+    )]
     Refused { reason: String, remedy: String },
     #[error(
-        "the operator has no rights in this namespace any more ({reason}). If the namespace is being deleted, it waits for: {remedy}"
+        "the operator has lost its RBAC permissions in this namespace ({reason}). If the namespace is being \
+         deleted, unblock the deletion with: {remedy}"
     )]
     Lost { reason: String, remedy: String },
 }
 
-/// What to say if the operator cannot even read a cluster that is being deleted. With the chart's `watchNamespaces` its rights are deleted with
-/// the namespace, mostly before it has let go of the clusters there.
+/// The error to report if the operator cannot even read a cluster that is being deleted. With the chart's
+/// `watchNamespaces`, its permissions are deleted with the namespace, usually before it has removed the clusters'
+/// finalizers.
 pub fn lost(cluster: &impl ResourceExt, error: &kube::Error) -> Option<Error> {
     let kube::Error::Api(status) = error else { return None };
     cluster.meta().deletion_timestamp.as_ref().filter(|_| status.is_forbidden())?;
@@ -56,13 +61,13 @@ pub fn lost(cluster: &impl ResourceExt, error: &kube::Error) -> Option<Error> {
     Some(Error::Lost { reason: status.message.clone(), remedy })
 }
 
-/// Whether a request failed because this right is missing.
+/// Whether a request failed for lack of permission on Secrets.
 pub fn is_missing(error: &kube::Error) -> bool {
     let kube::Error::Api(status) = error else { return false };
     status.code == 403 && status.details.as_ref().is_some_and(|details| details.kind == "secrets")
 }
 
-/// Gets the right for the namespace of a cluster, as long as the cluster exists.
+/// Grants the operator access to Secrets in a cluster's namespace, for as long as the cluster exists.
 pub async fn obtain(client: &Client, desired: &Desired) -> Result<Obtained, Error> {
     let reviews: Api<SelfSubjectReview> = Api::all(client.clone());
     let review = reviews.create(&PostParams::default(), &SelfSubjectReview::default()).await.map_err(Error::Unknown)?;
@@ -74,7 +79,7 @@ pub async fn obtain(client: &Client, desired: &Desired) -> Result<Obtained, Erro
     let bindings: Api<RoleBinding> = Api::namespaced(client.clone(), &desired.namespace);
     match bindings.create(&parameters(), &binding).await {
         Ok(_) => {
-            tracing::info!(cluster = %desired.owner_name(), role, "the operator may use the Secrets beside it");
+            tracing::info!(cluster = %desired.owner_name(), role, "granted the operator access to the Secrets in the cluster's namespace");
             Ok(Obtained::Now)
         }
         Err(kube::Error::Api(status)) if status.code == 409 => Ok(Obtained::Before),
@@ -92,7 +97,7 @@ pub async fn obtain(client: &Client, desired: &Desired) -> Result<Obtained, Erro
     }
 }
 
-/// Its name is another one for another role or user, because neither could be changed.
+/// The RoleBinding. Its name depends on the role and the user, because neither can be changed later.
 fn binding(desired: &Desired, role: &str, user: &str, account: Option<(&str, &str)>) -> Value {
     let group = "rbac.authorization.k8s.io";
     let subject = match account {
@@ -135,7 +140,7 @@ mod tests {
 
     const USER: &str = "system:serviceaccount:ops:mine";
 
-    /// Answers each creation of a binding with the next of these, and keeps what was to be created.
+    /// Responds to each RoleBinding creation with the next of `answers`, and records the bindings.
     #[derive(Default)]
     struct Server {
         answers: Vec<(StatusCode, Value)>,
@@ -163,7 +168,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn operator_allows_itself_the_secrets_of_a_clusters_namespace_and_says_when_it_cannot() {
+    async fn operator_grants_itself_access_to_secrets_and_reports_when_it_cannot() {
         let terminating = json!({"causes": [{"reason": TERMINATING}]});
         let answers = vec![
             (StatusCode::CREATED, Value::Null),
@@ -193,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn cluster_that_outlives_the_operators_rights_is_told_with_what_ends_it() {
+    fn deleted_cluster_that_outlives_the_operators_permissions_is_reported_with_a_remedy() {
         let cluster = |deleted: Value| -> ConfigMap {
             let metadata = json!({"name": "main", "namespace": "team", "deletionTimestamp": deleted});
             serde_json::from_value(json!({"metadata": metadata})).unwrap()
@@ -207,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_refusal_of_secrets_is_a_missing_right_to_them() {
+    fn only_a_forbidden_secret_request_counts_as_the_missing_permission() {
         assert!(is_missing(&refusal(403, "secrets")));
         assert!(!is_missing(&refusal(403, "configmaps")) && !is_missing(&refusal(404, "secrets")));
     }

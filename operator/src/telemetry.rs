@@ -1,8 +1,8 @@
-//! Logs: JSON on standard error, or lines for people.
+//! Sets up logging to standard error, as JSON or as human-readable lines.
 
 use tracing_subscriber::EnvFilter;
 
-/// How logs look.
+/// The log format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Format {
     Json,

@@ -6,13 +6,10 @@
 //! because they mostly wait for pods.
 
 mod alerts;
-mod apart;
 mod backup_changes;
 mod backups;
 mod certificates;
 mod chaos;
-#[path = "../common/mod.rs"]
-mod common;
 mod crashing;
 mod disruptions;
 mod first_volume;
@@ -20,7 +17,6 @@ mod five;
 mod hibernation;
 mod leaders;
 mod lease;
-mod load;
 mod maintenance;
 mod mortal;
 mod nodes;
@@ -28,9 +24,6 @@ mod operations;
 mod orders;
 mod platform;
 mod pods;
-#[path = "../prometheus/mod.rs"]
-#[allow(dead_code, clippy::unwrap_used, reason = "shared with tests of other alerts, which may unwrap")]
-mod prometheus;
 mod recovery;
 mod schema;
 mod serving;
@@ -40,12 +33,10 @@ mod tuning;
 mod uninstalled;
 mod update;
 mod upgrade;
-mod world;
 
 use std::process::ExitCode;
 use std::time::Duration;
 
-use common::Error;
 use futures::FutureExt;
 use http::Request;
 use k8s_openapi::api::apps::v1::StatefulSet;
@@ -54,8 +45,10 @@ use kube::api::{DeleteParams, ListParams, PostParams};
 use kube::{Api, ResourceExt};
 use nix::sys::signal::Signal;
 use quorate_e2e::scenario::{Lane, Outcome, Runner};
+use quorate_fixtures::Error;
+use quorate_fixtures::load::{Change, Load};
+use quorate_fixtures::world::{Session, World};
 use serde_json::json;
-use world::World;
 
 /// The default election timeout of the profile LowLatency.
 const ELECTION_MIN: Duration = Duration::from_millis(1_000);
@@ -227,7 +220,7 @@ async fn refused(world: &World) -> Outcome {
     let none = json!({"metadata": {"name": "none"}, "spec": {"hard": {"persistentvolumeclaims": "0"}}});
     quotas.create(&PostParams::default(), &serde_json::from_value(none)?).await?;
     world.patch("odd", json!({"spec": {"pods": {"tolerations": []}}})).await?;
-    world.await_said("odd", "Ready", &["the volume claim data-odd-0 is refused", "exceeded quota: none"]).await?;
+    world.await_said("odd", "Ready", &["the PVC data-odd-0 was rejected", "exceeded quota: none"]).await?;
     quotas.delete("none", &DeleteParams::default()).await?;
     world.await_said("odd", "Ready", &["odd-0", "not scheduled", "Insufficient memory"]).await?;
     world.await_condition("odd", "Stalled", "DefinitionOutdated").await?;
@@ -267,7 +260,7 @@ async fn founding(world: &World) -> Outcome {
     assert!(refused.is_err(), "it asks its clients for certificates");
     // Fields that cannot be changed.
     for (patch, expected) in [
-        (json!({"spec": {"storage": {"size": "256Mi"}}}), "cannot be made smaller than status.storage.minCapacity"),
+        (json!({"spec": {"storage": {"size": "256Mi"}}}), "cannot be less than status.storage.minCapacity"),
         (json!({"spec": {"tls": {"peer": {"mode": "Disabled"}}}}), "tls.peer cannot be changed"),
     ] {
         let error = world.patch("main", patch).await.expect_err(expected).to_string();
@@ -277,7 +270,7 @@ async fn founding(world: &World) -> Outcome {
 }
 
 async fn growing(world: &World) -> Outcome {
-    let loads = [world.session("main", 0).await?, world.service_session("main").await?].map(load::Load::start);
+    let loads = [world.session("main", 0).await?, world.service_session("main").await?].map(Load::start);
     let grown = async {
         world.scale("main", 3).await?;
         world.await_ready("main", 3).await
@@ -301,7 +294,7 @@ async fn growing(world: &World) -> Outcome {
     Ok(())
 }
 
-async fn check_all(loads: impl IntoIterator<Item = load::Load>, changes: &[load::Change]) -> Outcome {
+async fn check_all(loads: impl IntoIterator<Item = Load>, changes: &[Change]) -> Outcome {
     println!("       {} changes of the leader were seen", changes.len());
     for load in loads {
         load.stop().await.check_against(changes, ELECTION_MIN)?;
@@ -360,7 +353,7 @@ async fn shrinking(world: &World) -> Outcome {
     for member in world.member_ids("main").await?.into_iter().skip(1) {
         sessions.push(session_of_service_at(world, &member.ok_or("a member has no id")?).await?);
     }
-    let loads: Vec<load::Load> = sessions.into_iter().map(load::Load::start).collect();
+    let loads: Vec<Load> = sessions.into_iter().map(Load::start).collect();
     let shrunk = async {
         // On a busy machine there can have been an election since.
         let leader = world.leader("main").await?;
@@ -382,7 +375,7 @@ async fn shrinking(world: &World) -> Outcome {
 }
 
 /// A client that the Service has connected to this member.
-async fn session_of_service_at(world: &World, member_id: &str) -> Result<world::Session, common::Error> {
+async fn session_of_service_at(world: &World, member_id: &str) -> Result<Session, Error> {
     let (wanted, mut found) = (u64::from_str_radix(member_id, 16)?, None);
     world
         .await_until(&format!("the Service leading to {member_id}"), async || {

@@ -1,6 +1,6 @@
 //! Writes the CRDs to `crds/` and into the Helm chart; `tests/generated.rs` fails when they are stale.
 //!
-//! `crdgen [ROOT]`: ROOT is the root of the repository, the current folder when absent.
+//! `crdgen [ROOT]`: ROOT is the root of the repository, and defaults to the current directory.
 
 use std::path::PathBuf;
 

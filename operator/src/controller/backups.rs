@@ -1,8 +1,8 @@
-//! Looks after the backups of each cluster, beside its rounds: what takes hours or fails here delays nothing there. A look reads the backups,
-//! their schedules and their Jobs, and does one act after the other until nothing is left to do.
+//! Reconciles each cluster's backups separately from the cluster, so that a slow or failing backup does not delay it.
+//! Each pass reads the backups, schedules and Jobs, and performs actions one at a time until none is left.
 //!
-//! Watches and the rounds say which clusters have backups, and when something has changed. All others cost no request, and one whose backups
-//! need nothing costs three in ten minutes.
+//! Watches and the cluster's reconciles report which clusters have backups and when they change. A cluster without
+//! backups costs no requests, and one with idle backups costs three every ten minutes.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -31,24 +31,24 @@ use crate::desired::Desired;
 use crate::observe;
 use crate::status::refusal;
 
-/// Between two looks at who is due.
+/// Interval at which the queue is checked for due clusters.
 const EVERY: Duration = Duration::from_millis(500);
-/// Clusters that are looked after at the same time.
+/// Number of clusters whose backups are reconciled concurrently.
 const CONCURRENCY: usize = 8;
-/// Acts in one look; beyond, other clusters are looked after.
+/// Most actions in one pass, before it yields to other clusters.
 const ACTS_MAX: usize = 16;
-/// Pause after a failure.
+/// Delay after a failure.
 const RETRY: Duration = Duration::from_secs(10);
-/// Pause while a cluster exists that no round has seen, or whose spec is invalid and may ask for backups in a way that this release cannot read. A
-/// round that sees another spec ends it.
+/// Delay for a cluster that has not been reconciled yet, or whose spec is invalid and may have backup settings that
+/// this release cannot read. A reconcile that sees a new spec ends the delay.
 const UNKNOWN: Duration = Duration::from_secs(120);
-/// Pause after Kubernetes has refused the next backup, or the Deployment that ships every change.
+/// Delay after Kubernetes rejects a new backup or the continuous backup Deployment.
 const REFUSED: Duration = Duration::from_secs(60);
 
-/// While a cluster is looked after it is due only when something changes: this is longer than any process lives.
+/// Longer than any process runs. During a pass, a cluster becomes due only when something changes.
 const NEVER: Duration = Duration::from_secs(u32::MAX as u64);
 
-/// When each cluster is looked after next, by namespace and name.
+/// When each cluster's next pass is due, by namespace and name.
 #[derive(Default)]
 pub(super) struct WorkQueue(Mutex<HashMap<String, Item>>);
 
@@ -56,24 +56,24 @@ struct Item {
     due: Instant,
     is_busy: bool,
     seen: Option<Seen>,
-    /// Why the next backup is not there: of what does not exist no status can say so.
+    /// Why the next `QuorateBackup` cannot be created. There is no object whose status could hold this.
     refused: Option<Failure>,
 }
 
-/// What a backup may wait for.
+/// The cluster state that a backup may be waiting on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Seen {
-    /// Of the cluster's spec.
+    /// Generation of the cluster's spec.
     pub generation: i64,
     pub has_quorum: bool,
-    /// Number of the template that is proven: what ships every change runs its image.
+    /// The last known good template revision, whose image continuous backup runs.
     pub edition: u32,
     /// Number of backups that have disappeared from the destination and are still shown as complete.
     pub missing: usize,
 }
 
 impl WorkQueue {
-    /// Something of its backups has changed.
+    /// Makes a cluster due because one of its backup objects changed.
     fn wake(&self, cluster: &str) {
         let now = Instant::now();
         let mut all = self.all();
@@ -82,13 +82,13 @@ impl WorkQueue {
         item.due = item.due.min(now);
     }
 
-    /// A watch began anew: of what was deleted before nothing is reported.
+    /// Makes all clusters due after a watch restarts, because deletions may have been missed.
     fn wake_all(&self) {
         let now = Instant::now();
         self.all().values_mut().for_each(|item| item.due = item.due.min(now));
     }
 
-    /// A round has seen the cluster, whose spec may ask for backups.
+    /// Records the state that a reconcile observed. `asks` is whether the spec configures backups.
     pub(super) fn note(&self, cluster: &str, seen: Seen, asks: bool) {
         let known = self.all().get(cluster).map(|item| item.seen);
         if known.is_none() && !asks || known == Some(Some(seen)) {
@@ -100,7 +100,7 @@ impl WorkQueue {
         }
     }
 
-    /// Kubernetes refuses to create the next backup for this reason, or does so no more.
+    /// Sets or clears the reason for which Kubernetes rejects the next backup.
     fn refuse(&self, cluster: &str, refused: Option<Failure>) {
         if let Some(item) = self.all().get_mut(cluster) {
             item.refused = refused;
@@ -112,7 +112,7 @@ impl WorkQueue {
         self.all().get(cluster).and_then(|item| item.refused.clone())
     }
 
-    /// Those that are due and that nobody looks after right now, as far as there is room; the caller will.
+    /// Claims up to `room` clusters that are due and not already being processed.
     pub(super) fn take(&self, room: usize, now: Instant) -> Vec<String> {
         let mut all = self.all();
         let due = all.iter_mut().filter(|(_, item)| !item.is_busy && item.due <= now).take(room);
@@ -123,7 +123,8 @@ impl WorkQueue {
         .collect()
     }
 
-    /// It was looked after. Without a pause it has no backups; what has changed meanwhile is looked at at once.
+    /// Finishes a pass. No `pause` means that the cluster has no backups. A change during the pass makes it due
+    /// immediately.
     pub(super) fn end(&self, cluster: &str, pause: Option<Duration>, now: Instant) {
         let mut all = self.all();
         let Some(item) = all.get_mut(cluster) else { return };
@@ -140,7 +141,7 @@ impl WorkQueue {
     }
 }
 
-/// Watches backups, schedules, and what the operator runs for them, and never returns.
+/// Watches backups, schedules, and their Jobs and Deployments. Never returns.
 pub(super) async fn watch(shared: &Shared, client: &Client, scope: Option<&str>) {
     let note = |event: Event<DynamicObject>| match watches::object(&event) {
         Some(object) => {
@@ -152,7 +153,8 @@ pub(super) async fn watch(shared: &Shared, client: &Client, scope: Option<&str>)
         None => {}
     };
     let (all, labelled) = (watcher::Config::default(), watcher::Config::default().labels(LABEL_CLUSTER));
-    // The rounds read the backups, what ships every change, and the Job that restores the first member.
+    // Cluster reconciles read the backups, the continuous backup Deployment, and the Job that restores the first
+    // member.
     futures::join!(
         watches::watch::<QuorateBackup>(shared, client, scope, all.clone(), Read::All, note),
         watches::watch::<QuorateBackupSchedule>(shared, client, scope, all, Read::Nothing, note),
@@ -161,8 +163,8 @@ pub(super) async fn watch(shared: &Shared, client: &Client, scope: Option<&str>)
     );
 }
 
-/// Looks after all that are due, for ever. Looks that are under way end with it; whoever leads next finds what they have begun.
-pub(super) async fn look_after(shared: Arc<Shared>) {
+/// Processes due clusters indefinitely. Dropping it cancels the running passes, whose work the next leader resumes.
+pub(super) async fn run_workers(shared: Arc<Shared>) {
     let mut looks = JoinSet::new();
     let mut ticks = tokio::time::interval(EVERY);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -179,10 +181,10 @@ pub(super) async fn look_after(shared: Arc<Shared>) {
     }
 }
 
-/// Looks after the backups of a cluster. Returns the pause until the next look, or `None` if it has no backups.
+/// Runs one pass over a cluster's backups. Returns the delay until the next, or `None` if it has no backups.
 pub(super) async fn look(shared: &Shared, cluster: &str) -> Option<Duration> {
     round(shared, cluster).await.unwrap_or_else(|error| {
-        tracing::warn!(%cluster, %error, "looking after its backups failed");
+        tracing::warn!(%cluster, %error, "backup reconcile failed");
         shared.metrics.failure("backups");
         Some(RETRY)
     })
@@ -195,7 +197,7 @@ async fn round(shared: &Shared, name: &str) -> Result<Option<Duration>, Error> {
     for _ in 0..ACTS_MAX {
         let known = shared.clusters.named(name);
         if known.is_none() && exists(client, namespace, cluster).await? {
-            // No round has seen it yet, or it says itself why nothing can be done for it.
+            // The cluster has not been reconciled yet, or its own status reports why it cannot be.
             return Ok(Some(UNKNOWN));
         }
         let of_cluster = known.as_ref().map(|known| Cluster::new(&known.desired, &known.observation.observed));
@@ -244,8 +246,7 @@ async fn exists(client: &Client, namespace: &str, name: &str) -> Result<bool, Er
     Ok(clusters.get_metadata_opt(name).await.map_err(Error::Observe)?.is_some())
 }
 
-/// Returns the pause until another look if it was not done, because the world moved on or Kubernetes refuses it. `owner` is the cluster's
-/// namespace and name.
+/// Performs an action. Returns a retry delay if it was stale or rejected. `owner` is the cluster's namespace and name.
 async fn perform(
     shared: &Shared,
     owner: &str,
@@ -258,7 +259,7 @@ async fn perform(
     let (mut act, mut why) = (act.clone(), why.to_owned());
     shared.check_lease()?;
     let mut done = act::backups::act(&shared.client, namespace, cluster, &act).await;
-    // A quota or a policy that refuses the Job is the end of this backup, and of nothing else.
+    // A quota or policy that rejects the Job fails only this backup.
     let refused = match (&done, &act) {
         (Err(error), Act::Create { backup, .. } | Act::Verify { backup, .. }) if error.is_refused() => {
             backup::refused(backup, &error.to_string(), Timestamp::now())
@@ -272,14 +273,14 @@ async fn perform(
     }
     let name = act.name();
     if matches!(act, Act::Ask { .. } | Act::Ship { .. } | Act::StopShipping { .. }) {
-        // There is no object of its own whose status could say so.
-        let refused = done.as_ref().err().and_then(|error| lasting(&act, error));
+        // These actions have no object whose status could report a rejection.
+        let refused = done.as_ref().err().and_then(|error| persistent_rejection(&act, error));
         match act {
             Act::Ask { .. } => shared.backups.refuse(owner, refused.clone()),
             _ => shared.shipping.note(owner, refused.clone()),
         }
         if let Some(Failure { message, .. }) = refused {
-            tracing::warn!(cluster = owner, action = name, error = message, "Kubernetes refuses it");
+            tracing::warn!(cluster = owner, action = name, error = message, "Kubernetes rejected the action");
             shared.metrics.action(name, "failed");
             return Ok(Some(REFUSED));
         }
@@ -302,7 +303,7 @@ async fn perform(
             Ok(None)
         }
         Err(error) if error.is_stale() => {
-            tracing::info!(namespace, action = name, %error, "the world moved on; planning afresh");
+            tracing::info!(namespace, action = name, %error, "the observed state is stale; replanning");
             shared.metrics.action(name, "stale");
             Ok(Some(RETRY))
         }
@@ -313,9 +314,9 @@ async fn perform(
     }
 }
 
-/// Why Kubernetes refuses an act, if it will do so again. A backup that is due has another name each minute. That is left out, because each change
-/// of the status begins a round.
-fn lasting(act: &Act, error: &act::Error) -> Option<Failure> {
+/// Why Kubernetes rejects an action, if the rejection will persist. The backup's name is omitted: it changes every
+/// minute, and every status change triggers a reconcile.
+fn persistent_rejection(act: &Act, error: &act::Error) -> Option<Failure> {
     let said = (error.is_refused() || error.is_overruled()).then(|| refusal::said(error))?;
     let message = match act {
         Act::Ask { name, .. } => said.replace(&format!(" \"{name}\""), ""),
@@ -332,19 +333,19 @@ mod tests {
     use crate::backup::fixture;
 
     #[test]
-    fn backup_that_is_refused_again_and_again_is_refused_in_the_same_words() {
+    fn repeatedly_rejected_backup_has_a_stable_message() {
         let said = |name: &str| {
             let ask = Act::Ask { name: name.to_owned(), spec: Box::new(fixture::backup(name).spec) };
             let words = format!("quoratebackups.quorate.io \"{name}\" is forbidden: exceeded quota");
             let status = Status::failure(&words, "Forbidden").with_code(403);
-            lasting(&ask, &act::Error::Kubernetes(kube::Error::Api(Box::new(status)))).unwrap().message
+            persistent_rejection(&ask, &act::Error::Kubernetes(kube::Error::Api(Box::new(status)))).unwrap().message
         };
         let words = "quoratebackups.quorate.io is forbidden: exceeded quota";
         assert_eq!([said("main-202601010000"), said("main-202601010001")], [words, words]);
     }
 
     #[test]
-    fn clusters_are_looked_after_when_something_changed_or_is_due() {
+    fn clusters_are_processed_when_they_change_or_are_due() {
         let (queue, start) = (WorkQueue::default(), Instant::now());
         let at = |seconds| start + Duration::from_secs(seconds);
         let seen = |generation, has_quorum| Seen { generation, has_quorum, edition: 0, missing: 0 };

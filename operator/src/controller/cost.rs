@@ -1,5 +1,5 @@
-//! Counts what clusters at rest cost the API server. The rounds are the controller's own, in hours that a test does not have to wait for, and
-//! the answers come from memory.
+//! Counts the API requests that idle clusters cause, by running the real reconcile in simulated time against an
+//! in-memory API server.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 
@@ -15,10 +15,10 @@ use super::*;
 const OBJECT: &str = "/apis/quorate.io/v1alpha1/namespaces/team/quorateclusters/main";
 const STATUS: &str = "/apis/quorate.io/v1alpha1/namespaces/team/quorateclusters/main/status";
 const REQUESTS_A_MINUTE_MAX: u32 = 10;
-/// The same where a watch covers all but the record and the Secrets.
+/// The limit when watches cover everything except the record and the Secrets.
 const WATCHED_REQUESTS_A_MINUTE_MAX: u32 = 5;
 
-/// An API server that has one cluster and nothing else, also no backup.
+/// An API server that holds one cluster and no other objects.
 struct Memory {
     object: Mutex<Value>,
     requests: AtomicU32,
@@ -50,7 +50,7 @@ async fn answer(State(memory): State<Arc<Memory>>, method: Method, uri: Uri, bod
     }
 }
 
-/// Requests of the second half of an hour in which nothing happens, and the reason of the condition that tells why.
+/// Returns the number of requests in the second half of an idle hour, and the reason of the condition `kind`.
 async fn of_half_an_hour(change: impl FnOnce(&mut Value), kind: &str) -> (u32, String) {
     let mut object = json!({
         "apiVersion": "quorate.io/v1alpha1", "kind": "QuorateCluster",
@@ -93,7 +93,7 @@ async fn cluster_for_which_nothing_can_be_done_costs_few_requests() {
         object["metadata"]["annotations"] = json!({"quorate.io/paused": "true"});
         object["spec"]["backup"] = json!({"destination": bucket});
     };
-    // It has never been backed up, so a backup is due all the time.
+    // The cluster has never been backed up, so a backup is always due.
     let hibernated = |object: &mut Value| {
         object["spec"]["hibernated"] = json!(true);
         object["spec"]["backup"] = json!({"destination": bucket, "schedule": "* * * * *"});
@@ -113,7 +113,7 @@ async fn cluster_for_which_nothing_can_be_done_costs_few_requests() {
 }
 
 #[tokio::test]
-async fn cluster_that_has_rested_for_long_is_seldom_read_as_a_whole() {
+async fn long_idle_cluster_is_rarely_read_in_full() {
     let paused = |object: &mut Value| object["metadata"]["annotations"] = json!({"quorate.io/paused": "true"});
     let (requests, reason) = of_half_an_hour(paused, "Paused").await;
     assert_eq!(reason, "Annotation");

@@ -1,6 +1,6 @@
-//! Which clusters have open orders (`QuorateOperation`s), known from a watch. The rounds of all other clusters read no orders. Decisions
-//! still use orders that were read directly. The watch tells the controller which cluster has a new order or lost one that was open, so that its
-//! round begins at once.
+//! Tracks, from a watch, which clusters have open `QuorateOperation`s, so that reconciles of other clusters need not
+//! list them. Decisions still use direct reads. When an operation is created, or an open one is deleted, its cluster is
+//! reconciled immediately.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::{Mutex, MutexGuard};
@@ -20,17 +20,17 @@ use crate::crd::QuorateCluster;
 use crate::crd::operation::QuorateOperation;
 use crate::{act, observe};
 
-/// Clusters with a new order that the controller has not heard of yet. If there are more, the round that every cluster has after a few seconds
-/// finds the order. As many clusters that do not exist may wait for their orders to be told.
+/// Capacity of the queue of clusters with a new operation. On overflow, the periodic reconcile finds the operation a
+/// few seconds later. The queue of nonexistent clusters has the same capacity.
 pub(super) const ARRIVALS_MAX: usize = 1_024;
 
-/// The orders that are not finished, and finished ones that will be deleted after some time.
+/// Unfinished operations, and finished ones with a TTL.
 #[derive(Default)]
 pub(super) struct OpenOrders(Mutex<Known>);
 
 #[derive(Default)]
 struct Known {
-    /// Namespaces whose orders are all known; `None` stands for all namespaces.
+    /// Namespaces whose operations have all been listed; `None` stands for all namespaces.
     complete: HashSet<Option<String>>,
     /// By UID.
     open: HashMap<String, Open>,
@@ -39,32 +39,33 @@ struct Known {
 struct Open {
     namespace: String,
     cluster: String,
-    /// The time from which on there is something to do for it.
+    /// When the operation next needs attention.
     due: Timestamp,
-    /// Whether it was there before the watch began anew, and was not listed since.
+    /// Whether it was known before the watch restarted and has not been listed since.
     is_doubtful: bool,
 }
 
 impl OpenOrders {
-    /// Whether an order of this cluster may need something. This is true for every cluster until the watch has listed all orders once.
+    /// Whether an operation of this cluster may need attention. True for every cluster until the watch's first list is
+    /// complete.
     pub(super) fn is_due(&self, namespace: &str, cluster: &str, now: Timestamp) -> bool {
         let is_due = |one: &Open| one.namespace == namespace && one.cluster == cluster && one.due <= now;
         !self.is_complete(namespace) || self.known().open.values().any(is_due)
     }
 
-    /// Whether the watch has listed all orders in this namespace.
+    /// Whether the watch has listed all operations in this namespace.
     pub(super) fn is_complete(&self, namespace: &str) -> bool {
         let known = self.known();
         known.complete.contains(&None) || known.complete.contains(&Some(namespace.to_owned()))
     }
 
-    /// Returns the cluster of an order that was not known before, or that was deleted before it was over.
+    /// Handles a watch event. Returns the cluster of an operation that is new, or that was deleted before it finished.
     pub(super) fn note(&self, scope: Option<&str>, event: Event<DynamicObject>) -> Option<ObjectRef<Trigger>> {
         let mut known = self.known();
         let is_watched = |one: &Open| scope.is_none_or(|scope| one.namespace == scope);
         match event {
-            // What was known holds until all are listed: else every cluster would be read again and again while the API server is too busy to
-            // answer.
+            // Keep the known state until the relist completes. Otherwise every cluster would be read repeatedly while
+            // the API server is overloaded.
             Event::Init => {
                 let all = known.open.values_mut().filter(|one| is_watched(one));
                 all.for_each(|one| one.is_doubtful = true);
@@ -96,7 +97,7 @@ impl OpenOrders {
     }
 }
 
-/// `None` for a finished order that is never deleted.
+/// `None` for a finished operation without a TTL.
 fn seen(object: &DynamicObject) -> Option<Open> {
     let DynamicObject { metadata, data, .. } = object;
     let due = match data["status"]["finishedAt"].as_str() {
@@ -110,7 +111,7 @@ fn seen(object: &DynamicObject) -> Option<Open> {
     Some(Open { namespace, cluster, due, is_doubtful: false })
 }
 
-/// Watches the orders, and never returns. Tells the clusters of those that come and go.
+/// Watches operations, and triggers a reconcile of the cluster when one is created or deleted. Never returns.
 pub(super) async fn watch(
     shared: &Shared,
     client: &Client,
@@ -119,26 +120,32 @@ pub(super) async fn watch(
 ) {
     let note = |event: Event<DynamicObject>| {
         if let Some(cluster) = shared.open_orders.note(scope, event) {
-            // It fails when there are too many, and when the operator ends.
+            // Fails if the queue is full or the operator is shutting down.
             let _ = arrivals.try_send(cluster);
         }
     };
     watches::watch::<QuorateOperation>(shared, client, scope, watcher::Config::default(), Read::All, note).await;
 }
 
-/// Tells the orders of clusters that do not exist what they wait for. `missing`: namespace and name of such clusters.
-pub(super) async fn tell_of_missing(shared: &Shared, client: &Client, mut missing: Receiver<(String, String)>) {
+/// Reports in the status of operations that their cluster does not exist. `missing` yields the namespace and name of
+/// such clusters.
+pub(super) async fn report_missing_clusters(shared: &Shared, client: &Client, mut missing: Receiver<(String, String)>) {
     while let Some((namespace, cluster)) = missing.next().await {
-        if let Err(error) = tell_orders_of(shared, client, &namespace, &cluster).await {
-            tracing::warn!(%error, namespace, cluster, "orders were not told that there is no such cluster");
+        if let Err(error) = report_missing_cluster(shared, client, &namespace, &cluster).await {
+            tracing::warn!(%error, namespace, cluster, "cannot report the missing cluster in the status of its QuorateOperations");
         }
     }
 }
 
-async fn tell_orders_of(shared: &Shared, client: &Client, namespace: &str, cluster: &str) -> Result<(), kube::Error> {
+async fn report_missing_cluster(
+    shared: &Shared,
+    client: &Client,
+    namespace: &str,
+    cluster: &str,
+) -> Result<(), kube::Error> {
     let resource = ApiResource::erase::<QuorateCluster>(&());
     let clusters: Api<DynamicObject> = Api::namespaced_with(client.clone(), namespace, &resource);
-    // It may have been created since. Its own rounds look after its orders.
+    // If the cluster has been created since, its reconciles handle its operations.
     if clusters.get_opt(cluster).await?.is_some() {
         return Ok(());
     }
@@ -180,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn operations_are_read_for_clusters_that_something_is_asked_of_and_for_all_until_that_is_known() {
+    fn operations_are_read_for_clusters_with_open_ones_and_for_all_until_the_first_list() {
         let orders = OpenOrders::default();
         let is_due = |cluster: &str, seconds| orders.is_due("team", cluster, at(seconds));
         assert!(is_due("idle", 1), "nobody knows yet");
@@ -202,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_known_holds_until_a_watch_that_began_anew_has_listed_all() {
+    fn known_operations_are_kept_until_a_restarted_watch_has_relisted() {
         let orders = OpenOrders::default();
         let open = |name: &str| order(name, json!({"cluster": name}), Value::Null);
         let is_due = |cluster: &str| orders.is_due("team", cluster, at(1));
@@ -218,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn cluster_of_an_order_is_told_when_the_order_comes_or_goes_and_not_when_it_changes() {
+    fn cluster_is_triggered_when_an_operation_is_created_or_deleted_but_not_changed() {
         let orders = OpenOrders::default();
         let told = |name: &str, status: Value| {
             let order = order(name, json!({"cluster": "main"}), status);
@@ -238,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn each_namespace_is_known_by_itself() {
+    fn namespaces_are_tracked_independently() {
         let orders = OpenOrders::default();
         for scope in ["team", "other"] {
             orders.note(Some(scope), Event::Init);
@@ -250,7 +257,7 @@ mod tests {
         assert!(orders.is_due("team", "main", at(1)), "that of one leaves the others");
     }
     #[tokio::test]
-    async fn order_for_a_cluster_that_does_not_exist_is_told_so() {
+    async fn operation_reports_that_its_cluster_does_not_exist() {
         let written: Arc<Mutex<Vec<(String, Value)>>> = Arc::default();
         let writes = written.clone();
         let answer = move |method: Method, uri: Uri, body: Bytes| async move {
@@ -280,7 +287,7 @@ mod tests {
         let (platform, lease) = (Platform::default(), OwnLease::unlimited());
         let shared = Shared::new(client.clone(), platform, Arc::default(), "orders", lease);
         for cluster in ["main", "gone"] {
-            tell_orders_of(&shared, &client, "team", cluster).await.unwrap();
+            report_missing_cluster(&shared, &client, "team", cluster).await.unwrap();
         }
         let written = written.lock().unwrap();
         assert_eq!(written.len(), 1, "{written:?}");

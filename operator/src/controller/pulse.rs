@@ -1,6 +1,6 @@
-//! Listens to the members between two rounds, and takes those that are gone with their node out of the client Service at once.
-//! Kubernetes notices that after 40 s and more; until then connections of clients are led there and hang. A round comes every few seconds, and
-//! waits for members that are silent.
+//! Probes the members between reconciles, and immediately removes those on a failed node from the client Service.
+//! Kubernetes takes 40 s or more to notice, and until then routes client connections to them, where they hang.
+//! Reconciles are too slow for this: they run every few seconds and wait for unresponsive members.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::{IpAddr, SocketAddr};
@@ -25,19 +25,19 @@ use crate::observed::PodSeen;
 use crate::plan::{self, Action};
 use crate::render::METRICS_PORT;
 
-/// Between two looks at the members of a cluster.
+/// Interval between probes of a cluster's members.
 const EVERY: Duration = Duration::from_millis(400);
-/// Longest answer, and from one attempt to the next.
-const ANSWER_MAX: Duration = Duration::from_millis(400);
-/// Without an answer to so many in a row a member is not heard: one that is busy may miss one.
+/// Timeout of one attempt, and the interval between attempts.
+const PROBE_TIMEOUT: Duration = Duration::from_millis(400);
+/// Consecutive failed attempts after which a member is unresponsive. A busy member may miss one.
 const ATTEMPTS: u32 = 2;
-/// Longest time to take a member out of service. The API server answers within a second, and never if it was on the lost node: the next try goes
-/// over another connection.
-const TAKE_OUT_MAX: Duration = Duration::from_secs(2);
-/// Any answer to this shows that the member is there.
-const QUESTION: &str = "/livez?exclude=serializable_read";
+/// Timeout for removing a member from the Service. The API server responds within a second, or never if it was on the
+/// failed node. The retry uses another connection.
+const REMOVAL_TIMEOUT: Duration = Duration::from_secs(2);
+/// Any response to this request shows that the member is alive.
+const PROBE_PATH: &str = "/livez?exclude=serializable_read";
 
-/// What the last round knew of a cluster.
+/// The state of a cluster at its last reconcile.
 pub(super) struct Known {
     pub object: QuorateCluster,
     pub desired: Desired,
@@ -45,30 +45,30 @@ pub(super) struct Known {
 }
 
 impl Known {
-    /// Whether a silent member would leave others. Without any it stays in service, whatever is heard.
+    /// Whether the cluster has more than one pod. A sole member is never removed from the Service.
     fn has_others(&self) -> bool {
         self.observation.observed.pods.len() > 1
     }
 }
 
-/// The clusters, by UID, with what the last round has seen of each. Whoever looks after them between two rounds takes that from here.
+/// The state of each cluster at its last reconcile, by UID, for tasks that run between reconciles.
 #[derive(Default)]
-pub(super) struct Clusters(Mutex<HashMap<String, Pulse>>);
+pub(super) struct Clusters(Mutex<HashMap<String, ProbeState>>);
 
-struct Pulse {
+struct ProbeState {
     known: Arc<Known>,
     heard: Heard,
     watched: Watched,
     lines: Lines,
-    /// A look is under way.
+    /// Whether a probe is running.
     is_busy: bool,
 }
 
-/// The members that were asked last, with the connections to them: new ones would cost both sides more than the question.
+/// Connections to the members that were last probed. They are reused, because connecting costs more than the probe.
 type Lines = BTreeMap<SocketAddr, Line>;
 
-/// What a watch has observed last of each pod, by its ordinal. A round knows only what was so when it began, and takes seconds when members die
-/// meanwhile. The watch may be late, too.
+/// The latest watched state of each pod, by ordinal. A reconcile only knows the state at its start, and takes seconds
+/// if members fail during it. The watch can lag too.
 #[derive(Debug, Default)]
 struct Watched(BTreeMap<u32, PodWatched>);
 
@@ -80,7 +80,7 @@ struct PodWatched {
 }
 
 impl Watched {
-    /// Adds to what a round knew of the pods. Who is ready and in service by either of them may have clients.
+    /// Merges the watched state into a reconcile's. A pod that either shows as ready and serving may have clients.
     fn complete(&self, pods: &mut BTreeMap<u32, PodSeen>) {
         for (ordinal, pod) in pods {
             if let Some(watched) = self.0.get(ordinal)
@@ -93,12 +93,13 @@ impl Watched {
     }
 }
 
-/// The pods that were heard at some look: the UID of each by its ordinal.
+/// UIDs of the pods that have responded to any probe, by ordinal.
 #[derive(Debug, Default)]
 struct Heard(BTreeMap<u32, String>);
 
 impl Heard {
-    /// Notes who of these pods is heard now. Returns who was before, be it long ago: to take one out that falls silent may fail at first.
+    /// Records which pods responded. Returns those that responded at any earlier time, because removing an unresponsive
+    /// pod may need retries.
     fn note(&mut self, pods: &BTreeMap<u32, &str>, heard: &BTreeSet<u32>) -> BTreeSet<u32> {
         self.0.retain(|ordinal, uid| pods.get(ordinal) == Some(&uid.as_str()));
         let before = self.0.keys().copied().collect();
@@ -109,96 +110,100 @@ impl Heard {
 }
 
 impl Clusters {
-    /// Takes what a round has seen.
+    /// Stores the state that a reconcile observed.
     pub(super) fn note(&self, known: Known) {
         let (uid, known) = (known.desired.uid.clone(), Arc::new(known));
         let mut all = self.all();
         match all.get_mut(&uid) {
-            Some(pulse) => pulse.known = known,
+            Some(probe_state) => probe_state.known = known,
             None => {
                 let (heard, watched, lines) = (Heard::default(), Watched::default(), Lines::new());
-                all.insert(uid, Pulse { known, heard, watched, lines, is_busy: false });
+                all.insert(uid, ProbeState { known, heard, watched, lines, is_busy: false });
             }
         }
     }
 
-    /// Takes what a watch tells of a pod of the cluster with this namespace and name.
+    /// Stores a watch event for a pod of the cluster with this namespace and name.
     pub(super) fn see(&self, cluster: &str, pod: &Pod) {
         let mut all = self.all();
-        let pulse = all.values_mut().find(|pulse| name_of(&pulse.known.object) == cluster);
-        let Some(pulse) = pulse else { return };
-        if let Some((ordinal, uid)) = pulse.known.desired.ordinal(&pod.name_any()).zip(pod.uid()) {
-            pulse.watched.0.insert(ordinal, PodWatched { uid, ready: is_ready(pod), serving: is_serving(pod) });
+        let probe_state = all.values_mut().find(|probe_state| name_of(&probe_state.known.object) == cluster);
+        let Some(probe_state) = probe_state else { return };
+        if let Some((ordinal, uid)) = probe_state.known.desired.ordinal(&pod.name_any()).zip(pod.uid()) {
+            probe_state.watched.0.insert(ordinal, PodWatched { uid, ready: is_ready(pod), serving: is_serving(pod) });
         }
     }
 
-    /// What the last round knew of a cluster.
+    /// The state of a cluster at its last reconcile.
     pub(super) fn known(&self, uid: &str) -> Option<Arc<Known>> {
-        self.all().get(uid).map(|pulse| pulse.known.clone())
+        self.all().get(uid).map(|probe_state| probe_state.known.clone())
     }
 
-    /// What the last rounds knew of all clusters.
+    /// The state of every cluster at its last reconcile.
     pub(super) fn all_known(&self) -> Vec<Arc<Known>> {
-        self.all().values().map(|pulse| pulse.known.clone()).collect()
+        self.all().values().map(|probe_state| probe_state.known.clone()).collect()
     }
 
-    /// As `known`, by namespace and name.
+    /// Like `known`, by namespace and name.
     pub(super) fn named(&self, cluster: &str) -> Option<Arc<Known>> {
-        self.all().values().map(|pulse| &pulse.known).find(|known| name_of(&known.object) == cluster).cloned()
+        self.all()
+            .values()
+            .map(|probe_state| &probe_state.known)
+            .find(|known| name_of(&known.object) == cluster)
+            .cloned()
     }
 
-    /// Takes a status that was written since the last round.
+    /// Stores a status that was written since the last reconcile.
     pub(super) fn show(&self, uid: &str, status: &QuorateClusterStatus) {
-        if let Some(pulse) = self.all().get_mut(uid) {
-            let Known { object, desired, observation } = &*pulse.known;
+        if let Some(probe_state) = self.all().get_mut(uid) {
+            let Known { object, desired, observation } = &*probe_state.known;
             let object = QuorateCluster { status: Some(status.clone()), ..object.clone() };
-            pulse.known = Arc::new(Known { object, desired: desired.clone(), observation: observation.clone() });
+            probe_state.known = Arc::new(Known { object, desired: desired.clone(), observation: observation.clone() });
         }
     }
 
-    /// Nothing more is done for this cluster until another round has seen it.
+    /// Stops all work between reconciles for this cluster, until it is reconciled again.
     pub(super) fn forget(&self, uid: &str) {
         self.all().remove(uid);
     }
 
-    /// Those that nobody looks at right now; the caller will.
+    /// Claims the clusters that are not being probed.
     fn idle(&self) -> Vec<(Arc<Known>, Lines)> {
         let mut all = self.all();
-        let take = |pulse: &mut Pulse| {
-            // They end here where nobody is asked any more.
-            let lines = std::mem::take(&mut pulse.lines);
-            let is_idle = pulse.known.has_others() && !std::mem::replace(&mut pulse.is_busy, true);
-            is_idle.then(|| (pulse.known.clone(), lines))
+        let take = |probe_state: &mut ProbeState| {
+            // This closes the connections of a cluster that is no longer probed.
+            let lines = std::mem::take(&mut probe_state.lines);
+            let is_idle = probe_state.known.has_others() && !std::mem::replace(&mut probe_state.is_busy, true);
+            is_idle.then(|| (probe_state.known.clone(), lines))
         };
         all.values_mut().filter_map(take).collect()
     }
 
     /// As [`Heard::note`].
     fn heard(&self, uid: &str, pods: &BTreeMap<u32, &str>, heard: &BTreeSet<u32>) -> BTreeSet<u32> {
-        self.all().get_mut(uid).map(|pulse| pulse.heard.note(pods, heard)).unwrap_or_default()
+        self.all().get_mut(uid).map(|probe_state| probe_state.heard.note(pods, heard)).unwrap_or_default()
     }
 
-    /// The pods of the last round, also those as ready and in service that have become so since.
+    /// The pods of the last reconcile, updated with those that have since become ready or serving.
     fn pods(&self, known: &Known) -> BTreeMap<u32, PodSeen> {
         let mut pods = known.observation.observed.pods.clone();
-        if let Some(pulse) = self.all().get(&known.desired.uid) {
-            pulse.watched.complete(&mut pods);
+        if let Some(probe_state) = self.all().get(&known.desired.uid) {
+            probe_state.watched.complete(&mut pods);
         }
         pods
     }
 
     fn end(&self, uid: &str, lines: Lines) {
-        if let Some(pulse) = self.all().get_mut(uid) {
-            (pulse.is_busy, pulse.lines) = (false, lines);
+        if let Some(probe_state) = self.all().get_mut(uid) {
+            (probe_state.is_busy, probe_state.lines) = (false, lines);
         }
     }
 
-    fn all(&self) -> MutexGuard<'_, HashMap<String, Pulse>> {
+    fn all(&self) -> MutexGuard<'_, HashMap<String, ProbeState>> {
         self.0.lock().expect("nothing panics while it holds this lock")
     }
 }
 
-/// As [`of_label`]; who listens to the members learns at once whether a pod is ready and in service.
+/// Like [`of_label`], and also passes the pod's ready and serving state to the prober.
 pub(super) fn of_pod(shared: &Arc<Shared>) -> impl Fn(Pod) -> Option<ObjectRef<Trigger>> + use<> {
     let (shared, of_label) = (shared.clone(), of_label::<Pod>(shared));
     move |pod| {
@@ -210,28 +215,28 @@ pub(super) fn of_pod(shared: &Arc<Shared>) -> impl Fn(Pod) -> Option<ObjectRef<T
     }
 }
 
-/// Listens for ever. Looks that are under way end with it.
+/// Probes indefinitely. Dropping it cancels the running probes.
 pub(super) async fn listen(shared: Arc<Shared>) {
-    let mut looks = JoinSet::new();
+    let mut probes = JoinSet::new();
     let mut ticks = tokio::time::interval(EVERY);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        while looks.try_join_next().is_some() {}
+        while probes.try_join_next().is_some() {}
         for (known, lines) in shared.clusters.idle() {
-            looks.spawn(look(shared.clone(), known, lines));
+            probes.spawn(probe(shared.clone(), known, lines));
         }
     }
 }
 
-async fn look(shared: Arc<Shared>, known: Arc<Known>, mut lines: Lines) {
+async fn probe(shared: Arc<Shared>, known: Arc<Known>, mut lines: Lines) {
     let Known { desired, observation, .. } = &*known;
     let mut asked = Vec::new();
     for (ordinal, pod) in &observation.observed.pods {
         if let Some(address) = pod.address.as_ref().and_then(|address| address.parse::<IpAddr>().ok()) {
             let (ordinal, member) = (*ordinal, SocketAddr::new(address, METRICS_PORT));
             let mut line = lines.remove(&member).unwrap_or_else(|| Line::to(member));
-            asked.push(async move { (ordinal, is_heard(&mut line, ANSWER_MAX).await, member, line) });
+            asked.push(async move { (ordinal, responds(&mut line, PROBE_TIMEOUT).await, member, line) });
         }
     }
     let (mut heard, mut lines) = (BTreeSet::new(), Lines::new());
@@ -242,27 +247,27 @@ async fn look(shared: Arc<Shared>, known: Arc<Known>, mut lines: Lines) {
     let uids = observation.observed.pods.iter().map(|(ordinal, pod)| (*ordinal, pod.uid.as_str())).collect();
     let before = shared.clusters.heard(&desired.uid, &uids, &heard);
     for action in plan::unheard(desired, &observation.observed, &shared.clusters.pods(&known), &heard, &before) {
-        if let Err(error) = take_out(&shared, &known, &action, TAKE_OUT_MAX).await {
-            tracing::warn!(cluster = %name_of(&known.object), %error, "a lost member may still be in the client Service");
+        if let Err(error) = remove_from_service(&shared, &known, &action, REMOVAL_TIMEOUT).await {
+            tracing::warn!(cluster = %name_of(&known.object), %error, "cannot remove an unresponsive member from the client Service");
         }
     }
     shared.clusters.end(&desired.uid, lines);
 }
 
-/// Performs an action of `plan::unheard`. Returns why it may not be done.
-async fn take_out(shared: &Shared, known: &Known, action: &Action, limit: Duration) -> Result<(), String> {
+/// Performs an action from `plan::unheard`. After an error, it may or may not have been applied.
+async fn remove_from_service(shared: &Shared, known: &Known, action: &Action, limit: Duration) -> Result<(), String> {
     let Known { object, desired, observation } = known;
     let context = Context { client: &shared.client, desired, observation };
     match timeout(limit, perform(shared, object, &context, action, plan::UNHEARD)).await {
         Ok(done) => done.map(drop).map_err(|error| error.to_string()),
-        Err(_) => Err(format!("the API server gave no answer within {limit:?}")),
+        Err(_) => Err(format!("the API server did not respond within {limit:?}")),
     }
 }
 
-async fn is_heard(member: &mut Line, answer_max: Duration) -> bool {
+async fn responds(member: &mut Line, probe_timeout: Duration) -> bool {
     for _ in 0..ATTEMPTS {
-        let until = Instant::now() + answer_max;
-        if matches!(timeout_at(until, member.ask(QUESTION)).await, Ok(Ok(()))) {
+        let until = Instant::now() + probe_timeout;
+        if matches!(timeout_at(until, member.ask(PROBE_PATH)).await, Ok(Ok(()))) {
             return true;
         }
         sleep_until(until).await;
@@ -284,13 +289,13 @@ mod tests {
     use crate::platform::Platform;
 
     #[test]
-    fn a_pod_that_was_heard_once_stays_known_until_another_takes_its_place() {
+    fn pod_that_responded_once_stays_known_until_it_is_replaced() {
         let (mut heard, both) = (Heard::default(), BTreeSet::from([0, 1]));
         let pods = BTreeMap::from([(0, "a"), (1, "b")]);
         assert!(heard.note(&pods, &both).is_empty());
         let silent = BTreeSet::from([1]);
-        for look in 0..3 {
-            assert_eq!(heard.note(&pods, &silent), both, "look {look}");
+        for probe in 0..3 {
+            assert_eq!(heard.note(&pods, &silent), both, "probe {probe}");
         }
         let replaced = BTreeMap::from([(0, "c"), (1, "b")]);
         assert_eq!(heard.note(&replaced, &both), silent);
@@ -301,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_that_became_ready_or_came_into_service_since_the_last_round_is_taken_out_when_it_is_silent() {
+    fn unresponsive_pod_is_removed_even_if_it_became_ready_or_serving_since_the_last_reconcile() {
         let desired = fixture::desired(3);
         let observed = fixture::running(&desired, 3);
         let (all, others) = (BTreeSet::from([0, 1, 2]), BTreeSet::from([0, 1]));
@@ -321,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn a_watch_that_is_late_does_not_keep_a_pod_in_service_that_the_last_round_knew_to_be_ready() {
+    fn lagging_watch_does_not_keep_a_pod_in_service_that_the_last_reconcile_saw_ready() {
         let mut pods = fixture::running(&fixture::desired(3), 3).pods;
         let late = pods.iter().map(|(ordinal, pod)| (*ordinal, watched(&pod.uid, false))).collect();
         Watched(late).complete(&mut pods);
@@ -329,7 +334,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn api_server_that_was_lost_with_a_member_does_not_hold_up_the_next_look() {
+    async fn api_server_lost_with_a_member_does_not_block_the_next_probe() {
         let silent = Router::<()>::new().fallback(std::future::pending::<()>);
         let client = Client::new(silent, "team");
         let shared = Shared::new(client, Platform::default(), Arc::default(), "listening", OwnLease::unlimited());
@@ -342,22 +347,22 @@ mod tests {
         let observation = Arc::new(Observation::of(fixture::running(&desired, 3)));
         let known = Known { object: serde_json::from_value(object).unwrap(), desired, observation };
         let action = Action::SetServing { pod: "main-2".to_owned(), uid: "pod-2".to_owned(), serving: false };
-        let error = take_out(&shared, &known, &action, Duration::from_millis(20)).await.unwrap_err();
-        assert_eq!(error, "the API server gave no answer within 20ms");
+        let error = remove_from_service(&shared, &known, &action, Duration::from_millis(20)).await.unwrap_err();
+        assert_eq!(error, "the API server did not respond within 20ms");
     }
 
     #[tokio::test]
-    async fn member_is_heard_as_long_as_it_answers() {
+    async fn probe_succeeds_only_while_the_member_responds() {
         for place in ["127.0.0.1:0", "[::1]:0"] {
             // A machine may have no IPv6.
             let Ok(listener) = TcpListener::bind(place).await else { continue };
             let mut member = Line::to(listener.local_addr().unwrap());
-            // The kernel takes the connection, and no process answers.
-            assert!(!is_heard(&mut member, Duration::from_millis(20)).await);
+            // The kernel accepts the connection, but no process responds.
+            assert!(!responds(&mut member, Duration::from_millis(20)).await);
             let livez = Router::new().route("/livez", get(|| async { "ok" }));
             tokio::spawn(async move { axum::serve(listener, livez).await });
             for _ in 0..2 {
-                assert!(is_heard(&mut member, Duration::from_secs(60)).await);
+                assert!(responds(&mut member, Duration::from_secs(60)).await);
             }
         }
     }

@@ -1,5 +1,5 @@
-//! Acts that are refused because the world moved on since they were planned. That mostly passes with the next look. Where it does not, the pauses
-//! grow, and after a while the status says what refuses the act.
+//! Tracks actions that fail because the state changed after they were planned. The next reconcile usually succeeds. If
+//! the failure persists, the retry interval grows, and the status eventually reports the error.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard};
@@ -11,12 +11,12 @@ use super::pace;
 use crate::act;
 use crate::status::refusal::{self, Lasting};
 
-/// From here on it is shown.
+/// A rejection that persists this long is shown in the status.
 const SHOWN_AFTER: Duration = Duration::from_secs(10);
-/// Refusals that lie farther apart have nothing to do with each other. Between two tries are seconds, and answers that are waited for.
+/// Rejections further apart are unrelated. Retries are seconds apart, plus the time spent waiting for responses.
 const APART_MAX: Duration = Duration::from_secs(60);
 
-/// The refusals of each cluster, by UID; entries go when an act is done, or there is none to do.
+/// The current rejection of each cluster, by UID. An entry is removed when an action succeeds or none is planned.
 #[derive(Default)]
 pub(super) struct Refusals(Mutex<HashMap<String, Refused>>);
 
@@ -27,26 +27,27 @@ struct Refused {
 }
 
 impl Refusals {
-    /// Returns the pause before the next try.
+    /// Records a rejection, and returns the delay before the retry.
     pub(super) fn note(&self, uid: &str, action: &'static str, error: &act::Error, now: Instant) -> Duration {
         let mut all = self.all();
         let known = all.remove(uid).filter(|known| now.duration_since(known.last) < APART_MAX);
         let since = known.as_ref().map_or(now, |known| known.since);
-        // The first words stay. They may have other numbers each time, and each change of the status begins the next round at once.
+        // Keep the first message. Later ones may contain different numbers, and every status change triggers a
+        // reconcile.
         let said = known.map(|known| known.refusal).filter(|refusal| refusal.action == action);
         let refusal = said.unwrap_or_else(|| Lasting { action, said: refusal::said(error) });
         all.insert(uid.to_owned(), Refused { since, last: now, refusal });
         pace::after_waiting(now.duration_since(since))
     }
 
-    /// What people have to know of.
+    /// The rejection to show in the status, if it has persisted.
     pub(super) fn lasting(&self, uid: &str) -> Option<Lasting> {
         let all = self.all();
         let refused = all.get(uid).filter(|refused| refused.last.duration_since(refused.since) >= SHOWN_AFTER)?;
         Some(refused.refusal.clone())
     }
 
-    /// Something was done, or nothing is left to do.
+    /// Clears the rejection, because an action succeeded or none is planned.
     pub(super) fn end(&self, uid: &str) {
         self.all().remove(uid);
     }
@@ -68,7 +69,7 @@ mod tests {
     }
 
     #[test]
-    fn refusal_that_lasts_is_shown_in_its_first_words_until_something_is_done() {
+    fn persistent_rejection_is_shown_with_its_first_message_until_an_action_succeeds() {
         let (refusals, start) = (Refusals::default(), Instant::now());
         let note = |action, words: &str, second| {
             let pause = refusals.note("uid-1", action, &refused(words), start + Duration::from_secs(second));

@@ -1,8 +1,9 @@
-//! While nothing can be done for a cluster, the operator asks only its members, which costs the API server nothing. That is so if nothing is
-//! left to do, but also if the cluster is paused or hibernated, or waits for something or for a person. The operator reads everything again
-//! when a watch reports a change or fails, and when the members report anything new. It also does so from time to time; the pauses grow while
-//! nothing happens. After some minutes it mostly reads only what no watch covers, the record and the Secrets, and the rest of it if these have
-//! changed. Decisions never use what was read earlier.
+//! Reduces the API server load of idle clusters. A cluster is idle ("at rest") if it is steady, paused, hibernated, or
+//! waiting for an external event or an administrator. The operator then polls only its members.
+//!
+//! It reads all objects again when a watch reports a change or fails, when the members report something new, and
+//! periodically at a growing interval. After a few minutes, most periodic reads cover only what is not watched (the
+//! record and the Secrets), followed by a full read if these have changed. Actions are never planned on cached reads.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard};
@@ -21,20 +22,22 @@ use crate::observe;
 use crate::plan::{self, Decision, Step};
 use crate::status;
 
-/// The pause between two reads is the time since the last change divided by this.
-const PART: u32 = 4;
-/// The same for a cluster that waits for something or somebody, less the shortest pause: that may show in no watch, and mostly comes soon.
-const AWAITING_PART: u32 = 10;
-/// Longest pause between two reads. One of everything takes about fifteen requests, and one of what no watch covers eight.
+/// The interval between reads is the time since the last change divided by this.
+const IDLE_DIVISOR: u32 = 4;
+/// The divisor for a waiting cluster, whose interval is also reduced by `STEADY`. The awaited event usually comes soon,
+/// and may not show in a watch.
+const WAITING_DIVISOR: u32 = 10;
+/// Longest interval between reads. A full read takes about fifteen requests, and a read of the unwatched objects eight.
 pub(super) const READ_EVERY: Duration = Duration::from_secs(120);
-/// After so long a rest, a read of what no watch covers is enough for a while: nothing else is still about to follow the last change.
+/// After this idle time the last change has no more effects, so reading the unwatched objects is enough between full
+/// reads.
 const SETTLED: Duration = Duration::from_secs(240);
-/// Longest time without a read of everything.
+/// Longest interval between full reads.
 const ALL_EVERY: Duration = Duration::from_secs(600);
-/// The same while a watch fails, which may last.
+/// Longest interval between full reads while a watch is failing.
 const DOUBT_EVERY: Duration = Duration::from_secs(30);
 
-/// Since when each cluster is at rest, by namespace and name.
+/// The idle state of each cluster, by namespace and name.
 #[derive(Default)]
 pub(super) struct Rests(Mutex<HashMap<String, Rest>>);
 
@@ -43,22 +46,22 @@ struct Rest {
     /// The number of changes that watches have reported.
     changes: u64,
     quiet: Option<Quiet>,
-    /// When a watch has failed last.
+    /// When a watch last failed.
     doubted: Option<Instant>,
-    /// What the StatefulSet said last of when refused pods were tried again.
+    /// The last seen value of the StatefulSet's `retried-at` annotation.
     retried_at: Option<String>,
 }
 
-/// A cluster for which nothing could be done, and that has not changed since.
+/// A cluster that needed no action and has not changed since.
 struct Quiet {
-    /// Version of the object.
+    /// Resource version of the object.
     version: String,
-    /// Whether something or somebody is waited for.
+    /// Whether it is waiting for an external event or an administrator.
     awaits: bool,
     since: Instant,
-    /// When it was read last.
+    /// Time of the last read.
     read: Instant,
-    /// When everything was, unless a watch has failed since or shortly before: it may have missed a change.
+    /// Time of the last full read. `None` if a watch failed since or shortly before, and may have missed a change.
     all_read: Option<Instant>,
 }
 
@@ -70,12 +73,12 @@ impl Rest {
 }
 
 impl Rests {
-    /// Called before everything is read. Returns the number of known changes.
+    /// Called before a full read. Returns the number of known changes.
     pub(super) fn begin(&self, cluster: &str) -> u64 {
         self.all().entry(cluster.to_owned()).or_default().changes
     }
 
-    /// Called when everything was read since `begin`, and nothing can be done or has to be reported.
+    /// Called after the full read that followed `begin`, if there is nothing to do or report.
     pub(super) fn note(&self, cluster: &str, changes: u64, version: &str, awaits: bool, now: Instant) {
         let mut all = self.all();
         let Some(rest) = all.get_mut(cluster).filter(|rest| rest.changes == changes) else { return };
@@ -85,29 +88,29 @@ impl Rests {
         rest.quiet = Some(Quiet { version: version.to_owned(), awaits, since, read: now, all_read });
     }
 
-    /// Called when the operator itself has changed the object, and that was no news: it has this version now.
+    /// Records the new resource version after the operator's own insignificant status update.
     fn renew(&self, cluster: &str, version: String) {
         if let Some(quiet) = self.all().get_mut(cluster).and_then(|rest| rest.quiet.as_mut()) {
             quiet.version = version;
         }
     }
 
-    /// Called when what no watch covers was read, and is as it was.
+    /// Called when the unwatched objects were read and are unchanged.
     fn note_unwatched(&self, cluster: &str, now: Instant) {
         if let Some(quiet) = self.all().get_mut(cluster).and_then(|rest| rest.quiet.as_mut()) {
             quiet.read = now;
         }
     }
 
-    /// Called when a watch reports a change, or when something had to be done.
+    /// Called when a watch reports a change, or when an action was needed.
     pub(super) fn end(&self, cluster: &str) {
         if let Some(rest) = self.all().get_mut(cluster) {
             rest.end();
         }
     }
 
-    /// Called when a watch reports a change of the StatefulSet. If that says another time than before at which refused pods were tried again, the
-    /// operator itself has changed it, which is no news; what comes of it is told by other changes.
+    /// Called when a watch reports a change of the StatefulSet. A new `retried_at` is the operator's own write and is
+    /// ignored; its effects arrive as other changes.
     pub(super) fn end_by_set(&self, cluster: &str, retried_at: Option<&str>) {
         let mut all = self.all();
         let Some(rest) = all.get_mut(cluster) else { return };
@@ -118,13 +121,13 @@ impl Rests {
         }
     }
 
-    /// Called when a watch of this namespace, or of all, has begun anew: what was deleted before is reported by nothing.
+    /// Called when a watch of this namespace, or of all namespaces, has restarted and may have missed deletions.
     pub(super) fn end_all(&self, scope: Option<&str>) {
         let mut all = self.all();
         all.iter_mut().filter(|(cluster, _)| is_in(scope, cluster)).for_each(|(_, rest)| rest.end());
     }
 
-    /// Called when such a watch fails, because changes are not reported until it works again.
+    /// Called when a watch fails, because changes are not reported until it recovers.
     pub(super) fn doubt_all(&self, scope: Option<&str>, now: Instant) {
         let mut all = self.all();
         for (_, rest) in all.iter_mut().filter(|(cluster, _)| is_in(scope, cluster)) {
@@ -132,29 +135,31 @@ impl Rests {
             let Some(quiet) = &mut rest.quiet else { continue };
             quiet.all_read = None;
             if now.duration_since(quiet.read) >= DOUBT_EVERY {
-                // As if nothing had been read since.
+                // Forces a read.
                 quiet.read = quiet.since;
             }
         }
     }
 
-    /// The object is gone.
+    /// Drops the state of a deleted object.
     pub(super) fn forget(&self, cluster: &str) {
         self.all().remove(cluster);
     }
 
-    /// Whether it is still enough to ask its members.
+    /// Whether polling the members is still enough.
     fn lasts(&self, cluster: &str, version: &str, now: Instant) -> bool {
         let all = self.all();
         let quiet = all.get(cluster).and_then(|rest| rest.quiet.as_ref()).filter(|quiet| quiet.version == version);
         quiet.is_some_and(|quiet| {
             let rested = now.duration_since(quiet.since);
-            let pause = if quiet.awaits { (rested / AWAITING_PART).saturating_sub(STEADY) } else { rested / PART };
+            let pause =
+                if quiet.awaits { (rested / WAITING_DIVISOR).saturating_sub(STEADY) } else { rested / IDLE_DIVISOR };
             now.duration_since(quiet.read) < pause.min(READ_EVERY)
         })
     }
 
-    /// Whether it is enough to read what no watch covers, when it is time to read. What is waited for may show in no watch.
+    /// Whether a due read may be limited to the unwatched objects. Not for a waiting cluster, whose event may not show
+    /// in a watch.
     fn is_watched(&self, cluster: &str, version: &str, now: Instant) -> bool {
         let all = self.all();
         let quiet = all.get(cluster).and_then(|rest| rest.quiet.as_ref()).filter(|quiet| quiet.version == version);
@@ -173,7 +178,7 @@ fn is_in(scope: Option<&str>, cluster: &str) -> bool {
     scope.is_none_or(|scope| cluster.split_once('/').is_some_and(|(namespace, _)| namespace == scope))
 }
 
-/// Whether something outside has to happen before more can be done.
+/// Whether progress depends on an external event.
 pub(super) fn waits(decision: &Decision) -> bool {
     matches!(decision.step, Step::Wait { .. }) || decision.step.stalled().is_some() && decision.waits()
 }
@@ -183,8 +188,8 @@ fn is_idle(step: &Step) -> bool {
     !matches!(step, Step::Act { .. } | Step::Gone)
 }
 
-/// Notes after a round that has read everything since `changes` whether the cluster is at rest: nothing can be done, and the status says nothing
-/// new. `written` is the version that the object has since that status was written.
+/// After a reconcile with a full read since `changes`, records whether the cluster is idle: no action is possible and
+/// the status has no significant change. `written` is the resource version after the status write.
 pub(super) fn conclude(
     shared: &Shared,
     object: &QuorateCluster,
@@ -203,16 +208,17 @@ pub(super) fn conclude(
     }
 }
 
-/// The operator has written a status that is no news, and the object has this version since.
+/// Records an insignificant status update by the operator, and the resulting resource version.
 fn renew(shared: &Shared, object: &QuorateCluster, status: &QuorateClusterStatus, version: String) {
     shared.rests.renew(&name_of(object), version);
     shared.clusters.show(&object.uid().unwrap_or_default(), status);
 }
 
-/// Reads what no watch covers, and writes the status, which is no news. `None` if anything has changed, or that fails.
-async fn look_again(shared: &Shared, known: &Known, status: &QuorateClusterStatus, at: Instant) -> Option<()> {
+/// Reads the unwatched objects and writes the status, which has no significant change. `None` if anything changed or
+/// failed.
+async fn read_unwatched(shared: &Shared, known: &Known, status: &QuorateClusterStatus, at: Instant) -> Option<()> {
     let Known { object, desired, observation } = known;
-    // None is left when the operator ends.
+    // The semaphore is closed at shutdown.
     let permit = shared.read_permits.acquire().await.ok()?;
     let is_unchanged = observe::is_unchanged(&shared.client, desired, observation).await.ok()?;
     drop(permit);
@@ -226,9 +232,9 @@ async fn look_again(shared: &Shared, known: &Known, status: &QuorateClusterStatu
     Some(())
 }
 
-/// The pause until the next look at a cluster that is at rest; `None` if everything has to be read now, because it is time for that, or
-/// because the members report something new.
-pub(super) async fn goes_on(shared: &Shared, trigger: &Trigger, cluster: &str, at: Instant) -> Option<Duration> {
+/// Polls the members of an idle cluster, and returns the delay until the next poll. `None` if a full read is needed,
+/// because it is due or the members report something new.
+pub(super) async fn poll_idle(shared: &Shared, trigger: &Trigger, cluster: &str, at: Instant) -> Option<Duration> {
     let version = trigger.resource_version().unwrap_or_default();
     let known = trigger.uid().and_then(|uid| shared.clusters.known(&uid))?;
     let has_to_read = !shared.rests.lasts(cluster, &version, at);
@@ -240,7 +246,7 @@ pub(super) async fn goes_on(shared: &Shared, trigger: &Trigger, cluster: &str, a
         Some(_) => known.desired.clone(),
         None => Desired { platform: shared.platform.clone(), ..Desired::parse(object).ok()? },
     };
-    // A watch that reports a change of an order ends the rest; here only time can have made one due.
+    // A watch event for an operation ends the idle state, so here one can only have become due through time.
     let orders = &shared.open_orders;
     let is_due = orders.is_due(&desired.namespace, &desired.name, now) && !observation.has_orders;
     if is_due || !orders.is_complete(&desired.namespace) {
@@ -257,7 +263,7 @@ pub(super) async fn goes_on(shared: &Shared, trigger: &Trigger, cluster: &str, a
         return None;
     }
     if has_to_read {
-        look_again(shared, &known, &status, at).await?;
+        read_unwatched(shared, &known, &status, at).await?;
     }
     Some(if waits(&decision) { shared.waits.pause(&desired.uid, at) } else { STEADY })
 }
@@ -277,7 +283,7 @@ mod tests {
     use crate::platform::Platform;
 
     #[test]
-    fn all_is_read_the_more_seldom_the_longer_nothing_has_happened() {
+    fn read_interval_grows_while_nothing_changes() {
         let (rests, start) = (Rests::default(), Instant::now());
         let at = |seconds| start + Duration::from_secs(seconds);
         let changes = rests.begin("team/main");
@@ -293,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn all_is_read_at_every_look_while_something_is_awaited_that_mostly_comes_soon() {
+    fn waiting_cluster_is_read_at_every_poll_at_first() {
         let (rests, start) = (Rests::default(), Instant::now());
         let at = |seconds| start + Duration::from_secs(seconds);
         let changes = rests.begin("team/main");
@@ -309,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn after_a_long_rest_all_is_read_every_ten_minutes_and_after_a_watch_has_failed() {
+    fn long_idle_cluster_is_fully_read_every_ten_minutes_and_after_a_watch_failure() {
         let start = Instant::now();
         let reads = |awaits: bool, failed_at: Option<u64>| {
             let (rests, mut all, mut others) = (Rests::default(), Vec::new(), 0);
@@ -340,7 +346,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn round_trips_that_vary_end_no_rest_although_they_are_written() {
+    async fn varying_round_trip_times_are_written_but_keep_the_cluster_idle() {
         let client = Client::new(Router::<()>::new(), "team");
         let shared = Shared::new(client, Platform::default(), Arc::default(), "resting", OwnLease::unlimited());
         let (desired, start) = (fixture::desired(3), Instant::now());
@@ -350,7 +356,7 @@ mod tests {
             "spec": {"replicas": 3, "version": "0.1.0", "storage": {"size": "1Gi"}},
         }))
         .unwrap();
-        // Returns the status after a round that has read this.
+        // Returns the status after a reconcile that observed this round-trip time.
         let round = |object: &QuorateCluster, microseconds: u64, written: Option<&str>, second: u64| {
             let mut observed = fixture::running(&desired, 3);
             for progress in &mut fixture::state_of(&mut observed, 0).progress {
@@ -377,7 +383,7 @@ mod tests {
     }
 
     #[test]
-    fn all_is_read_twice_a_minute_while_a_watch_of_its_namespace_fails() {
+    fn cluster_is_fully_read_twice_a_minute_while_a_watch_of_its_namespace_fails() {
         let start = Instant::now();
         let reads = |scope| {
             let (rests, mut reads) = (Rests::default(), 0);
@@ -396,7 +402,7 @@ mod tests {
     }
 
     #[test]
-    fn refused_pods_that_are_tried_again_end_no_rest() {
+    fn retrying_rejected_pods_keeps_the_cluster_idle() {
         let (rests, start) = (Rests::default(), Instant::now());
         for (retried_at, lasts) in
             [(None, false), (Some("1"), false), (Some("2"), true), (Some("2"), false), (Some("3"), true), (None, false)]
@@ -411,7 +417,7 @@ mod tests {
     }
 
     #[test]
-    fn change_ends_the_rest_also_while_all_is_being_read() {
+    fn change_ends_the_idle_state_even_during_a_full_read() {
         let (rests, start) = (Rests::default(), Instant::now());
         let lasts = |version: &str| rests.lasts("team/main", version, start + Duration::from_secs(201));
         let rest = |changes| {

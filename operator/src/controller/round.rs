@@ -1,5 +1,5 @@
-//! A round: observe, plan, status, act. It is repeated at once as long as there is something to do, so that founding takes no longer than its
-//! requests.
+//! One reconcile: observe, plan, write the status, act. It repeats immediately while there is work, so that bootstrap
+//! takes no longer than its requests.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,26 +24,26 @@ use crate::rights::{self, Obtained};
 use crate::status::refusal::{self, Lasting};
 use crate::status::{self, View, events};
 
-/// Rounds in one run of the reconciler; founding and joining need about ten. Beyond, other clusters are reconciled.
+/// Most reconciles in one run, before it yields to other clusters. Bootstrap and joining need about ten.
 const ROUNDS_MAX: usize = 32;
-/// Pause after a compaction of the history. Clients that delete keys while the quota is reached write new history with every delete, so it
-/// is not repeated at once.
+/// Delay after a history compaction. Clients that delete keys while the quota is reached add history with every delete,
+/// so it is not repeated immediately.
 const COMPACTED: Duration = Duration::from_secs(2);
 
-/// Rounds until there is nothing more to do right now. `at` is now.
+/// Reconciles until there is nothing more to do right now. `at` is the current time.
 pub(super) async fn rounds(object: &Trigger, shared: &Shared, at: Instant) -> Result<Next, Error> {
     let (namespace, name) = (object.namespace().unwrap_or_default(), object.name_any());
     let cluster = name_of(object);
-    if let Some(pause) = rest::goes_on(shared, object, &cluster, at).await {
+    if let Some(pause) = rest::poll_idle(shared, object, &cluster, at).await {
         return Ok(Next::requeue(pause));
     }
     let resource = ApiResource::erase::<QuorateCluster>(&());
     let clusters: Api<DynamicObject> = Api::namespaced_with(shared.client.clone(), &namespace, &resource);
     for _ in 0..ROUNDS_MAX {
-        // The operator ends: whoever leads next goes on.
+        // The operator is shutting down, and the next leader continues.
         let Ok(permit) = shared.read_permits.acquire().await else { return Ok(Next::await_change()) };
         let timer = shared.metrics.round(&namespace, &name);
-        // The trigger's copy comes from a cache; decisions rest on live reads.
+        // The trigger's copy comes from a cache, but decisions need live reads.
         let unread = |error: kube::Error| rights::lost(object, &error).map_or(Error::Observe(error), Error::Rights);
         let Some(live) = clusters.get_opt(&name).await.map_err(unread)? else {
             shared.forget(object);
@@ -68,7 +68,7 @@ pub(super) async fn rounds(object: &Trigger, shared: &Shared, at: Instant) -> Re
     Ok(Next::requeue(WAITING))
 }
 
-/// What keeps a cluster from being observed is shown once it has come again; an act's error is shown by the round itself.
+/// Shows a repeated failure to observe the cluster in its status. The reconcile itself shows an action's error.
 async fn show_failure(shared: &Shared, object: &QuorateCluster, error: &Error) {
     if !matches!(error, Error::Observe(_) | Error::Rights(_)) || !shared.own_lease.holds() {
         return;
@@ -77,11 +77,11 @@ async fn show_failure(shared: &Shared, object: &QuorateCluster, error: &Error) {
         return;
     };
     if let Err(error) = write_status(shared, object, object.status.as_ref(), &status).await {
-        tracing::warn!(cluster = %name_of(object), %error, "the failure is not shown in the status");
+        tracing::warn!(cluster = %name_of(object), %error, "cannot report the failure in the status");
     }
 }
 
-/// Observes the cluster, and what its object says of itself. `None` if the operator may do that in a moment only.
+/// Observes the cluster and its object. `None` if RBAC permissions were just granted and need a moment to take effect.
 async fn observe_cluster(
     shared: &Shared,
     object: &QuorateCluster,
@@ -111,7 +111,7 @@ async fn observe_cluster(
     Ok(Some((desired, observation)))
 }
 
-/// One round; `None` asks for another at once. It holds its permit only while it reads objects.
+/// One reconcile. `None` requests another immediately. The permit is held only while objects are read.
 async fn round(
     shared: &Shared,
     stored: &Stored,
@@ -132,7 +132,7 @@ async fn round(
     };
     let observation = Arc::new(observation);
     let desired = shared.settle(desired, &observation.observed, now);
-    pass_on(shared, object, &desired, &observation);
+    share_observation(shared, object, &desired, &observation);
     let decision = plan::plan(&desired, &observation.observed, now, rand::random());
     if !matches!(decision.step, Step::Act { .. }) {
         shared.refusals.end(&desired.uid);
@@ -167,7 +167,7 @@ async fn round(
         Step::Act { action, why } => match perform(shared, object, &context, action, why).await {
             Err(Error::Act { source, action }) => {
                 if let Some(stall) = refusal::stall(action, &source, shared.tries(object)) {
-                    let (is_one_done, others) = act_beside(shared, object, &context, &decision).await;
+                    let (is_one_done, others) = act_on_other_lanes(shared, object, &context, &decision).await;
                     let stall = refusal::together(stall, &others);
                     let refused = show(&Step::Stall(stall.clone()));
                     shared.check_lease()?;
@@ -195,8 +195,8 @@ async fn round(
     }
 }
 
-/// Passes on what was observed to those who look after the members and the backups between two rounds.
-fn pass_on(shared: &Shared, object: &QuorateCluster, desired: &Desired, observation: &Arc<Observation>) {
+/// Shares the observation with the member prober and the backup worker, which run between reconciles.
+fn share_observation(shared: &Shared, object: &QuorateCluster, desired: &Desired, observation: &Arc<Observation>) {
     shared.clusters.note(Known { object: object.clone(), desired: desired.clone(), observation: observation.clone() });
     let observed = &observation.observed;
     let seen = backups::Seen {
@@ -208,7 +208,7 @@ fn pass_on(shared: &Shared, object: &QuorateCluster, desired: &Desired, observat
     shared.backups.note(&name_of(object), seen, desired.backup.is_some());
 }
 
-/// What was decided, and the step that is shown of it.
+/// A decision, and the step that the status shows for it.
 pub(super) struct Decided<'a> {
     pub decision: &'a Decision,
     pub step: &'a Step,
@@ -238,7 +238,7 @@ pub(super) fn status_of(
     })
 }
 
-/// Performs an action, and says so. `None` asks for another round at once.
+/// Performs an action, and records it in logs, metrics and events. `None` requests another reconcile immediately.
 pub(super) async fn perform(
     shared: &Shared,
     object: &QuorateCluster,
@@ -270,8 +270,8 @@ pub(super) async fn perform(
             }
             Ok(None)
         }
-        Err(error) if error.is_stale() && !(error.is_refused() && asks_for_the_spec(action)) => {
-            tracing::info!(%cluster, action = name, %error, "the world moved on; planning afresh");
+        Err(error) if error.is_stale() && !(error.is_refused() && applies_the_spec(action)) => {
+            tracing::info!(%cluster, action = name, %error, "the observed state is stale; replanning");
             shared.metrics.action(name, "stale");
             Ok(Some(Next::requeue(shared.refusals.note(&context.desired.uid, name, &error, Instant::now()))))
         }
@@ -282,8 +282,8 @@ pub(super) async fn perform(
     }
 }
 
-/// Does what is no step of the plan, because nothing depends on it: tells orders what they wait for, and has pods tried again that were refused. If
-/// that fails, a later round does it.
+/// Performs the actions that no step of the plan depends on: reports what operations are waiting for, and retries
+/// rejected pods. A later reconcile repeats any that fail.
 async fn perform_extras(
     shared: &Shared,
     object: &QuorateCluster,
@@ -295,14 +295,14 @@ async fn perform_extras(
     let retried = plan::retry_pods(desired, observed, decision, now);
     for (action, why) in plan::tell_orders(desired, observed, decision, now).into_iter().chain(retried) {
         if let Err(error) = perform(shared, object, context, &action, &why).await {
-            tracing::warn!(cluster = %name_of(object), %error, "it is tried again in a later round");
+            tracing::warn!(cluster = %name_of(object), %error, "action failed; a later reconcile retries it");
         }
     }
 }
 
-/// Does the first act of the other lanes that can be done: what is refused of one holds up no other. Returns whether there was one, and what was
-/// refused before it.
-async fn act_beside(
+/// Performs the first action of another lane that succeeds, so that a rejection in one lane blocks no other. Returns
+/// whether one succeeded, and the rejections before it.
+async fn act_on_other_lanes(
     shared: &Shared,
     object: &QuorateCluster,
     context: &Context<'_>,
@@ -313,7 +313,7 @@ async fn act_beside(
         match perform(shared, object, context, action, why).await {
             Ok(_) => return (true, refused),
             Err(error) => {
-                tracing::warn!(cluster = %name_of(object), %error, "another lane's act failed, too");
+                tracing::warn!(cluster = %name_of(object), %error, "the action of another lane also failed");
                 if let Error::Act { action, source } = &error {
                     refused.extend(refusal::stall(action, source, shared.tries(object)));
                 }
@@ -323,12 +323,12 @@ async fn act_beside(
     (false, refused)
 }
 
-/// Refused as it is, such an action is refused again until the spec is another one.
-fn asks_for_the_spec(action: &Action) -> bool {
+/// Whether a rejection of this action persists until the spec changes.
+fn applies_the_spec(action: &Action) -> bool {
     matches!(action, Action::Apply(_) | Action::ProposeTemplate { .. } | Action::ResizeVolume { .. } | Action::Restore)
 }
 
-/// An action in the log: what it is about, without the whole record.
+/// Formats an action for the log without the whole record.
 struct Brief<'a>(&'a Action);
 
 impl std::fmt::Debug for Brief<'_> {
@@ -336,7 +336,7 @@ impl std::fmt::Debug for Brief<'_> {
         match self.0 {
             Action::CreateRecord(record) | Action::RestoreRecord(record) => write!(f, "cluster {}", record.cluster_id),
             Action::WriteRecord { what, .. } => write!(f, "{what}"),
-            Action::ProposeTemplate { .. } => write!(f, "another template"),
+            Action::ProposeTemplate { .. } => write!(f, "new template revision"),
             other => write!(f, "{other:?}"),
         }
     }

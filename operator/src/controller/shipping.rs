@@ -1,5 +1,5 @@
-//! What is remembered of `spec.backup.continuous` between two looks: until when everything was stored, and why Kubernetes refuses the Deployment
-//! that sees to it.
+//! In-memory state of continuous backup between reconciles: the time up to which all changes are stored, and why
+//! Kubernetes rejects its Deployment.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard};
@@ -11,19 +11,19 @@ use crate::crd::status::ContinuousBackupStatus;
 use crate::desired::Desired;
 use crate::observed::Observed;
 
-/// By namespace and name of the cluster. One that is not there was not looked at since this process began.
+/// By namespace and name of the cluster. A cluster without an entry has not been reconciled by this process.
 #[derive(Default)]
 pub(super) struct Shipping(Mutex<HashMap<String, Memory>>);
 
 #[derive(Default)]
 struct Memory {
-    /// Whatever was written by then is stored, as far as anybody has said so.
+    /// All changes before this time were reported as stored.
     until: Option<Timestamp>,
     refused: Option<Failure>,
 }
 
 impl Shipping {
-    /// Kubernetes refuses the Deployment for this reason, or does so no more.
+    /// Sets or clears the reason for which Kubernetes rejects the Deployment.
     pub(super) fn note(&self, cluster: &str, refused: Option<Failure>) {
         let mut all = self.all();
         match refused {
@@ -32,7 +32,7 @@ impl Shipping {
         }
     }
 
-    /// Adds to an observation what only this knows. `shown` is what the status of the cluster says.
+    /// Adds the in-memory state to an observation. `shown` is the current `status.continuousBackup`.
     pub(super) fn complete(
         &self,
         desired: &Desired,
@@ -42,7 +42,8 @@ impl Shipping {
     ) {
         let (mut all, cluster) = (self.all(), desired.owner_name());
         let ago = |seconds| now.saturating_sub(SignedDuration::from_secs(seconds)).unwrap_or(now);
-        // What the process before has known last. It was rounded up to a power of two, so more than half of it is true.
+        // The lag that the previous process reported. It was rounded up to a power of two, so half of it is a lower
+        // bound.
         let before = shown.filter(|_| !all.contains_key(&cluster)).map(|shown| ago(shown.behind_seconds / 2));
         if !desired.ships_changes() {
             all.insert(cluster, Memory::default());
@@ -59,13 +60,13 @@ impl Shipping {
         };
         let memory = all.entry(cluster).or_default();
         let reported = seen.report.as_ref().and_then(|report| report.behind_seconds).map(ago);
-        // Where the operator cannot reach the pod, its kubelet can.
+        // If the operator cannot reach the pod, rely on the kubelet's readiness probe.
         let until = reported.or_else(|| seen.is_ready.then_some(now)).or(memory.until).or(before).unwrap_or(now);
         memory.until = Some(until);
         seen.behind = now.duration_since(until);
     }
 
-    /// The cluster is gone.
+    /// Drops the state of a deleted cluster.
     pub(super) fn forget(&self, cluster: &str) {
         self.all().remove(cluster);
     }
@@ -84,7 +85,7 @@ mod tests {
     use crate::plan::fixture;
 
     #[test]
-    fn new_operator_goes_on_from_what_the_status_says() {
+    fn new_operator_resumes_from_the_lag_in_the_status() {
         let desired = Desired { backup: Some(asks("0 0 * * *")), ..fixture::desired(3) };
         let now = time(2) + SignedDuration::from_hours(1);
         let behind = |shipping: &Shipping, shown: Option<i64>, seen: Option<ContinuousSeen>| {
@@ -112,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_grows_older_while_nobody_says_how_far_it_is() {
+    fn lag_grows_while_the_pod_does_not_report_it() {
         let shipping = Shipping::default();
         let mut desired = Desired { backup: Some(asks("0 0 * * *")), ..fixture::desired(3) };
         let behind_of = |desired: &Desired, second: i64, seen: Option<ContinuousSeen>| {

@@ -1,6 +1,7 @@
-//! The operator is told to end, and nobody may come after it for long: it may be uninstalled, or have no node. During the turn of a pod the
-//! StatefulSet makes pods of what only this one shall try, and every pod that is lost would be made of that. So what is being done with a pod is
-//! taken back first, as for a pause, or ends if the pod is being made already.
+//! Reverts unfinished pod replacements at shutdown, because no operator may run for a long time: it may have been
+//! uninstalled, or be unschedulable. While a pod is being replaced, the StatefulSet has a template that only this pod
+//! should try, and any pod that is lost would be recreated from it. So the replacement is reverted, as for a pause, or
+//! completed if the new pod is already being created.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,21 +18,26 @@ use crate::desired::Desired;
 use crate::observe::{self, Extras};
 use crate::plan::{self, Step};
 
-/// Longest time for all clusters. Kubernetes kills the operator 30 s after it was told to end, and another replica waits for the lease meanwhile.
+/// Timeout for all clusters together. Kubernetes kills the operator 30 s after SIGTERM, and another replica is waiting
+/// for the lease.
 const SHUTDOWN_MAX: Duration = Duration::from_secs(10);
-/// Between two looks at a pod that is being made, or at a world that moved on.
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+/// Polling interval while a pod is being created, or after a stale action.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Takes back what is being done with pods.
-pub(super) async fn take_back_all(shared: &Shared) {
+/// Reverts the unfinished pod replacements of all clusters.
+pub(super) async fn revert_all(shared: &Shared) {
     let left: Vec<Arc<Known>> = shared.clusters.all_known().into_iter().filter(|known| has_begun(known)).collect();
-    let all = join_all(left.iter().map(|known| take_back(shared, known)));
+    let all = join_all(left.iter().map(|known| revert(shared, known)));
     if timeout(SHUTDOWN_MAX, all).await.is_err() {
-        tracing::warn!("some pods may still be made of what only one was to try, until an operator runs again");
+        tracing::warn!(
+            "shutdown timed out before the StatefulSet template was reverted; recreated pods may use the untested \
+            template until the operator restarts"
+        );
     }
 }
 
-/// Without an operator, the children of a cluster must be those of a paused one. In particular, its budget must not stay closed.
+/// Without an operator, the children of a cluster must be those of a paused one. In particular, its PodDisruptionBudget
+/// must not keep blocking evictions.
 fn paused(desired: &Desired) -> Desired {
     Desired { paused: true, ..desired.clone() }
 }
@@ -40,13 +46,13 @@ fn has_begun(Known { desired, observation, .. }: &Known) -> bool {
     !matches!(plan::shutdown(&paused(desired), &observation.observed, Timestamp::now()), Step::Paused)
 }
 
-async fn take_back(shared: &Shared, known: &Known) {
+async fn revert(shared: &Shared, known: &Known) {
     if let Err(error) = act(shared, known).await {
-        tracing::warn!(cluster = %name_of(&known.object), %error, "what was begun with a pod is not taken back");
+        tracing::warn!(cluster = %name_of(&known.object), %error, "cannot revert an unfinished pod replacement");
     }
 }
 
-/// Acts until nothing is left to take back; whoever calls it limits the time.
+/// Acts until nothing is left to revert. The caller enforces the timeout.
 async fn act(shared: &Shared, Known { object, desired, .. }: &Known) -> Result<(), Error> {
     let desired = &paused(desired);
     loop {
@@ -57,12 +63,12 @@ async fn act(shared: &Shared, Known { object, desired, .. }: &Known) -> Result<(
         match plan::shutdown(desired, &observation.observed, Timestamp::now()) {
             Step::Act { action, why } => {
                 let context = Context { client: &shared.client, desired, observation: &observation };
-                // What is refused because the world moved on is planned afresh, but not without a pause.
+                // A stale action is replanned after a delay.
                 if perform(shared, object, &context, &action, &why).await?.is_some() {
-                    sleep(LOOK_EVERY).await;
+                    sleep(POLL_INTERVAL).await;
                 }
             }
-            Step::Wait { .. } => sleep(LOOK_EVERY).await,
+            Step::Wait { .. } => sleep(POLL_INTERVAL).await,
             _ => return Ok(()),
         }
     }

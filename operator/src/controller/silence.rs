@@ -1,4 +1,5 @@
-//! Rounds that wait for a silent member hold up no others. The member is a socket that takes connections and never answers.
+//! Tests that a reconcile that waits for an unresponsive member blocks no others. The member is a socket that accepts
+//! connections and never responds.
 
 use axum::http::{StatusCode, Uri};
 use axum::response::{IntoResponse as _, Response};
@@ -9,7 +10,7 @@ use tokio::net::TcpListener;
 use super::*;
 use crate::member_client::PORT;
 
-/// Nobody else uses this address of the loopback.
+/// A loopback address that no other test uses.
 const SILENT: &str = "127.23.82.2";
 
 fn object() -> Value {
@@ -20,15 +21,15 @@ fn object() -> Value {
     })
 }
 
-/// An API server with a cluster, its only pod, and the token for that.
+/// A mock API server with a cluster, its only pod, and its admin token.
 async fn answer(uri: Uri) -> Response {
-    let (folder, name) = uri.path().rsplit_once('/').unwrap_or_default();
+    let (collection, name) = uri.path().rsplit_once('/').unwrap_or_default();
     let owner =
         json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "name": "main", "uid": "set", "controller": true});
     let pod = json!({"metadata": {"name": "main-0", "ownerReferences": [owner]}, "status": {"podIP": SILENT}});
     let list = |items: Value| json!({"apiVersion": "v1", "kind": "List", "metadata": {}, "items": items});
     let found = match name {
-        "main" if folder.ends_with("/quorateclusters") => object(),
+        "main" if collection.ends_with("/quorateclusters") => object(),
         "pods" => list(json!([pod])),
         "persistentvolumeclaims" => list(json!([])),
         "main-admin-token" => json!({"metadata": {"name": name}, "data": {"token": "dG9rZW4="}}),
@@ -43,7 +44,7 @@ async fn answer(uri: Uri) -> Response {
 }
 
 #[tokio::test]
-async fn round_that_waits_for_a_silent_member_lets_others_read() {
+async fn reconcile_waiting_for_an_unresponsive_member_releases_its_read_permit() {
     let member = TcpListener::bind((SILENT, PORT)).await.unwrap();
     let client = Client::new(Router::<()>::new().fallback(answer), "team");
     let shared = Shared::new(client, Platform::default(), Arc::default(), "waiting", OwnLease::unlimited());

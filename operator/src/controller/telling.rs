@@ -1,4 +1,4 @@
-//! Says what becomes of clusters: in their status, in the metrics, and as Kubernetes events.
+//! Reports the state of clusters in their status, in metrics and as Kubernetes events.
 
 use k8s_openapi::api::core::v1::ObjectReference;
 use kube::runtime::events::{Event, EventType};
@@ -11,26 +11,26 @@ use crate::plan::{Action, Stall};
 use crate::status;
 use crate::status::events::NewEvent;
 
-/// Longest note of an event; the API server takes 1024 bytes.
+/// Longest note of an event. The API server accepts 1024 bytes.
 const NOTE_CHARS_MAX: usize = 1_000;
-/// Longest action of an event, without the mark of its note; the API server takes 128 bytes.
+/// Longest action of an event, without the hash of its note. The API server accepts 128 bytes.
 const ACTION_CHARS_MAX: usize = 100;
-/// Digits by which the notes of events differ that are alike otherwise.
-const MARK_DIGITS: usize = 8;
+/// Length of the hash that distinguishes events that differ only in their notes.
+const HASH_DIGITS: usize = 8;
 
-/// Shows a status in the metrics, and writes it as [`status::write`] does.
+/// Exports a status as metrics, and writes it with [`status::write`].
 pub(super) async fn write_status(
     shared: &Shared,
     object: &QuorateCluster,
     known: Option<&QuorateClusterStatus>,
     status: &QuorateClusterStatus,
 ) -> Result<Option<String>, kube::Error> {
-    // Alerts ask these conditions, also while the API server takes no status.
+    // Alerts depend on these conditions, even while the API server rejects status writes.
     shared.metrics.show(&object.namespace().unwrap_or_default(), &object.name_any(), status);
     status::write(&shared.client, object, known, status).await
 }
 
-/// A stall is an event when its reason is new; the condition has the rest.
+/// Publishes an event for a stall with a new reason. Later changes only show in the condition.
 pub(super) async fn announce(shared: &Shared, object: &QuorateCluster, stall: &Stall) {
     let known = object.status.iter().flat_map(|status| &status.conditions).any(|condition| {
         condition.type_ == status::type_::STALLED && condition.status == "True" && condition.reason == stall.reason
@@ -58,27 +58,27 @@ pub(super) fn about(object: &QuorateCluster, action: &Action) -> ObjectReference
     }
 }
 
-/// Records an event, or says in the log why not.
+/// Publishes an event, or logs why it could not.
 pub(super) async fn publish(shared: &Shared, about: &ObjectReference, event: &NewEvent, action: &str) {
     let note: String = event.note.chars().take(NOTE_CHARS_MAX).collect();
     let event = Event {
         type_: if event.warning { EventType::Warning } else { EventType::Normal },
         reason: event.reason.to_owned(),
-        action: marked(&format!("{action}:{}", event.subject), &note),
+        action: with_note_hash(&format!("{action}:{}", event.subject), &note),
         note: Some(note),
         secondary: None,
     };
     if let Err(error) = shared.recorder.publish(&event, about).await {
-        tracing::warn!(about = ?about.name, %error, "an event was not recorded");
+        tracing::warn!(about = ?about.name, %error, "cannot record an event");
     }
 }
 
-/// The action of an event with a mark of its note: of events that differ in nothing but their notes only the first is shown, and the others are
-/// counted.
-fn marked(action: &str, note: &str) -> String {
+/// Appends a hash of the note to an event's action. Events that differ only in their notes would otherwise be
+/// aggregated under the first note.
+fn with_note_hash(action: &str, note: &str) -> String {
     let action: String = action.trim_end_matches(':').chars().take(ACTION_CHARS_MAX).collect();
     let digits = hex::encode(Sha256::digest(note));
-    format!("{action}:{}", &digits[..MARK_DIGITS])
+    format!("{action}:{}", &digits[..HASH_DIGITS])
 }
 
 #[cfg(test)]
@@ -99,14 +99,14 @@ mod tests {
     use crate::platform::Platform;
 
     #[tokio::test]
-    async fn cluster_whose_spec_cannot_be_acted_on_is_stalled_in_the_metrics_until_it_is_gone() {
+    async fn cluster_with_an_invalid_spec_is_stalled_in_the_metrics_until_it_is_deleted() {
         let object = json!({
             "apiVersion": "quorate.io/v1alpha1", "kind": "QuorateCluster",
             "metadata": {"name": "main", "namespace": "team", "uid": "uid-1", "generation": 1, "resourceVersion": "1"},
             "spec": {"replicas": 4, "version": "0.1.0", "storage": {"size": "1Gi"}},
         });
         let trigger: Trigger = serde_json::from_value(object.clone()).unwrap();
-        // An API server that knows nothing else.
+        // An API server that returns this object for every request.
         let client = Client::new(Router::<()>::new().fallback(move || async move { Json(object) }), "team");
         let metrics = Arc::new(Metrics::default());
         let shared = Shared::new(client, Platform::default(), metrics.clone(), "telling", OwnLease::unlimited());
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn events_of_one_reason_are_counted_as_one_only_while_they_say_the_same() {
+    async fn events_of_one_reason_are_aggregated_only_while_their_notes_are_equal() {
         let heard: Arc<Mutex<Vec<(Method, String)>>> = Arc::default();
         let hears = heard.clone();
         let answer = move |method: Method, body: Bytes| async move {
@@ -146,9 +146,9 @@ mod tests {
     }
 
     #[test]
-    fn action_of_an_event_fits_whatever_it_is_about() {
-        let action = marked(&"x".repeat(200), "a note");
+    fn long_event_action_is_truncated() {
+        let action = with_note_hash(&"x".repeat(200), "a note");
         assert!(action.len() <= 128, "{action}");
-        assert_eq!(marked("Plan:", "a note").len(), "Plan:".len() + MARK_DIGITS);
+        assert_eq!(with_note_hash("Plan:", "a note").len(), "Plan:".len() + HASH_DIGITS);
     }
 }

@@ -1,4 +1,4 @@
-//! What an object asks for, also if its spec cannot be acted on.
+//! Derives the desired state from a `QuorateCluster`, including one with an invalid spec.
 
 use jiff::Timestamp;
 use kube::ResourceExt as _;
@@ -10,12 +10,12 @@ use crate::crd::{FINALIZER, QuorateCluster, Stored};
 use crate::desired::Desired;
 use crate::status;
 
-/// What the object asks for. If its spec cannot be acted on, that is what its deletion needs, or what must go on all the same.
+/// The desired state. For an invalid spec, only the parts that deletion needs or that must keep working.
 pub(super) fn of(Stored { object, trouble, is_certain }: &Stored) -> Result<Desired, String> {
     let parse = || Desired::parse(object).map_err(|error| error.to_string());
     trouble.clone().map_or_else(parse, Err).or_else(|error| {
         let is_deleted = object.metadata.deletion_timestamp.is_some();
-        // Of an object without our finalizer there is nothing yet.
+        // Nothing has been created yet for an object without the operator's finalizer.
         let has_begun = object.finalizers().iter().any(|one| one == FINALIZER);
         if !(is_deleted || has_begun && *is_certain) {
             return Err(error);
@@ -25,7 +25,7 @@ pub(super) fn of(Stored { object, trouble, is_certain }: &Stored) -> Result<Desi
     })
 }
 
-/// Says why nothing at all can be done for an object.
+/// Reports in the status that an invalid spec prevents all work on the object.
 pub(super) async fn show_invalid(
     shared: &Shared,
     object: &QuorateCluster,
@@ -38,6 +38,6 @@ pub(super) async fn show_invalid(
     shared.check_lease()?;
     write_status(shared, object, object.status.as_ref(), &status).await.map_err(Error::Status)?;
     shared.metrics.stall("InvalidSpec");
-    // Another spec is reported by the watch.
+    // The watch reports a change of the spec.
     Ok(Next::requeue(rest::READ_EVERY))
 }

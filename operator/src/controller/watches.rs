@@ -1,5 +1,5 @@
-//! Watches kinds of objects that there may not be: definitions and the operator's rights may still be those of an earlier release. These are none
-//! of the controller's own watches: while one of those fails, the controller receives the events of all others late.
+//! Watches kinds that may be unavailable, because the CRDs or RBAC permissions may be those of an earlier release.
+//! These are separate from the controller's own watches, where one failing watch delays the events of all others.
 
 use std::time::Duration;
 
@@ -13,14 +13,14 @@ use tokio::time::Instant;
 use super::{Shared, pace};
 use crate::crd::LABEL_CLUSTER;
 
-/// A watch that fails after so long has worked in between, also where nothing was reported. A request that is not answered takes less.
+/// A watch that fails after this long is assumed to have worked, even without events. A request times out sooner.
 const WORKS_MIN: Duration = Duration::from_secs(120);
 
-/// Which objects of a kind the rounds read. A change of those ends the rest of their cluster.
+/// Which objects of a kind reconciles read. A change to one of them ends its cluster's idle state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Read {
     All,
-    /// Those that belong to a `QuorateCluster` itself.
+    /// Objects that are owned directly by a `QuorateCluster`.
     OfClusters,
     Nothing,
 }
@@ -35,7 +35,7 @@ impl Read {
     }
 }
 
-/// Watches a kind, and never returns. `note` takes all that is reported. Where there can be no such objects, it is told once that all are listed.
+/// Watches a kind, and never returns. `note` receives every event, and a single `InitDone` if the kind is unavailable.
 pub(super) async fn watch<K: Resource<DynamicType = ()>>(
     shared: &Shared,
     client: &Client,
@@ -53,8 +53,9 @@ pub(super) async fn watch<K: Resource<DynamicType = ()>>(
     let mut events = std::pin::pin!(watcher(api, config));
     while let Some(event) = events.next().await {
         match event {
-            Ok(event) => watch.hear(event),
-            // The pauses of `default_backoff` never grow here: each event ends them, and each attempt to list begins with one.
+            Ok(event) => watch.handle(event),
+            // `default_backoff` would never grow here: every event resets it, and every list attempt starts with an
+            // event.
             Err(error) => tokio::time::sleep(watch.fail(&error, Instant::now())).await,
         }
     }
@@ -75,17 +76,17 @@ pub(super) fn cluster_of(object: &DynamicObject) -> Option<String> {
     Some(format!("{}/{cluster}", object.metadata.namespace.as_ref()?))
 }
 
-/// What is known of one watch.
+/// The state of one watch.
 struct Watch<'a, F> {
     shared: &'a Shared,
     scope: Option<&'a str>,
     kind: &'a str,
     read: Read,
     note: F,
-    /// In a row, and when the last one was.
+    /// Number of consecutive failures, and the time of the last.
     failures: u32,
     failed_at: Option<Instant>,
-    /// Whether it was told that there can be no such objects.
+    /// Whether the kind has been reported as unavailable.
     is_missing: bool,
 }
 
@@ -94,33 +95,33 @@ impl<'a, F: FnMut(Event<DynamicObject>)> Watch<'a, F> {
         Self { shared, scope, kind, read, note, failures: 0, failed_at: None, is_missing: false }
     }
 
-    fn hear(&mut self, event: Event<DynamicObject>) {
-        // This one comes before each attempt to list all objects, and does not say how that ends.
+    fn handle(&mut self, event: Event<DynamicObject>) {
+        // `Init` precedes every list attempt, and does not mean that it succeeds.
         if !matches!(event, Event::Init) {
             (self.failures, self.is_missing) = (0, false);
         }
-        self.tell(event);
+        self.dispatch(event);
     }
 
-    /// Returns the pause before the next attempt.
+    /// Records a failure, and returns the backoff before the next attempt.
     fn fail(&mut self, error: &Error, now: Instant) -> Duration {
         let is_missing =
             matches!(error, Error::InitialListFailed(kube::Error::Api(status)) if matches!(status.code, 403 | 404));
         if !is_missing {
-            tracing::warn!(%error, kind = self.kind, "a watch failed; trying again");
+            tracing::warn!(%error, kind = self.kind, "watch failed; retrying");
             self.shared.metrics.failure("watch");
             if self.read != Read::Nothing {
                 self.shared.rests.doubt_all(self.scope, now);
             }
         } else if !std::mem::replace(&mut self.is_missing, true) {
-            self.tell(Event::InitDone);
+            self.dispatch(Event::InitDone);
         }
         let has_worked = self.failed_at.replace(now).is_some_and(|before| now.duration_since(before) >= WORKS_MIN);
         self.failures = if has_worked { 1 } else { self.failures.saturating_add(1) };
         pace::after_failures(self.failures)
     }
 
-    fn tell(&mut self, event: Event<DynamicObject>) {
+    fn dispatch(&mut self, event: Event<DynamicObject>) {
         let read = object(&event).filter(|object| self.read.holds(object));
         let (cluster, are_listed) = (read.and_then(cluster_of), matches!(event, Event::InitDone));
         (self.note)(event);
@@ -144,7 +145,7 @@ mod tests {
     use crate::leader::OwnLease;
     use crate::platform::Platform;
 
-    /// With a cluster `team/main`, and an API server that nobody asks.
+    /// State with a cluster `team/main`, and an API server that is never called.
     fn shared() -> Arc<Shared> {
         let client = Client::new(Router::<()>::new(), "team");
         let shared = Shared::new(client, Platform::default(), Arc::default(), "watching", OwnLease::unlimited());
@@ -161,7 +162,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn rest_of_a_cluster_ends_only_with_a_change_of_what_its_rounds_read() {
+    async fn idle_state_ends_only_with_a_change_that_reconciles_read() {
         let shared = shared();
         for (read, owner, ends) in [
             (Read::All, "QuorateBackup", [1, 1]),
@@ -173,7 +174,7 @@ mod tests {
             let mut watch = Watch::new(&shared, None, "Job", read, |_| heard += 1);
             let ended = [Event::Apply(owned_by(owner)), Event::InitDone].map(|event| {
                 let before = shared.rests.begin("team/main");
-                watch.hear(event);
+                watch.handle(event);
                 shared.rests.begin("team/main") - before
             });
             assert_eq!((ended, heard), (ends, 2), "{read:?} of a {owner}");
@@ -185,14 +186,14 @@ mod tests {
         Error::InitialListFailed(kube::Error::Api(Box::new(status)))
     }
 
-    /// An attempt to list all objects that ends so; returns the pause after it.
+    /// Simulates a list attempt that fails with `code`, and returns the backoff.
     fn attempt(watch: &mut Watch<'_, impl FnMut(Event<DynamicObject>)>, code: u16) -> Duration {
-        watch.hear(Event::Init);
+        watch.handle(Event::Init);
         watch.fail(&refusal(code), Instant::now())
     }
 
     #[tokio::test]
-    async fn watch_that_is_cut_off_now_and_then_begins_anew_at_once_each_time() {
+    async fn backoff_resets_between_occasional_watch_failures() {
         let (shared, start) = (shared(), Instant::now());
         let mut watch = Watch::new(&shared, None, "QuorateOperation", Read::All, |_| {});
         let mut pause = |second| watch.fail(&refusal(500), start + Duration::from_secs(second)).as_millis();
@@ -201,15 +202,15 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn missing_kind_is_asked_for_seldom_and_nothing_is_missed_when_it_is_there() {
+    async fn missing_kind_is_polled_with_backoff_and_nothing_is_missed_when_it_appears() {
         let shared = shared();
         let mut watch = Watch::new(&shared, None, "QuorateBackup", Read::All, |_| {});
         let pauses: Vec<Duration> = (0..8).map(|_| attempt(&mut watch, 404)).collect();
         assert!(pauses.is_sorted() && pauses[0] < Duration::from_secs(1) && pauses[7] >= Duration::from_secs(30));
         let ends = || shared.rests.begin("team/main");
         assert_eq!(ends(), 1, "what there was is gone, and that is told once");
-        watch.hear(Event::Init);
-        watch.hear(Event::InitDone);
+        watch.handle(Event::Init);
+        watch.handle(Event::InitDone);
         assert_eq!(ends(), 2, "what has changed since is reported by nothing else");
         assert_eq!([attempt(&mut watch, 500), attempt(&mut watch, 500)], [pauses[0], pauses[1]]);
     }

@@ -1,9 +1,9 @@
 //! Leader election on a coordination.k8s.io Lease, in the manner of Kubernetes' own components.
 //!
-//! A replica holds its [`OwnLease`] for two thirds of the lease's life after the last renewal that it saw succeed; another
-//! takes the lease only when it saw it unchanged for the whole life. Each counts on its own clock, so clocks need not
-//! agree. The lease fences nothing by itself: preconditions of every action hold even with two leaders; it only keeps two
-//! operators from working against each other.
+//! A replica holds its [`OwnLease`] for two thirds of the lease duration after its last successful renewal. Another
+//! replica takes the lease only after seeing it unchanged for the full duration. Each measures on its own clock, so
+//! clocks need not agree. The lease is not a fence: the preconditions of every action hold even with two leaders. It
+//! only keeps two operators from working against each other.
 
 mod object;
 mod own_lease;
@@ -21,42 +21,43 @@ use crate::act::parameters;
 use object::{Sighting, Verdict};
 pub use own_lease::OwnLease;
 
-/// How often the holder renews the lease in one life of it, and others look at it. With a life of 15 s each replica sends 16 requests a minute.
-/// Twice as many would not replace a dead holder any sooner, because who waits also looks at the very moment when the lease ends. One that is
-/// given back is taken within a fourth of its life.
-const LOOKS_PER_LEASE: u32 = 4;
-/// The same after a failure, so that several attempts may fail before the holder has to stop.
+/// Renewals by the holder, and polls by the others, per lease duration. With 15 s, each replica sends 16 requests a
+/// minute. Polling faster would not speed up failover, because a waiting replica also polls at the moment the lease
+/// expires. A released lease is taken within a quarter of its duration.
+const POLLS_PER_LEASE: u32 = 4;
+/// Attempts per lease duration after a failure, so that several may fail before the holder has to stop.
 const ATTEMPTS_PER_LEASE: u32 = 8;
 
-/// Where and as whom to lead.
+/// Leader election settings.
 #[derive(Clone, Debug)]
 pub struct Settings {
     pub namespace: String,
     pub lease: String,
     /// Unique among replicas: the name of the pod.
     pub identity: String,
-    /// Life of the lease without renewal.
+    /// How long the lease lasts without renewal.
     pub duration: Duration,
 }
 
 impl Settings {
-    /// How long after a renewal this replica acts at most; the rest of the lease's life is for what is under way then.
+    /// How long this replica may act after a renewal. The rest of the duration is left for requests in flight.
     fn renew_deadline(&self) -> Duration {
         self.duration * 2 / 3
     }
 
-    /// Longest attempt: after one that hangs another begins before the deadline.
+    /// Timeout of one attempt, short enough that another can start before the renew deadline.
     fn attempt_max(&self) -> Duration {
         self.renew_deadline() / 2
     }
 
-    fn look_period(&self) -> Duration {
-        self.duration / LOOKS_PER_LEASE
+    fn poll_period(&self) -> Duration {
+        self.duration / POLLS_PER_LEASE
     }
 
-    /// The pause after a renewal that took so long. However slow the API server is, the time of one counts from its begin.
+    /// The delay after a renewal that took `took`. The period counts from the renewal's start, however slow the API
+    /// server is.
     fn pause_after_renewal(&self, took: Duration) -> Duration {
-        self.look_period().saturating_sub(took)
+        self.poll_period().saturating_sub(took)
     }
 
     fn retry_period(&self) -> Duration {
@@ -66,7 +67,7 @@ impl Settings {
     fn pause_after(&self, error: &Error) -> Duration {
         match error {
             Error::Kubernetes(_) => self.retry_period(),
-            // That was pause enough.
+            // The timeout was delay enough.
             Error::Timeout(_) => Duration::ZERO,
         }
     }
@@ -77,11 +78,11 @@ impl Settings {
 enum Error {
     #[error("Kubernetes: {0}")]
     Kubernetes(#[from] kube::Error),
-    #[error("no answer within {} ms", .0.as_millis())]
+    #[error("no response within {} ms", .0.as_millis())]
     Timeout(Duration),
 }
 
-/// The lease as long as it is held.
+/// A handle to the lease while it is held.
 pub struct Held {
     own_lease: OwnLease,
     lost: watch::Receiver<bool>,
@@ -89,7 +90,7 @@ pub struct Held {
     task: JoinHandle<()>,
 }
 
-/// Waits until this process leads.
+/// Waits until this process is the leader.
 pub async fn acquire(client: Client, settings: &Settings) -> Held {
     let mut candidate = Candidate::new(client, settings.clone());
     let mut waits_for = String::new();
@@ -101,43 +102,43 @@ pub async fn acquire(client: Client, settings: &Settings) -> Held {
                     tracing::info!(holder, "another replica leads; waiting for its lease");
                     waits_for = holder;
                 }
-                life.min(settings.look_period())
+                life.min(settings.poll_period())
             }
             Ok(Outcome::Moved) => settings.retry_period(),
             Err(error) => {
-                tracing::warn!(%error, lease = settings.lease, "the lease was not acquired; trying again");
+                tracing::warn!(%error, lease = settings.lease, "cannot acquire the lease; retrying");
                 settings.pause_after(&error)
             }
         };
         tokio::time::sleep(pause).await;
     }
     let own_lease = candidate.own_lease.clone();
-    let (tell, lost) = watch::channel(false);
+    let (lost_sender, lost) = watch::channel(false);
     let (stop, stopped) = oneshot::channel();
     let task = tokio::spawn(async move {
         if !candidate.keep(stopped).await {
-            // Nobody listens any more when the process is ending anyway.
-            let _ = tell.send(true);
+            // The receiver is gone only if the process is already exiting.
+            let _ = lost_sender.send(true);
         }
     });
     Held { own_lease, lost, stop, task }
 }
 
 impl Held {
-    /// The right to act, for those who do.
+    /// The handle that writers check before they act.
     pub fn own_lease(&self) -> OwnLease {
         self.own_lease.clone()
     }
 
     /// Returns when the lease is lost.
     pub async fn lost(&mut self) {
-        // An error means that the task ended without a word, which is a loss too.
+        // An error means that the task ended without reporting, which also counts as a loss.
         let _ = self.lost.wait_for(|lost| *lost).await;
     }
 
-    /// Gives the lease back, so that another replica need not wait for its end.
+    /// Releases the lease, so that another replica need not wait for it to expire.
     pub async fn release(self) {
-        // The task has ended only when the lease was lost; then there is nothing to give back.
+        // The task has ended only if the lease was lost, and then there is nothing to release.
         let _ = self.stop.send(());
         if let Err(error) = self.task.await {
             tracing::warn!(%error, "the lease was not released and will expire");
@@ -147,12 +148,12 @@ impl Held {
 
 enum Outcome {
     Held,
-    /// As the verdict says.
+    /// See `Verdict::HeldBy`.
     HeldBy {
         holder: String,
         life: Duration,
     },
-    /// Somebody else wrote in between; the next look says who and what.
+    /// The write conflicted with another replica's. The next attempt reads the result.
     Moved,
 }
 
@@ -161,7 +162,8 @@ struct Candidate {
     settings: Settings,
     own_lease: OwnLease,
     sighting: Option<Sighting>,
-    /// The lease as this replica wrote it last. It is renewed without being read again; if somebody else has changed it, that is refused.
+    /// The lease as this replica last wrote it. It is renewed without a read, and the write conflicts if it has
+    /// changed.
     written: Option<Lease>,
 }
 
@@ -171,14 +173,14 @@ impl Candidate {
         Self { api, settings, own_lease: OwnLease::ended(), sighting: None, written: None }
     }
 
-    /// Looks at the lease and takes or renews it if that is right.
+    /// Reads the lease, and acquires or renews it if allowed.
     async fn attempt(&mut self) -> Result<Outcome, Error> {
         let limit = self.settings.attempt_max();
         tokio::time::timeout(limit, self.attempt_unlimited()).await.map_err(|_| Error::Timeout(limit))?
     }
 
     async fn attempt_unlimited(&mut self) -> Result<Outcome, Error> {
-        // Counted from before the request: the API server may have taken it at any moment since.
+        // Count from before the request, because the API server may apply it at any time after this.
         let since = own_lease::now();
         let Settings { lease: name, identity, duration, .. } = &self.settings;
         let live = match self.written.take() {
@@ -206,15 +208,16 @@ impl Candidate {
         }
     }
 
-    /// Renews until told to stop, and then releases (`true`), or until the lease is lost (`false`).
+    /// Renews until stopped and then releases (`true`), or until the lease is lost (`false`).
     async fn keep(mut self, mut stopped: oneshot::Receiver<()>) -> bool {
-        let mut pause = self.settings.look_period();
+        let mut pause = self.settings.poll_period();
         loop {
             tokio::select! {
                 _ = &mut stopped => return self.release().await,
                 () = tokio::time::sleep(pause) => {}
             }
-            // A process that was stopped for a while finds its lease over here, and must not renew: another may lead.
+            // A process that was suspended finds its lease expired here. It must not renew, because another replica may
+            // be the leader.
             if !self.own_lease.holds() {
                 tracing::error!("the lease was not renewed in time");
                 return false;
@@ -229,7 +232,7 @@ impl Candidate {
                     return false;
                 }
                 Err(error) => {
-                    tracing::warn!(%error, "the lease was not renewed; trying again");
+                    tracing::warn!(%error, "cannot renew the lease; retrying");
                     self.settings.pause_after(&error)
                 }
             };
@@ -249,7 +252,7 @@ impl Candidate {
         match tokio::time::timeout(self.settings.retry_period(), released).await {
             Ok(Ok(())) => tracing::info!("lease released"),
             Ok(Err(error)) => tracing::warn!(%error, "the lease was not released and will expire"),
-            Err(_) => tracing::warn!("the API server did not answer; the lease will expire"),
+            Err(_) => tracing::warn!("the API server did not respond; the lease will expire"),
         }
         true
     }
@@ -265,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn renewals_that_take_nearly_as_long_as_they_may_cost_no_leadership() {
+    fn slow_renewals_do_not_lose_leadership() {
         for seconds in [3, 15, 300] {
             let settings = settings(seconds);
             let slow = settings.attempt_max() * 9 / 10;
@@ -279,7 +282,7 @@ mod tests {
         for seconds in [3, 15, 300] {
             let settings = settings(seconds);
             let hung = settings.attempt_max();
-            let second = settings.look_period() + hung + settings.pause_after(&Error::Timeout(hung));
+            let second = settings.poll_period() + hung + settings.pause_after(&Error::Timeout(hung));
             assert!(second < settings.renew_deadline(), "{seconds} s");
         }
     }

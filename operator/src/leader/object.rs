@@ -1,4 +1,4 @@
-//! The Lease object: whose it is, and what is written into it. Pure.
+//! Pure functions that determine who holds a Lease and build its updates.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta};
 
-/// A lease without a duration in it counts as one of this.
+/// Assumed for a lease that specifies no duration.
 const DURATION_DEFAULT: Duration = Duration::from_secs(15);
 
 /// A version of the lease, and when it was first seen on this process's clock.
@@ -16,21 +16,21 @@ pub struct Sighting {
     at: Duration,
 }
 
-/// Whose the lease is.
+/// Who holds the lease.
 #[derive(Debug)]
 pub enum Verdict {
     Free,
-    /// Ours to renew, as it was read.
+    /// Held by this replica. Contains the lease as it was read.
     Ours(Box<Lease>),
-    /// It is free after this time if it stays the same.
+    /// Held by another replica, and free after `life` if it does not change.
     HeldBy {
         holder: String,
         life: Duration,
     },
 }
 
-/// Judges what was read at `now` and remembers the sighting. A lease of another is free only when it stayed the same for
-/// its whole life under our eyes: times that another clock wrote say nothing.
+/// Evaluates the lease read at `now`, and updates the sighting. Another replica's lease is free only after this process
+/// has seen it unchanged for its full duration, because timestamps from another clock cannot be trusted.
 pub fn judge(live: Option<&Lease>, sighting: &mut Option<Sighting>, identity: &str, now: Duration) -> Verdict {
     let Some(live) = live else { return Verdict::Free };
     let version = live.metadata.resource_version.clone().unwrap_or_default();
@@ -57,13 +57,13 @@ fn duration(lease: &Lease) -> Duration {
     seconds.and_then(|seconds| u64::try_from(seconds).ok()).map_or(DURATION_DEFAULT, Duration::from_secs)
 }
 
-/// The first one.
+/// A newly created lease.
 pub fn fresh(name: &str, identity: &str, duration: Duration, now: Timestamp) -> Lease {
     let metadata = ObjectMeta { name: Some(name.to_owned()), ..ObjectMeta::default() };
     taken(&Lease { metadata, spec: None }, identity, duration, now)
 }
 
-/// A free lease, taken. The version that was read goes along, so that one of two takers is refused.
+/// Acquires a free lease. It keeps the resource version that was read, so only one of two competing writes succeeds.
 pub fn taken(live: &Lease, identity: &str, duration: Duration, now: Timestamp) -> Lease {
     let before = live.spec.clone().unwrap_or_default();
     let spec = LeaseSpec {
@@ -85,7 +85,7 @@ pub fn renewed(mut lease: Lease, duration: Duration, now: Timestamp) -> Lease {
     lease
 }
 
-/// The lease without a holder; `None` when it is no longer ours to give.
+/// The lease without a holder; `None` if this replica no longer holds it.
 pub fn released(mut lease: Lease, identity: &str) -> Option<Lease> {
     if holder(&lease) != Some(identity) {
         return None;
@@ -119,11 +119,11 @@ mod tests {
     }
 
     #[test]
-    fn lease_of_another_is_free_only_after_its_whole_life_without_a_change() {
+    fn lease_of_another_replica_is_free_only_after_its_full_duration_without_a_change() {
         let (mut sighting, at) = (None, Duration::from_secs);
         assert_eq!(held_by(&judge(Some(&lease("a", "1")), &mut sighting, "b", at(100))), Some(("a", 15)));
         assert_eq!(held_by(&judge(Some(&lease("a", "1")), &mut sighting, "b", at(114))), Some(("a", 1)));
-        // Renewed: counting begins anew.
+        // A renewal restarts the count.
         assert_eq!(held_by(&judge(Some(&lease("a", "2")), &mut sighting, "b", at(115))), Some(("a", 15)));
         assert_eq!(held_by(&judge(Some(&lease("a", "2")), &mut sighting, "b", at(129))), Some(("a", 1)));
         assert!(matches!(judge(Some(&lease("a", "2")), &mut sighting, "b", at(130)), Verdict::Free));

@@ -1,26 +1,26 @@
-//! The right to act: it ends by the clock alone, whatever else this process is busy with.
+//! This replica's permission to write. It expires by the clock, however busy the process is.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use nix::time::{ClockId, clock_gettime};
 
-/// Time since boot, which goes on while the process is stopped and while the machine sleeps.
+/// Time since boot. It keeps advancing while the process is stopped or the machine is suspended.
 pub fn now() -> Duration {
     clock_gettime(ClockId::CLOCK_BOOTTIME).map(Duration::from).expect("Linux has had this clock since 2.6.39")
 }
 
-/// Shared by those who act; asked right before every write.
+/// The local lease deadline. Shared by all writers, and checked immediately before every write.
 #[derive(Clone, Debug)]
 pub struct OwnLease(Arc<Mutex<Duration>>);
 
 impl OwnLease {
-    /// Not yet begun.
+    /// A lease that is not held.
     pub fn ended() -> Self {
         Self(Arc::new(Mutex::new(Duration::ZERO)))
     }
 
-    /// For a process that cannot have a rival.
+    /// A lease that never expires, for a process without other replicas.
     pub fn unlimited() -> Self {
         Self(Arc::new(Mutex::new(Duration::MAX)))
     }
@@ -30,13 +30,13 @@ impl OwnLease {
         now() < *self.until()
     }
 
-    /// It lasts until then, unless it lasts longer already.
+    /// Extends the deadline to `until`. Never shortens it.
     pub(super) fn extend(&self, until: Duration) {
-        let mut present = self.until();
-        *present = until.max(*present);
+        let mut current = self.until();
+        *current = until.max(*current);
     }
 
-    /// It is over.
+    /// Ends the lease immediately.
     pub(super) fn end(&self) {
         *self.until() = Duration::ZERO;
     }
@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn own_lease_ends_by_the_clock_and_by_word() {
+    fn own_lease_ends_at_its_deadline_or_when_ended_explicitly() {
         let own_lease = OwnLease::ended();
         assert!(!own_lease.holds());
         own_lease.extend(now() + Duration::from_secs(60));

@@ -15,34 +15,35 @@ pub async fn made(client: &Client, namespace: &str, cluster: &str) -> Result<Vec
     Ok(in_order(as_far_as_permitted(all)?, cluster))
 }
 
-/// The same for a round, which goes on without them: only what depends on backups waits for them.
+/// Reads the backups for a cluster reconcile. An error is not fatal: only steps that depend on backups wait.
 pub async fn seen(client: &Client, desired: &Desired) -> (Vec<BackupSeen>, Option<Unread>) {
     if desired.backup.is_none() {
         return (Vec::new(), None);
     }
     let list = || list::<QuorateBackup>(client, &desired.namespace, &desired.name);
     let mut all = list().await;
-    // One error is no news, and people would be told of it. Where no answer came, the round has waited for long enough.
+    // Retry once, so that a single error is not reported to users. A timeout is not retried, because it has delayed the
+    // reconcile enough.
     if matches!(&all, Err(error @ kube::Error::Api(_)) if unread(error).may_pass) {
         all = list().await;
     }
     match all {
         Ok(all) => (in_order(all, &desired.name), None),
         Err(error) => {
-            tracing::warn!(cluster = %desired.owner_name(), %error, "its backups cannot be read");
+            tracing::warn!(cluster = %desired.owner_name(), %error, "cannot list the cluster's backups");
             (Vec::new(), Some(unread(&error)))
         }
     }
 }
 
-/// Its schedules, by name.
+/// The backup schedules of a cluster, by name.
 pub async fn schedules(client: &Client, namespace: &str, cluster: &str) -> Result<Vec<ScheduleSeen>, kube::Error> {
     let all = as_far_as_permitted(list::<QuorateBackupSchedule>(client, namespace, cluster).await)?;
     Ok(all.into_iter().filter_map(schedule).filter(|schedule| schedule.spec.cluster == cluster).collect())
 }
 
-/// The objects of a kind that are about this cluster, and maybe others. The caller parses each one on its own, so that one of another release does
-/// not hide the others.
+/// Lists the objects of a kind that refer to this cluster, and possibly others. The caller parses each separately, so
+/// that one from another release does not hide the rest.
 pub(crate) async fn list<K: Resource<DynamicType = ()>>(
     client: &Client,
     namespace: &str,
@@ -50,13 +51,13 @@ pub(crate) async fn list<K: Resource<DynamicType = ()>>(
 ) -> Result<Vec<DynamicObject>, kube::Error> {
     let api: Api<DynamicObject> = Api::namespaced_with(client.clone(), namespace, &ApiResource::erase::<K>(&()));
     match api.list(&ListParams::default().fields(&format!("spec.cluster={cluster}"))).await {
-        // By the definition of an earlier release they cannot be selected so.
+        // The CRD of an earlier release has no such field selector.
         Err(kube::Error::Api(status)) if status.code == 400 => Ok(api.list(&ListParams::default()).await?.items),
         listed => Ok(listed?.items),
     }
 }
 
-/// Nothing where the definitions or the operator's rights are still those of an earlier release.
+/// Returns an empty list if the CRDs or the operator's RBAC permissions are those of an earlier release.
 fn as_far_as_permitted(listed: Result<Vec<DynamicObject>, kube::Error>) -> Result<Vec<DynamicObject>, kube::Error> {
     match listed {
         Err(kube::Error::Api(status)) if matches!(status.code, 403 | 404) => Ok(Vec::new()),
@@ -64,22 +65,22 @@ fn as_far_as_permitted(listed: Result<Vec<DynamicObject>, kube::Error>) -> Resul
     }
 }
 
-/// What an error means to people. It says the same each time: a change of the status begins the next round at once.
+/// Describes a list error for users. The text is stable, because every status change triggers a reconcile.
 fn unread(error: &kube::Error) -> Unread {
     let (reason, why, may_pass) = match error {
         kube::Error::Api(status) if status.code == 403 => {
-            let remedy = "give it the rights in config/operator.yaml";
-            ("NotPermitted", format!("the operator lacks a right ({}): {remedy}", status.message), false)
+            let remedy = "apply the RBAC rules in config/operator.yaml";
+            ("NotPermitted", format!("the operator lacks an RBAC permission ({}): {remedy}", status.message), false)
         }
         kube::Error::Api(status) if status.code == 404 => {
-            ("NotDefined", "QuorateBackups are not defined: apply crds/".to_owned(), false)
+            ("NotDefined", "the QuorateBackup CRD is not installed: apply crds/".to_owned(), false)
         }
         kube::Error::Api(status) => {
-            ("NotRead", format!("the API server answers with error {}, as the operator's log says", status.code), true)
+            ("NotRead", format!("the API server returned error {}; see the operator's log", status.code), true)
         }
-        _ => ("NotRead", "the API server does not answer, as the operator's log says".to_owned(), true),
+        _ => ("NotRead", "the API server does not respond; see the operator's log".to_owned(), true),
     };
-    let message = format!("nobody knows which backups there are, because {why}");
+    let message = format!("cannot list the backups, because {why}");
     Unread { why: Failure { reason: reason.to_owned(), message }, may_pass }
 }
 
@@ -96,7 +97,7 @@ fn backup(object: DynamicObject) -> Option<BackupSeen> {
         return None;
     }
     let spec: QuorateBackupSpec = serde_json::from_value(data["spec"].take()).ok()?;
-    // A backup with an unreadable status may be over. It is ignored, so that it is not made again.
+    // A backup with an unparsable status may have finished. It is ignored, so that it does not run again.
     let status: Option<QuorateBackupStatus> = read(data["status"].take())?;
     Some(BackupSeen {
         name: metadata.name?,
@@ -125,7 +126,7 @@ fn schedule(object: DynamicObject) -> Option<ScheduleSeen> {
     })
 }
 
-/// `Some(None)` stands for a status that nobody has written yet.
+/// `Some(None)` means that no status has been written yet.
 fn read<T: serde::de::DeserializeOwned>(status: Value) -> Option<Option<T>> {
     serde_json::from_value(status).ok()
 }
@@ -161,14 +162,14 @@ mod tests {
         assert_eq!(backup(object(json!({"phase": "Archived"}))), None);
     }
 
-    /// What the API server answers to lists: to one that selects by the cluster, and to one of all.
+    /// The mock API server's responses to lists with and without the cluster field selector.
     #[derive(Clone)]
     struct Server {
         selected: Vec<StatusCode>,
         all: StatusCode,
     }
 
-    /// What a round sees of the backups, and in how many requests.
+    /// The backups that a reconcile observes, and the number of requests that it takes.
     async fn seen_of(server: Server) -> (Vec<String>, Option<Unread>, usize) {
         let asked = Arc::new(Mutex::new(Vec::<bool>::new()));
         let answer = |State((server, asked)): State<(Server, Arc<Mutex<Vec<bool>>>)>, uri: Uri| async move {
@@ -196,7 +197,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn backups_of_one_cluster_are_read_and_all_where_the_definition_cannot_tell_them_apart() {
+    async fn backups_are_listed_by_field_selector_or_in_full_if_the_crd_lacks_it() {
         let ours = vec!["b".to_owned()];
         for (selected, requests) in [(StatusCode::OK, 1), (StatusCode::BAD_REQUEST, 2)] {
             let server = Server { selected: vec![selected], all: StatusCode::OK };
@@ -205,7 +206,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn backups_that_cannot_be_read_are_told_with_what_is_missing_and_cost_no_round() {
+    async fn list_errors_are_reported_with_their_cause_and_do_not_fail_the_reconcile() {
         let (busy, all) = (StatusCode::INTERNAL_SERVER_ERROR, StatusCode::OK);
         let passed = seen_of(Server { selected: vec![busy, StatusCode::OK], all }).await;
         assert_eq!((passed.0.len(), passed.1), (1, None), "it was an accident");

@@ -1,4 +1,4 @@
-//! The StatefulSet, the Services and the budget as they live, and how they differ from what they shall be.
+//! Reads the live StatefulSet, Services and PodDisruptionBudget, and computes their drift from the desired state.
 
 use std::collections::BTreeMap;
 
@@ -16,10 +16,10 @@ use crate::observed::{Observed, ObservedBudget, StatefulSetSeen};
 use crate::plan::CLOSED_BUDGET;
 use crate::render::{self, Child, Drift};
 
-/// Children with documents, as they live.
+/// Live child objects, as JSON.
 pub type Documents = BTreeMap<Child, Value>;
 
-/// Reads Services and the budget; the StatefulSet is read for its own sake.
+/// Reads the Services and the PodDisruptionBudget. The StatefulSet is read separately.
 pub async fn documents(client: &Client, desired: &Desired) -> Result<Documents, kube::Error> {
     let services: Api<Service> = Api::namespaced(client.clone(), &desired.namespace);
     let budgets: Api<PodDisruptionBudget> = Api::namespaced(client.clone(), &desired.namespace);
@@ -37,7 +37,7 @@ fn value<T: serde::Serialize>(live: &T) -> Value {
     serde_json::to_value(live).expect("Kubernetes objects hold only strings, numbers and maps with string keys")
 }
 
-/// What differs, in the order in which it is put right.
+/// The children that have drifted, in the order in which they are repaired.
 pub fn drift(desired: &Desired, observed: &Observed, documents: &Documents, set: Option<&StatefulSet>) -> Vec<Drift> {
     let set = set.map(value);
     let differs = |child| {

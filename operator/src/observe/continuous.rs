@@ -1,4 +1,4 @@
-//! Looks at what ships every change to the backups: its Deployment, why that has no pod that runs, and how far the pod says that it is.
+//! Observes continuous backup: its Deployment, why it has no running pod, and the lag that the pod reports.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -21,28 +21,29 @@ use crate::render::job::continuous::{ANNOTATION_DESTINATION, STATUS_PORT, name, 
 use super::pods::has_failed;
 use super::{question, trouble};
 
-/// The pod may answer so much later than the members. It need not look anything up, and each round waits for it.
+/// How long to wait for the pod after the members have responded. It responds from memory, and every reconcile waits
+/// for it.
 const LATER_MAX: Duration = Duration::from_millis(250);
 
-/// Its Deployment.
+/// Reads the continuous backup Deployment.
 pub async fn deployment(client: &Client, desired: &Desired) -> Result<Option<Deployment>, kube::Error> {
     let deployments: Api<Deployment> = Api::namespaced(client.clone(), &desired.namespace);
     match deployments.get_opt(&name(desired)).await {
-        // The rights are those of an earlier release; creating it says so.
+        // The RBAC permissions are those of an earlier release. Creating the Deployment reports that.
         Err(kube::Error::Api(status)) if status.code == 403 => Ok(None),
         done => done,
     }
 }
 
-/// What Kubernetes says of it; `None` while there is no Deployment, or nobody wants to know. An error costs the round nothing else: it is told when
-/// nobody has said for long how far the pod is.
+/// The state according to Kubernetes; `None` if there is no Deployment or lag is not tracked. An error does not fail
+/// the reconcile, and is reported only once the lag has been unknown for long.
 pub async fn seen(client: &Client, desired: &Desired) -> Option<ContinuousSeen> {
     if !desired.ships_changes() {
         return None;
     }
     read(client, desired).await.unwrap_or_else(|error| {
-        tracing::warn!(cluster = %desired.owner_name(), %error, "what sends its changes to the backups cannot be read");
-        let trouble = failed("NoAnswer", "the API server does not tell how the pod is that sends them");
+        tracing::warn!(cluster = %desired.owner_name(), %error, "cannot read the state of continuous backup");
+        let trouble = failed("NoAnswer", "cannot read the state of the continuous backup pod from the API server");
         Some(ContinuousSeen { trouble: Some(trouble), ..ContinuousSeen::default() })
     })
 }
@@ -61,19 +62,19 @@ async fn read(client: &Client, desired: &Desired) -> Result<Option<ContinuousSee
     Ok(Some(seen))
 }
 
-/// Asks the pod how far it is, while the members are asked. Returns what they answer.
+/// Queries the pod's lag concurrently with `members`, and returns the result of `members`.
 pub async fn ask_beside<T>(seen: Option<&mut ContinuousSeen>, members: impl Future<Output = T>) -> T {
     let Some(seen) = seen else { return members.await };
     let address = seen.address.as_ref().and_then(|address| address.parse::<IpAddr>().ok());
     let report = async { answer(SocketAddr::new(address?, STATUS_PORT)).await };
     seen.asked_at = Timestamp::now();
-    let (answers, report) = beside(members, report).await;
+    let (answers, report) = concurrently(members, report).await;
     seen.report = report;
     answers
 }
 
-/// Waits for the members, and hardly longer for the pod.
-async fn beside<T>(
+/// Waits for the members, and at most `LATER_MAX` longer for the pod.
+async fn concurrently<T>(
     members: impl Future<Output = T>,
     report: impl Future<Output = Option<Shipped>>,
 ) -> (T, Option<Shipped>) {
@@ -98,12 +99,13 @@ fn judge(desired: &Desired, deployment: &Deployment, pods: &[Pod]) -> Continuous
     if !render::is_ours(desired, &json!(deployment)) {
         let name = name(desired);
         let message = format!(
-            "Deployment {name} exists and was not made for this QuorateCluster: delete it with `kubectl delete deployments {name} -n {}`",
+            "Deployment {name} exists and was not created for this QuorateCluster: delete it with `kubectl \
+             delete deployments {name} -n {}`",
             desired.namespace
         );
         return ContinuousSeen { trouble: Some(failed("NameConflict", &message)), ..ContinuousSeen::default() };
     }
-    // In an update there are two for a while.
+    // During an update there are briefly two pods.
     let live = pods.iter().filter(|pod| pod.metadata.deletion_timestamp.is_none());
     let Some(pod) = live.max_by_key(|pod| (is_ready(pod), pod.creation_timestamp().map(|at| at.0))) else {
         let mut conditions = deployment.status.iter().flat_map(|status| status.conditions.iter().flatten());
@@ -121,7 +123,7 @@ fn is_ready(pod: &Pod) -> bool {
     conditions.any(|one| one.type_ == "Ready" && one.status == "True")
 }
 
-/// Why its program ended last, or was not started.
+/// Why the pod's container last exited, or has not started.
 fn trouble(pod: &Pod) -> Option<Failure> {
     let container = super::jobs::own_container(pod);
     let states = container.into_iter().flat_map(|container| [&container.state, &container.last_state]).flatten();
@@ -129,10 +131,10 @@ fn trouble(pod: &Pod) -> Option<Failure> {
     match ended {
         Some(ended) if ended.reason.as_deref() == Some("OOMKilled") => {
             let message =
-                "it needs more memory than its limit: raise spec.backup.destination.pods.resources.limits.memory";
+                "the pod exceeded its memory limit: raise spec.backup.destination.pods.resources.limits.memory";
             Some(failed("OutOfMemory", message))
         }
-        Some(ended) => Some(failure(ended.message.as_deref(), "the log of its pod says why it ended")),
+        Some(ended) => Some(failure(ended.message.as_deref(), "the continuous backup pod exited; see its log")),
         None => Some(trouble::trouble(pod)).filter(|why| !why.is_empty()).map(|why| failed("NotRunning", &why)),
     }
 }
@@ -151,7 +153,7 @@ mod tests {
     use crate::plan::fixture;
 
     #[tokio::test]
-    async fn pod_tells_how_far_it_is() {
+    async fn pod_reports_its_lag() {
         let said = r#"{"revision":9,"behindRevisions":2,"behindSeconds":3,"reason":"PlaceFull","message":"no room"}"#;
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let pod = listener.local_addr().unwrap();
@@ -162,7 +164,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn pod_is_asked_while_the_members_are_and_a_silent_one_hardly_delays_them() {
+    async fn pod_is_queried_concurrently_and_an_unresponsive_one_barely_delays_the_members() {
         let (reason, message) = (String::new(), String::new());
         let report = Shipped { behind_revisions: 2, behind_seconds: Some(3), reason, message, inventory: None };
         let (asked, is_asked) = oneshot::channel();
@@ -170,9 +172,9 @@ mod tests {
             asked.send(()).unwrap();
             Some(report.clone())
         };
-        // These members answer when the pod was asked.
-        assert_eq!(beside(is_asked, asks).await, (Ok(()), Some(report.clone())));
-        assert_eq!(beside(ready("members"), pending()).await, ("members", None));
+        // These members respond only after the pod has been queried.
+        assert_eq!(concurrently(is_asked, asks).await, (Ok(()), Some(report.clone())));
+        assert_eq!(concurrently(ready("members"), pending()).await, ("members", None));
     }
 
     fn pod(name: &str, ready: bool, state: Value, last: Value) -> Pod {
@@ -185,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn what_keeps_its_pod_from_running_is_told_with_a_reason() {
+    fn pod_that_does_not_run_is_reported_with_a_reason() {
         let desired = fixture::desired(3);
         let deployment = |uid: &str, conditions: Value| -> Deployment {
             let owner =
@@ -212,7 +214,7 @@ mod tests {
         assert_eq!(reason(&ours, &[pod("a", false, running(), killed)]), "OutOfMemory");
         let unmade = json!({"waiting": {"reason": "CreateContainerConfigError", "message": "secret not found"}});
         assert_eq!(reason(&ours, &[pod("a", false, unmade, json!({}))]), "NotRunning");
-        // Of two, the one that is ready counts.
+        // Of two pods, the ready one counts.
         let both = [pod("new", false, running(), refused), pod("old", true, running(), json!({}))];
         let seen = judge(&desired, &ours, &both);
         assert_eq!((seen.is_ready, seen.trouble, seen.address.as_deref()), (true, None, Some("10.0.0.9")));

@@ -1,4 +1,4 @@
-//! Reads the Jobs of a cluster with what their programs have reported.
+//! Reads the Jobs of a cluster, and the reports of their containers.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +22,7 @@ pub async fn jobs(client: &Client, desired: &Desired) -> Result<BTreeMap<String,
     let jobs: Api<Job> = Api::namespaced(client.clone(), &desired.namespace);
     let jobs = match jobs.list(&labelled(LABEL_CLUSTER)).await {
         Ok(jobs) => jobs.items,
-        // The rights are those of an earlier release; creating one says so.
+        // The RBAC permissions are those of an earlier release. Creating a Job reports that.
         Err(kube::Error::Api(status)) if status.code == 403 => Vec::new(),
         Err(error) => return Err(error),
     };
@@ -39,7 +39,7 @@ pub async fn jobs(client: &Client, desired: &Desired) -> Result<BTreeMap<String,
         let mut one = seen(&job, &own);
         if let JobState::Running { trouble } = &mut one.state {
             if trouble.is_empty() {
-                *trouble = unseen(client, desired, &job, &own).await?;
+                *trouble = problem_from_events(client, desired, &job, &own).await?;
             } else if let Some(pod) = own.iter().max_by_key(|pod| pod.creation_timestamp())
                 && trouble.contains("ephemeral volume controller")
             {
@@ -66,8 +66,13 @@ async fn unbound(client: &Client, desired: &Desired, pod: &Pod) -> Result<String
     Ok(format!("the PVC {claim} is not bound. {}", refusal(events)).trim_end().to_owned())
 }
 
-/// What keeps a Job from running and is said in events alone.
-async fn unseen(client: &Client, desired: &Desired, job: &Job, pods: &[Pod]) -> Result<String, kube::Error> {
+/// Why a Job is not running, if only events say so.
+async fn problem_from_events(
+    client: &Client,
+    desired: &Desired,
+    job: &Job,
+    pods: &[Pod],
+) -> Result<String, kube::Error> {
     if pods.is_empty() {
         let about = format!("involvedObject.uid={},reason=FailedCreate", job.uid().unwrap_or_default());
         let error = refusal(trouble::events(client, desired, &about).await?);
@@ -100,7 +105,7 @@ fn seen(job: &Job, pods: &[Pod]) -> JobSeen {
         (Some(_), _) => JobState::Complete { said: said(pods, true) },
         (None, Some(failed)) => {
             let why = failed.message.clone().or_else(|| failed.reason.clone()).unwrap_or_default();
-            // The pod that took too long is deleted, and others before it may have failed for another reason.
+            // The pod that exceeded the deadline is deleted, and earlier pods may have failed for other reasons.
             let is_late = failed.reason.as_deref() == Some("DeadlineExceeded");
             let said = if is_late { Some(report("TimedOut", &why)) } else { said(pods, false) };
             JobState::Failed { said, why }
@@ -138,12 +143,12 @@ fn lingering_sidecar(pod: &Pod) -> Option<String> {
     ))
 }
 
-/// What a program would have said.
+/// Builds a report in the format that `quoratectl` uses.
 fn report(reason: &str, message: &str) -> String {
     json!({"reason": reason, "message": message}).to_string()
 }
 
-/// What the program said that ended last, well or not. One that was killed could say nothing.
+/// The report of the last container that succeeded (`well`) or failed. One is synthesized if it was killed or evicted.
 fn said(pods: &[Pod], well: bool) -> Option<String> {
     let newest = pods.iter().max_by_key(|pod| pod.creation_timestamp()).and_then(|pod| pod.status.as_ref());
     if let Some(evicted) = newest.filter(|status| !well && status.reason.as_deref() == Some("Evicted")) {
@@ -154,19 +159,20 @@ fn said(pods: &[Pod], well: bool) -> Option<String> {
     let ended = pods.iter().filter_map(exited).filter(|ended| (ended.exit_code == 0) == well);
     let last = ended.max_by_key(|ended| ended.finished_at.as_ref().map(|at| at.0))?;
     if last.reason.as_deref() == Some("OOMKilled") {
-        let message = "it needs more memory than its limit: raise resources.limits.memory, in destination.pods, or in spec.pods of a cluster that is restored";
+        let message = "the pod exceeded its memory limit: raise resources.limits.memory in destination.pods, or in spec.pods \
+            of a cluster that is being restored";
         return Some(report("OutOfMemory", message));
     }
     Some(last.message.clone().unwrap_or_default())
 }
 
-/// Why none of its pods runs, in words; empty while one does, or is about to.
+/// Why none of the Job's pods is running. Empty if one is running or starting.
 fn trouble(pods: &[Pod]) -> String {
     let phase = |pod: &Pod| pod.status.as_ref().and_then(|status| status.phase.clone()).unwrap_or_default();
     match pods.iter().find(|pod| !["Failed", "Succeeded"].contains(&phase(pod).as_str())) {
         Some(pod) => lingering_sidecar(pod).unwrap_or_else(|| trouble::trouble(pod)),
         None => match said(pods, false) {
-            Some(said) => format!("{}; it is tried again", failure(Some(&said), "it has failed").message),
+            Some(said) => format!("{}; retrying", failure(Some(&said), "the pod failed").message),
             None => String::new(),
         },
     }
@@ -217,7 +223,7 @@ mod tests {
         assert_eq!(failure(said.as_deref(), "").reason, "TimedOut");
         assert_eq!(seen(&job("Complete"), &[]).state, JobState::Complete { said: None }, "its pod is gone");
         let between = seen(&job("Suspended"), &pods[..1]).state;
-        assert_eq!(between, JobState::Running { trouble: "the bucket refuses; it is tried again".to_owned() });
+        assert_eq!(between, JobState::Running { trouble: "the bucket refuses; retrying".to_owned() });
     }
 
     #[test]
@@ -231,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn want_of_memory_is_named_with_the_field_that_helps() {
+    fn oom_kill_is_reported_as_out_of_memory() {
         let killed = json!({"terminated": {"exitCode": 137, "reason": "OOMKilled", "message": "Made"}});
         let said = said(&[pod("Failed", killed)], false);
         assert_eq!(failure(said.as_deref(), "").reason, "OutOfMemory");

@@ -1,4 +1,4 @@
-//! Asks the members: each for its state, and one for the configuration.
+//! Queries each member for its state, and one of them for the Raft configuration.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard};
@@ -12,11 +12,12 @@ use crate::id::Id;
 use crate::member_client::{Access, Member};
 use crate::observed::{Configuration, MemberPhase, MemberSeen, MemberState, Observed};
 
-/// A connection that has ended says so sooner. A member that says nothing for so long would not answer on another one either.
+/// A closed connection fails sooner than this. A member that takes this long would not respond on a new connection
+/// either.
 const SILENT: Duration = Duration::from_secs(1);
 
-/// Connections to the members that answered, by ordinal. Members at rest are asked every few seconds, and a new connection would cost both
-/// sides many times as much as the answer.
+/// Connections to the members that responded, by ordinal. Idle members are polled every few seconds, and a new
+/// connection costs many times as much as the request.
 #[derive(Default)]
 pub struct Connections(Mutex<BTreeMap<u32, Member>>);
 
@@ -35,8 +36,8 @@ pub fn hosts(desired: &Desired, observed: &Observed) -> Vec<(u32, String, String
         .collect()
 }
 
-/// States by ordinal, and the configuration when a member of `cluster` could read it linearizably. Without a record it is the cluster
-/// of the first that runs: before a founding is recorded, none does.
+/// The states by ordinal, and the configuration if a member of `cluster` could read it linearizably. Without a record,
+/// the cluster of the first running member is used. No member runs before the bootstrap is recorded.
 pub async fn ask(
     hosts: Vec<(u32, String, String)>,
     access: &Access,
@@ -60,7 +61,7 @@ pub async fn ask(
         match answer {
             Ok((member, state)) => {
                 let is_ours = state.phase == MemberPhase::Running && cluster.is_some() && state.cluster_id == cluster;
-                // Without a leader nobody reads linearizably.
+                // A linearizable read needs a leader.
                 if is_ours && state.leader_id.is_some() {
                     able.push((!state.leads(), ordinal, member));
                 }
@@ -76,8 +77,8 @@ pub async fn ask(
     for (_, ordinal, mut member) in able {
         match member.configuration().await {
             Ok(configuration) if Some(configuration.cluster_id) == cluster => return (seen, Some(configuration)),
-            Ok(_) => tracing::warn!(ordinal, "the configuration names another cluster"),
-            Err(error) => tracing::info!(ordinal, %error, "no linearizable configuration"),
+            Ok(_) => tracing::warn!(ordinal, "the configuration belongs to another cluster"),
+            Err(error) => tracing::info!(ordinal, %error, "cannot read the configuration linearizably"),
         }
     }
     (seen, None)
@@ -97,14 +98,14 @@ async fn ask_one(
             (member, state)
         }
     };
-    // Addresses are used again by other pods, and without TLS nothing else would notice.
+    // Pod IP addresses are reused, and without TLS nothing else would detect that.
     if host.split('.').next() != Some(state.name.as_str()) {
         return Err(format!("the address belongs to {:?}", state.name));
     }
     Ok((member, state))
 }
 
-/// Asks on a connection that there is already; `None` if there is none, or no longer.
+/// Queries on an existing connection. `None` if there is none, or it has closed.
 async fn ask_again(kept: Option<Member>) -> Result<Option<(Member, MemberState)>, String> {
     let Some(mut member) = kept else { return Ok(None) };
     let asked = Instant::now();

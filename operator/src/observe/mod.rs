@@ -1,7 +1,7 @@
-//! Gathers what is known of a cluster at this instant: the only reader of Kubernetes and of members.
+//! Observes the current state of a cluster. This is the only module that reads from Kubernetes and from members.
 //!
-//! Everything that decisions use is read directly, never from a watch's cache. A member that does not answer costs its timeout once,
-//! because all are asked at the same time.
+//! Every input of a decision is read directly, never from a watch cache. Members are queried concurrently, so
+//! unresponsive ones cost a single timeout.
 
 pub mod backups;
 mod children;
@@ -37,7 +37,7 @@ pub use secrets::{Credentials, LEAF_CERTIFICATE, PRIVATE_KEY, REPLACED_AT, Secre
 /// Key of the record in its ConfigMap.
 pub const RECORD_KEY: &str = "latch.json";
 
-/// What Kubernetes has of a cluster whose members were not asked yet.
+/// The Kubernetes objects of a cluster, before its members are queried.
 pub struct Objects {
     observed: Observed,
     secrets: Secrets,
@@ -47,22 +47,22 @@ pub struct Objects {
     has_orders: bool,
 }
 
-/// What was seen, and what acting on it needs besides.
+/// The observed state, and what actions need in addition.
 pub struct Observation {
     pub observed: Observed,
     pub secrets: Secrets,
     /// `None` until the Secrets of the admin plane exist.
     pub access: Option<Access>,
-    /// Whether its orders were read.
+    /// Whether the cluster's `QuorateOperation`s were read.
     pub has_orders: bool,
-    /// For who asks its members once more.
+    /// Kept for polling the members again.
     connections: members::Connections,
 }
 
-/// What there is to read beside the rest.
+/// The optional parts of a read.
 #[derive(Clone, Copy, Debug)]
 pub struct Extras {
-    /// Whether the cluster may have orders.
+    /// Whether the cluster may have `QuorateOperation`s.
     pub orders: bool,
     /// Whether the namespace still has Secrets.
     pub secrets: bool,
@@ -85,7 +85,8 @@ pub async fn read(
     let (record, set, (documents, pods), claims, secrets, orders, backups, continuous) = futures::try_join!(
         records.get_opt(&record_name),
         sets.get_opt(&desired.name),
-        // In this order a granted eviction shows in at least one of them: it leaves the budget's status only after its pod was deleted.
+        // In this order, a granted eviction shows in at least one of the two: it leaves the PodDisruptionBudget's
+        // status only after its pod is deleted.
         async { Ok((children::documents(client, desired).await?, pods.list(&selector).await?)) },
         claims.list(&selector),
         async { if extras.secrets { Secrets::read(client, desired).await } else { Ok(Secrets::default()) } },
@@ -104,14 +105,15 @@ pub async fn read(
     for (ordinal, uid, name, since) in trouble::unprovided(desired, &claims.items, jiff::Timestamp::now()) {
         let Some(pod) = pods.get_mut(&ordinal).filter(|pod| !pod.ready) else { continue };
         if let Some(why) = trouble::unprovided_why(client, desired, &uid, since).await? {
-            (pod.trouble, pod.awaits_volume) = (format!("{name} gets no volume: {why}"), true);
+            (pod.trouble, pod.awaits_volume) = (format!("no volume is provisioned for {name}: {why}"), true);
         }
     }
     let tracked = tracked(desired, record.as_ref(), &secrets, &claims.items);
     let wanted = set.as_ref().and_then(|set| set.spec.as_ref()?.replicas).unwrap_or(0);
     let is_missing = (0..wanted.unsigned_abs()).any(|ordinal| !pods.contains_key(&ordinal));
     let refused_pods = if is_missing { trouble::refusals(client, desired).await? } else { BTreeMap::new() };
-    // Before there is a StatefulSet the first member may be restored, and with the record it is told what that has come to.
+    // The first member may be restored before the StatefulSet exists, and the result is reported when the record is
+    // created.
     let restoration = if desired.bootstrap.is_some() && (set.is_none() || record.is_none()) {
         jobs::jobs(client, desired).await?.remove(&job::restore_name(desired))
     } else {
@@ -153,17 +155,17 @@ pub async fn read(
 }
 
 impl Objects {
-    /// What Kubernetes has.
+    /// The state observed in Kubernetes.
     pub fn observed(&self) -> &Observed {
         &self.observed
     }
 
-    /// Asks the members, which takes as long as the slowest of them. One that is silent costs seconds.
+    /// Queries the members, which takes as long as the slowest. An unresponsive member costs seconds.
     pub async fn ask(self, client: &Client, desired: &Desired) -> Result<Observation, kube::Error> {
         let Self { mut observed, secrets, access, documents, set, mut has_orders } = self;
         let connections = members::Connections::default();
         ask(desired, &mut observed, access.as_ref(), &connections).await;
-        if !has_orders && may_end_with_its_order(&observed) {
+        if !has_orders && has_fence_or_recovery(&observed) {
             (observed.orders, observed.has_hidden_orders) = orders::orders(client, desired).await?;
             has_orders = true;
         }
@@ -174,16 +176,18 @@ impl Objects {
     }
 }
 
-/// Whether something stands that ends when its order is gone. That a watch has not told of one is too little for that.
-fn may_end_with_its_order(observed: &Observed) -> bool {
+/// Whether a fence or recovery is active, which ends when its `QuorateOperation` is deleted. The watch is not enough
+/// evidence of that.
+fn has_fence_or_recovery(observed: &Observed) -> bool {
     let operation = observed.record.record().and_then(|record| record.operation.as_ref());
     let mut states = observed.members.values().filter_map(MemberSeen::state);
     operation.is_some_and(|operation| matches!(operation.work, Work::Recover { .. }))
         || states.any(|state| state.phase == MemberPhase::Fenced)
 }
 
-/// Whether the record and the Secrets, which no watch covers, are as they were. `false` also where that is too little to know: something could not be
-/// read before, a pod is not ready and may wait for a node or a volume, or the one that ships the changes did not answer.
+/// Whether the record and the Secrets, which are not watched, are unchanged. Also `false` if a full read is needed
+/// anyway: an earlier read failed, a pod is not ready and may be waiting for a node or volume, or the continuous backup
+/// pod did not respond.
 pub async fn is_unchanged(client: &Client, desired: &Desired, before: &Observation) -> Result<bool, kube::Error> {
     let Observed { record, pods, refused_pods, has_hidden_orders, unread_backups, continuous, .. } = &before.observed;
     let is_unread = *has_hidden_orders || unread_backups.is_some();
@@ -204,18 +208,18 @@ pub async fn is_unchanged(client: &Client, desired: &Desired, before: &Observati
     Ok(present.as_ref() == version && secrets.are_those_of(&before.secrets))
 }
 
-/// The earlier observation with the present answers of the members, and of what ships their changes.
+/// An earlier observation, refreshed with responses from the members and the continuous backup pod.
 pub async fn members_of(desired: &Desired, before: &Observation) -> Observed {
     let mut observed = before.observed.clone();
     if let Some(silent) = observed.continuous.as_mut().filter(|seen| seen.report.is_none()) {
-        // It is asked again when everything is read, which a change of its Deployment brings about. Until then nobody waits for it.
+        // Skip the unresponsive pod until the next full read, which a change of its Deployment triggers.
         silent.address = None;
     }
     ask(desired, &mut observed, before.access.as_ref(), &before.connections).await;
     observed
 }
 
-/// Asks the members, as far as there are any that can be asked, and at the same time what ships their changes.
+/// Queries the reachable members and the continuous backup pod concurrently.
 async fn ask(desired: &Desired, observed: &mut Observed, access: Option<&Access>, connections: &members::Connections) {
     let cluster = observed.record.record().map(|record| record.cluster_id);
     let hosts = members::hosts(desired, observed);
@@ -229,7 +233,7 @@ async fn ask(desired: &Desired, observed: &mut Observed, access: Option<&Access>
     (observed.members, observed.configuration) = continuous::ask_beside(shipping, members).await;
 }
 
-/// What must survive and carries the label that an earlier operator gave it.
+/// The retained objects that still have the GitOps tracking label from an earlier operator.
 fn tracked(
     desired: &Desired,
     record: Option<&ConfigMap>,
@@ -262,7 +266,7 @@ fn record_seen(record: Option<ConfigMap>) -> RecordSeen {
 
 #[cfg(test)]
 impl Observation {
-    /// That of a cluster whose members cannot be asked.
+    /// An observation without access to the members.
     pub fn of(observed: Observed) -> Self {
         let (secrets, connections) = (Secrets::default(), members::Connections::default());
         Self { observed, secrets, access: None, has_orders: false, connections }
@@ -284,7 +288,7 @@ mod tests {
     use crate::observed::PodSeen;
     use crate::plan::fixture;
 
-    /// An API server that has a Secret of this version, and nothing else.
+    /// A mock API server that holds only one Secret, with this resource version.
     async fn answer(State(version): State<Arc<AtomicU32>>, uri: Uri) -> Response {
         let is_list = ["/pods", "/persistentvolumeclaims"].iter().any(|end| uri.path().ends_with(end));
         if is_list {
@@ -302,7 +306,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn secret_that_changed_and_pod_that_is_not_ready_ask_for_a_read_of_everything() {
+    async fn changed_secret_or_unready_pod_requires_a_full_read() {
         let version = Arc::new(AtomicU32::new(1));
         let server: Router = Router::new().fallback(answer).with_state(version.clone());
         let (client, desired) = (Client::new(server, "team"), fixture::desired(1));

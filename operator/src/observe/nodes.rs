@@ -1,5 +1,5 @@
-//! Finds members whose volume can only be used on a node that was deleted. It checks only pods that find no node, and only if the spec asks
-//! for the replacement of such members. And it finds nodes that take no pods, before those on them are made anew.
+//! Finds members whose volume is bound to a deleted node. Only unschedulable pods are checked, and only if the spec
+//! enables their replacement. Also finds cordoned nodes, before the pods on them are recreated.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use crate::observed::{PodSeen, RecordSeen};
 /// The label by which local volumes refer to their node.
 const HOSTNAME: &str = "kubernetes.io/hostname";
 
-/// These members by ordinal, each with its node.
+/// The deleted node of each such member, by ordinal.
 pub async fn deleted(
     client: &Client,
     desired: &Desired,
@@ -36,7 +36,7 @@ pub async fn deleted(
     Ok(deleted)
 }
 
-/// Members whose pods are not made as the spec asks, by ordinal, each with its node, if that takes no pods.
+/// The cordoned node of each member with an outdated pod, by ordinal.
 pub async fn cordoned(
     client: &Client,
     desired: &Desired,
@@ -79,7 +79,7 @@ async fn deleted_node(client: &Client, volume: &str) -> Result<Option<String>, k
     Ok(Some(hosts.join(", ")))
 }
 
-/// `None` if the operator has no right to read this, for example with rights in some namespaces only.
+/// `None` if the operator lacks permission for this read, for example when it is limited to some namespaces.
 fn allowed<T>(answer: Result<T, kube::Error>) -> Result<Option<T>, kube::Error> {
     match answer {
         Ok(answer) => Ok(Some(answer)),

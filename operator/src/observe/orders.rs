@@ -1,4 +1,4 @@
-//! Reads the orders of people: their `QuorateOperation`s.
+//! Reads a cluster's `QuorateOperation`s.
 
 use jiff::SignedDuration;
 use kube::Client;
@@ -8,12 +8,12 @@ use crate::crd::operation::{KnownMember, QuorateOperation, QuorateOperationSpec,
 use crate::desired::Desired;
 use crate::observed::{LostMember, OrderSeen, OrderStatus, Task};
 
-/// The orders of this cluster, the oldest first, and whether there may be others for a fence or a recovery.
+/// The cluster's operations, oldest first, and whether there may be unreadable ones for a fence or a recovery.
 pub async fn orders(client: &Client, desired: &Desired) -> Result<(Vec<OrderSeen>, bool), kube::Error> {
     let all = match super::backups::list::<QuorateOperation>(client, &desired.namespace, &desired.name).await {
-        // The operator's rights are those of an earlier release, or were taken away.
+        // The RBAC permissions are those of an earlier release, or were revoked.
         Err(kube::Error::Api(status)) if status.code == 403 => return Ok((Vec::new(), true)),
-        // Without a definition there is none.
+        // Without the CRD there are no operations.
         Err(kube::Error::Api(status)) if status.code == 404 => Vec::new(),
         listed => listed?,
     };
@@ -25,7 +25,7 @@ fn read(desired: &Desired, all: Vec<DynamicObject>) -> (Vec<OrderSeen>, bool) {
         let (spec, status) = (&data["spec"], &data["status"]);
         let is_ours = spec["cluster"] == desired.name.as_str() && metadata.deletion_timestamp.is_none();
         let is_open = is_ours && status["finishedAt"].is_null();
-        // Nothing else ends with its order.
+        // Only these two end when their object is deleted.
         is_open && ["fence", "recoverQuorum"].iter().any(|task| !spec[task].is_null())
     };
     let (mut orders, mut are_hidden) = (Vec::new(), false);
@@ -46,7 +46,7 @@ fn seen(desired: &Desired, object: DynamicObject) -> Option<OrderSeen> {
     if spec.cluster != desired.name || metadata.deletion_timestamp.is_some() {
         return None;
     }
-    // An order with an unreadable status may be finished. It is ignored, so that it is not carried out again.
+    // An operation with an unparsable status may have finished. It is ignored, so that it does not run again.
     let status: Option<QuorateOperationStatus> = serde_json::from_value(data["status"].clone()).ok()?;
     Some(OrderSeen {
         name: metadata.name?,
@@ -67,7 +67,7 @@ fn seen(desired: &Desired, object: DynamicObject) -> Option<OrderSeen> {
     })
 }
 
-/// The one task of the order.
+/// The operation's single action.
 fn task(spec: QuorateOperationSpec) -> Option<Task> {
     let replaced = |one: KnownMember| Some(Task::Replace { id: one.member_id.parse().ok()?, member: one.member });
     let lost = |one: KnownMember| Some(LostMember { id: one.member_id.parse().ok()?, member: one.member });
@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn fence_that_is_open_and_cannot_be_understood_is_known_to_be_there() {
+    fn open_fence_that_cannot_be_parsed_is_reported_as_hidden() {
         let fence = |cluster: &str| json!({"cluster": cluster, "fence": {"member": "main-1"}});
         let later = |spec: Value, finished: Value| {
             object(spec, json!({"phase": "Suspended", "reason": "Later", "message": "", "finishedAt": finished}))
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn order_is_read_with_what_was_said_of_it_and_only_by_its_cluster() {
+    fn operation_is_read_with_its_status_and_only_by_its_cluster() {
         let restart = json!({"member": "main-1"});
         let fresh = read(json!({"cluster": "main", "restart": restart}), Value::Null).unwrap();
         assert_eq!((fresh.task, fresh.status), (Task::Restart { member: "main-1".to_owned() }, None));
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn member_that_shall_be_replaced_is_known_by_its_id() {
+    fn member_to_replace_is_identified_by_its_id() {
         let replaced = json!({"member": "main-1", "memberID": "0000000000000101"});
         let order =
             read(json!({"cluster": "main", "replaceMember": replaced, "ttlSecondsAfterFinished": 60}), Value::Null);

@@ -1,4 +1,4 @@
-//! The pods of the members, and those that only carry the cluster's label.
+//! Observes the members' pods, and other pods that carry the cluster's label.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ use crate::render;
 pub fn pods(desired: &Desired, pods: Vec<Pod>) -> (BTreeMap<u32, PodSeen>, Vec<StrangerSeen>) {
     let is_member = |pod: &Pod| match pod.owner_references().iter().find(|owner| owner.controller == Some(true)) {
         Some(owner) => owner.kind == "StatefulSet" && owner.name == desired.name,
-        // Its StatefulSet was deleted without the pods; the next one takes them over.
+        // The pod was orphaned by the deletion of its StatefulSet. The next StatefulSet adopts it.
         None => desired.ordinal(&pod.name_any()).is_some(),
     };
     let (members, strangers): (Vec<Pod>, Vec<Pod>) = pods.into_iter().partition(is_member);
@@ -28,12 +28,12 @@ pub fn pods(desired: &Desired, pods: Vec<Pod>) -> (BTreeMap<u32, PodSeen>, Vec<S
     (members.collect(), strangers.collect())
 }
 
-/// Whether a pod carries the label that client Service and disruption budget select.
+/// Whether a pod has the label that the client Service and the PodDisruptionBudget select.
 pub fn is_serving(pod: &Pod) -> bool {
     pod.labels().get(render::LABEL_SERVING).is_some_and(|value| value == "true")
 }
 
-/// Whether Kubernetes takes a pod for ready.
+/// Whether a pod's Ready condition is true.
 pub fn is_ready(pod: &Pod) -> bool {
     has_condition(pod, "Ready", "True")
 }
@@ -73,15 +73,15 @@ fn pod_seen(pod: &Pod) -> PodSeen {
     }
 }
 
-/// The reasons of containerd and of the kubelet for a container that went with its node. Its exit code is made up.
+/// The reasons that containerd and the kubelet give for a container lost with its node. Its exit code is synthetic.
 const LOST_WITH_NODE: [&str; 2] = ["Unknown", "ContainerStatusUnknown"];
 
-/// Whether a program ended with an error of its own.
+/// Whether a container failed on its own, rather than with its node.
 pub(super) fn has_failed(ended: &ContainerStateTerminated) -> bool {
     ended.exit_code != 0 && !ended.reason.as_deref().is_some_and(|reason| LOST_WITH_NODE.contains(&reason))
 }
 
-/// When a container last ended with an error, whether it was started again or not.
+/// When a container last failed, whether or not it has restarted.
 fn crashed_at(pod: &Pod) -> Option<Timestamp> {
     let containers = pod.status.as_ref()?.container_statuses.iter().flatten();
     let states = containers.flat_map(|container| [&container.state, &container.last_state]).flatten();
@@ -97,7 +97,7 @@ mod tests {
     use crate::plan::fixture;
 
     #[test]
-    fn process_that_ended_with_an_error_is_known_by_when() {
+    fn crash_time_is_reported_only_for_a_process_that_failed() {
         let ended = |exit_code: i32, reason: &str| {
             let terminated = json!({"exitCode": exit_code, "reason": reason, "finishedAt": "2026-01-01T00:10:00Z"});
             let container = json!({
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn members_whose_statefulset_was_deleted_without_them_are_no_strangers() {
+    fn orphaned_pods_still_count_as_members() {
         let pod = |name: &str, owner: Option<&str>| -> Pod {
             let set = |name| json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "name": name, "uid": "set"});
             let mut owners: Vec<Value> = owner.into_iter().map(set).collect();

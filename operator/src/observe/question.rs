@@ -1,4 +1,4 @@
-//! Asks a pod by plain HTTP: one thing on a connection of its own, or the same thing again and again on one that is kept.
+//! A minimal plain HTTP client for pods: single requests, or repeated requests on a persistent connection.
 
 use std::io;
 use std::net::SocketAddr;
@@ -6,59 +6,60 @@ use std::net::SocketAddr;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 
-/// More of an answer is not read.
-const ANSWER_BYTES_MAX: u64 = 4_096;
+/// Longer responses are truncated.
+const RESPONSE_BYTES_MAX: u64 = 4_096;
 
-/// The answer with its head; empty if the pod ends the connection without one. The caller limits the time.
+/// Returns the response with its headers, or an empty string if the pod closes without one. The caller enforces the
+/// timeout.
 pub async fn ask(pod: SocketAddr, path: &str) -> io::Result<String> {
     let mut stream = TcpStream::connect(pod).await?;
-    // After an answer to this version the connection ends, and no answer comes in chunks.
+    // With HTTP/1.0, the server closes the connection after the response and does not use chunked encoding.
     stream.write_all(format!("GET {path} HTTP/1.0\r\nhost: {pod}\r\n\r\n").as_bytes()).await?;
-    let mut answer = String::new();
-    stream.take(ANSWER_BYTES_MAX).read_to_string(&mut answer).await?;
-    Ok(answer)
+    let mut response = String::new();
+    stream.take(RESPONSE_BYTES_MAX).read_to_string(&mut response).await?;
+    Ok(response)
 }
 
-/// A pod that is asked again and again, on one connection for as long as that lasts.
+/// A persistent connection to a pod, which reconnects when needed.
 pub struct Line {
     pod: SocketAddr,
     kept: Option<BufReader<TcpStream>>,
 }
 
 impl Line {
-    /// Connects when it is asked.
+    /// Connects on the first request.
     pub fn to(pod: SocketAddr) -> Self {
         Self { pod, kept: None }
     }
 
-    /// Returns when the pod has answered, whatever it says. The caller limits the time.
+    /// Returns once the pod has responded, with any status. The caller enforces the timeout.
     pub async fn ask(&mut self, path: &str) -> io::Result<()> {
-        // Who gives up waiting closes the connection, because its answer would be taken for the next one.
+        // Canceling this future closes the connection, so that a late response is not mistaken for the next one.
         if let Some(stream) = self.kept.take()
-            && let Ok(stream) = answered(stream, self.pod, path).await
+            && let Ok(stream) = round_trip(stream, self.pod, path).await
         {
             self.kept = stream;
             return Ok(());
         }
-        // There was none yet, or it has ended, as it does when the pod is started anew.
+        // There is no connection yet, or it has closed, for example because the pod restarted.
         let stream = BufReader::new(TcpStream::connect(self.pod).await?);
-        self.kept = answered(stream, self.pod, path).await?;
+        self.kept = round_trip(stream, self.pod, path).await?;
         Ok(())
     }
 }
 
-/// Asks, and waits for the whole answer. Returns the connection if it can be asked again.
-async fn answered(
+/// Sends a request and reads the whole response. Returns the connection if it is reusable.
+async fn round_trip(
     mut stream: BufReader<TcpStream>,
     pod: SocketAddr,
     path: &str,
 ) -> io::Result<Option<BufReader<TcpStream>>> {
     stream.write_all(format!("GET {path} HTTP/1.1\r\nhost: {pod}\r\n\r\n").as_bytes()).await?;
-    let mut answer = (&mut stream).take(ANSWER_BYTES_MAX);
+    let mut response = (&mut stream).take(RESPONSE_BYTES_MAX);
     let (mut body, mut is_kept) = (None, true);
     loop {
         let mut line = String::new();
-        if answer.read_line(&mut line).await? == 0 {
+        if response.read_line(&mut line).await? == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
         let line = line.trim_end().to_ascii_lowercase();
@@ -69,9 +70,9 @@ async fn answered(
             _ => {}
         }
     }
-    // An answer whose end nobody knows would be taken for the next one.
-    let Some(length) = body.filter(|length| is_kept && *length as u64 <= answer.limit()) else { return Ok(None) };
-    answer.read_exact(&mut vec![0_u8; length]).await?;
+    // Without a known length, the rest of the body would be mistaken for the next response.
+    let Some(length) = body.filter(|length| is_kept && *length as u64 <= response.limit()) else { return Ok(None) };
+    response.read_exact(&mut vec![0_u8; length]).await?;
     Ok(Some(stream))
 }
 
@@ -81,34 +82,34 @@ mod tests {
 
     use super::*;
 
-    /// A process of the pod: it answers so many questions on its first connection, and ends.
-    async fn serve(listener: &TcpListener, questions: usize) {
+    /// Simulates a pod's process: serves this many requests on one connection, then exits.
+    async fn serve(listener: &TcpListener, requests: usize) {
         let (stream, _) = listener.accept().await.unwrap();
         let mut stream = BufReader::new(stream);
-        for _ in 0..questions {
+        for _ in 0..requests {
             let mut line = String::new();
             while line != "\r\n" {
                 line.clear();
                 assert_ne!(stream.read_line(&mut line).await.unwrap(), 0, "the connection was not kept");
             }
-            let answer = "HTTP/1.1 503 Service Unavailable\r\nContent-Length: 2\r\n\r\nno";
-            stream.write_all(answer.as_bytes()).await.unwrap();
+            let response = "HTTP/1.1 503 Service Unavailable\r\nContent-Length: 2\r\n\r\nno";
+            stream.write_all(response.as_bytes()).await.unwrap();
         }
     }
 
     #[tokio::test]
-    async fn pod_is_asked_on_one_connection_until_that_ends() {
+    async fn connection_is_reused_until_it_closes() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut pod = Line::to(listener.local_addr().unwrap());
         let processes = async {
             serve(&listener, 3).await;
             serve(&listener, 2).await;
         };
-        let questions = async {
+        let requests = async {
             for _ in 0..5 {
                 pod.ask("/livez").await.unwrap();
             }
         };
-        tokio::join!(processes, questions);
+        tokio::join!(processes, requests);
     }
 }

@@ -1,4 +1,4 @@
-//! Reads the Secrets of a cluster, by name and never as a list, and judges what they hold.
+//! Reads the Secrets of a cluster, by name and never as a list, and validates their contents.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Mutex, OnceLock};
@@ -21,23 +21,22 @@ pub const LEAF_CERTIFICATE: &str = "tls.crt";
 pub const PRIVATE_KEY: &str = "tls.key";
 pub const TRUST: &str = "ca.crt";
 pub const TOKEN: &str = "token";
-/// In the Secret of an authority: when it took the place of another one that members and clients knew.
+/// In a CA's Secret: when the CA replaced one that members and clients were using.
 pub const REPLACED_AT: &str = "replaced-at";
 
-/// The operator's certificates in memory: this many, then all are made anew.
+/// Capacity of the cache of the operator's client certificates. It is cleared when full.
 const CERTIFICATES_MAX: usize = 1_024;
 
-/// The Secrets of one cluster, and the ends of the certificates in them, once somebody has asked.
+/// The Secrets of one cluster, and the lazily computed expiry times of their certificates.
 #[derive(Default)]
 pub struct Secrets(BTreeMap<SecretKind, Secret>, OnceLock<Vec<CertificateStatus>>);
 
 impl Secrets {
-    /// These Secrets.
     pub fn new(secrets: BTreeMap<SecretKind, Secret>) -> Self {
         Self(secrets, OnceLock::new())
     }
 
-    /// Reads those that the cluster needs.
+    /// Reads the Secrets that the cluster needs.
     pub async fn read(client: &Client, desired: &Desired) -> Result<Self, kube::Error> {
         let api: Api<Secret> = Api::namespaced(client.clone(), &desired.namespace);
         let read = tls::needed(desired).into_iter().map(|kind| {
@@ -49,12 +48,12 @@ impl Secrets {
         Ok(Self::new(found.into_iter().filter_map(|(kind, secret)| Some((kind, secret?))).collect()))
     }
 
-    /// Whether these are the same, and each has the same content.
+    /// Whether both sets have the same Secrets with the same contents.
     pub fn are_those_of(&self, other: &Self) -> bool {
         self.0 == other.0
     }
 
-    /// The authority of a plane.
+    /// The CA of a plane.
     pub fn authority(&self, plane: Plane) -> Option<Authority> {
         let kind = SecretKind::Authority(plane);
         Some(Pair { certificate: self.text(kind, LEAF_CERTIFICATE)?, key: self.text(kind, PRIVATE_KEY)? })
@@ -66,19 +65,19 @@ impl Secrets {
         String::from_utf8(bytes.clone()).ok()
     }
 
-    /// What the Secret of a leaf holds, if nothing is missing there.
+    /// The contents of a leaf's Secret, if it is complete.
     pub fn held(&self, leaf: LeafKind) -> Option<Held> {
         let text = |key| self.text(SecretKind::Leaf(leaf), key).filter(|text| !text.is_empty());
         let pair = Pair { certificate: text(LEAF_CERTIFICATE)?, key: text(PRIVATE_KEY)? };
         Some(Held { leaf: pair, trust: text(TRUST)? })
     }
 
-    /// What the Secret holds by which others judge a leaf, if that is not the leaf's own.
+    /// The contents of the Secret whose CA bundle verifies this leaf, if that is another Secret.
     pub fn counterpart(&self, leaf: LeafKind) -> Option<Held> {
         self.held(leaf.counterpart()?)
     }
 
-    /// Whom members and clients are told to trust.
+    /// The CA bundles that members and clients should have loaded.
     pub fn trust(&self, now: Timestamp) -> TrustSeen {
         let hash = |leaf| {
             let trust = self.text(SecretKind::Leaf(leaf), TRUST);
@@ -88,7 +87,8 @@ impl Secrets {
         let replaced_at = replaced_at.and_then(|at| at.parse::<Timestamp>().ok());
         TrustSeen {
             bundles: Bundles { peers: hash(LeafKind::Peer), clients: hash(LeafKind::Server) },
-            // Later no certificate from before is valid: whoever still works has read the files.
+            // After this time, all older certificates have expired, so any client that still works has reloaded its
+            // files.
             replaced_at: replaced_at.filter(|at| now.duration_since(*at) < tls::LEAF_LIFE),
         }
     }
@@ -98,7 +98,7 @@ impl Secrets {
         self.0.contains_key(&kind)
     }
 
-    /// All that the Secret of an authority holds, if that can go on signing.
+    /// The contents of a CA's Secret, if the CA can still sign.
     pub fn sound_authority(&self, kind: SecretKind, now: Timestamp) -> Option<BTreeMap<String, Vec<u8>>> {
         let SecretKind::Authority(plane) = kind else { return None };
         self.authority(plane).filter(|authority| tls::spent(authority, now).is_none())?;
@@ -106,12 +106,12 @@ impl Secrets {
         Some(data.iter().map(|(key, value)| (key.clone(), value.0.clone())).collect())
     }
 
-    /// Secrets that outlive the object when its disks do.
+    /// Secrets that are retained with the volumes when the cluster is deleted.
     pub fn retained(&self) -> impl Iterator<Item = &Secret> {
         self.0.iter().filter(|(kind, _)| kind.is_retained()).map(|(_, secret)| secret)
     }
 
-    /// Authorities and whose they are.
+    /// The CA Secrets and their owners.
     pub fn authorities(&self, desired: &Desired) -> Vec<AuthoritySeen> {
         let retained = self.0.iter().filter(|(kind, _)| kind.is_retained());
         retained
@@ -124,7 +124,7 @@ impl Secrets {
             .collect()
     }
 
-    /// Ends of certificates, for status.
+    /// Expiry and renewal times of the certificates, for the status.
     pub fn lives(&self, desired: &Desired) -> Vec<CertificateStatus> {
         use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
         let lives = || {
@@ -138,7 +138,7 @@ impl Secrets {
         self.1.get_or_init(lives).clone()
     }
 
-    /// Secrets to be made, made anew or taken over.
+    /// The Secrets that must be created, reissued or adopted.
     pub fn drift(&self, desired: &Desired, record: Option<&Record>, now: Timestamp) -> Vec<Drift> {
         let judged = tls::needed(desired).into_iter().map(|kind| (kind, self.judge(desired, record, kind, now)));
         judged
@@ -161,14 +161,15 @@ impl Secrets {
             let adopted = record.is_some_and(|record| record.owner_uid == desired.uid && record.adopted_from.is_some());
             let is_predecessors = adopted && record.and_then(|record| record.adopted_from.as_deref()) == owner;
             if is_predecessors {
-                return Some(("it is adopted with the disks".to_owned(), None));
+                return Some(("it is adopted with the volumes".to_owned(), None));
             }
             let name = kind.name(desired);
             let conflict = format!(
-                "Secret {name} exists and was not made for this QuorateCluster: delete it with `kubectl delete secret {name} -n {}`, or use another name",
+                "Secret {name} exists and was not created for this QuorateCluster: delete it with `kubectl \
+                 delete secret {name} -n {}`, or use another name",
                 desired.namespace
             );
-            return Some(("it is not ours".to_owned(), Some(conflict)));
+            return Some(("it belongs to another owner".to_owned(), Some(conflict)));
         }
         self.unsound(desired, kind, now).map(|reason| (reason, None))
     }
@@ -185,39 +186,39 @@ impl Secrets {
         };
         let SecretKind::Leaf(leaf) = kind else { return tls::spent(&pair, now) };
         let held = Held { leaf: pair, trust: self.text(kind, TRUST).unwrap_or_default() };
-        let Some(authority) = self.authority(leaf.plane()) else { return Some("its authority changed".to_owned()) };
+        let Some(authority) = self.authority(leaf.plane()) else { return Some("its CA changed".to_owned()) };
         tls::outdated(desired, leaf, &authority, &held, self.counterpart(leaf).as_ref(), now)
     }
 }
 
-/// The operator's own certificates, one for each admin authority, in memory only.
+/// The operator's client certificates, one for each admin CA. They are kept only in memory.
 #[derive(Default)]
 pub struct Credentials(Mutex<HashMap<[u8; 32], Pair>>);
 
 impl Credentials {
-    /// How to speak to the members of a cluster, once its Secrets exist.
+    /// The credentials for a cluster's members, once its Secrets exist.
     pub fn access(&self, desired: &Desired, secrets: &Secrets) -> Option<Access> {
         if !desired.tls.client {
             return secrets.text(SecretKind::Token, TOKEN).map(Access::Token);
         }
-        // Pods take the admin plane's Secret as a whole; before it exists there is nobody to speak to.
+        // Pods mount the admin plane's Secret, so no member runs before it exists.
         secrets.0.get(&SecretKind::Leaf(LeafKind::Admin))?;
         let authority = secrets.authority(Plane::Admin)?;
         let held = secrets.held(LeafKind::Admin);
-        // After it was lost, the members learn of the next one only when their kubelets have brought them its certificate.
+        // After the CA is lost, members trust its successor only once their kubelets have updated the mounted Secret.
         let signer = held.as_ref().and_then(|held| tls::signer(&held.leaf.certificate, &held.trust));
         let client = signer.and_then(|signer| self.known(&signer)).or_else(|| self.certificate(&authority))?;
         let is_readable = tls::life(authority.certificate.as_bytes()).is_ok();
         let trusted = match held {
             Some(held) if !is_readable || tls::trusts(&held.trust, &authority) => held.trust,
-            // It was damaged, or comes from an old backup: members may show what the present authority has signed.
+            // The bundle is corrupt or from an old backup, so members may present certificates from the current CA.
             Some(held) => format!("{}\n{}", held.trust.trim(), authority.certificate),
             None => authority.certificate,
         };
         Some(Access::Tls { authority: trusted, client })
     }
 
-    /// The certificate that an authority has signed before, while it is good.
+    /// The cached certificate from this CA, unless it is due for renewal.
     fn known(&self, authority: &str) -> Option<Pair> {
         let now = Timestamp::now();
         let known = self.0.lock().expect("nothing panics while it holds this lock");
@@ -239,7 +240,7 @@ impl Credentials {
                 Some(pair)
             }
             Err(error) => {
-                tracing::error!(%error, "no certificate for the admin plane");
+                tracing::error!(%error, "cannot issue a client certificate for the admin plane");
                 None
             }
         }

@@ -1,5 +1,5 @@
-//! What keeps a pod from running, or from being made, in the words of those who know: scheduler, kubelet and controllers say it in the status of the
-//! pod, or in events alone.
+//! Diagnoses why a pod is not running or cannot be created, from what the scheduler, kubelet and controllers report in
+//! its status or in events.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ use crate::observed::RefusedPod;
 /// Why containers wait during a normal start. The kubelet uses the second reason if admission has added init containers.
 const STARTING: [&str; 2] = ["ContainerCreating", "PodInitializing"];
 
-/// What keeps a pod from running, in the words of scheduler and kubelet.
+/// Why a pod is not running, according to the scheduler and the kubelet.
 pub(super) fn trouble(pod: &Pod) -> String {
     let Some(status) = &pod.status else { return String::new() };
     let waiting =
@@ -35,7 +35,7 @@ pub(super) fn trouble(pod: &Pod) -> String {
     killed(pod).or_else(|| crashing(pod)).or(waiting).or_else(unscheduled).unwrap_or_default()
 }
 
-/// A container that was killed for its memory, and does not serve again.
+/// Describes a container that was OOM-killed and is not ready again.
 fn killed(pod: &Pod) -> Option<String> {
     let killed = |container: &&ContainerStatus| {
         let states = [&container.state, &container.last_state].into_iter().flatten();
@@ -52,26 +52,27 @@ fn killed(pod: &Pod) -> Option<String> {
     })
 }
 
-/// Longest part of a line of its log.
-const SAID_CHARS_MAX: usize = 400;
-/// Of a container that was restarted less often nobody knows that it will end again.
+/// Longest excerpt of a log line.
+const EXCERPT_CHARS_MAX: usize = 400;
+/// Restarts from which a container counts as crash-looping.
 const RESTARTS_MIN: i32 = 2;
 
-/// A container that ends again and again. In between it looks like one that is about to serve.
+/// Describes a crash-looping container, which looks like a starting one between crashes.
 fn crashing(pod: &Pod) -> Option<String> {
     let is_it = |container: &&ContainerStatus| !container.ready && container.restart_count >= RESTARTS_MIN;
     let container = pod.status.as_ref()?.container_statuses.iter().flatten().find(is_it)?;
     let ended = container.last_state.as_ref()?.terminated.as_ref()?;
     let (reason, restarts) = (ended.reason.as_deref().unwrap_or("Ended"), container.restart_count);
     let last = ended.message.iter().flat_map(|text| text.lines()).rfind(|line| !line.trim().is_empty());
-    let said: String = last.unwrap_or("its log says why").chars().take(SAID_CHARS_MAX).collect();
+    let said: String = last.unwrap_or("see its log").chars().take(EXCERPT_CHARS_MAX).collect();
     Some(format!("{reason} with exit code {}, {restarts} restarts: {said}", ended.exit_code))
 }
 
-/// From here on a pod whose containers are still not made is looked into; before, it is being given its volumes, its address and its image.
+/// Time after which a pod without containers is investigated. Until then, it is assumed to be getting its volumes,
+/// address and image.
 const CREATING_MAX: SignedDuration = SignedDuration::from_mins(1);
 
-/// Pods that a node took that long ago and whose containers are not made yet: UID, and since when.
+/// UID and start time of the pods whose containers have not been created within `CREATING_MAX`.
 pub fn stuck(pods: &[Pod], now: Timestamp) -> Vec<(String, Timestamp)> {
     let is_awaited = |container: &ContainerStatus| {
         let waiting = container.state.as_ref().and_then(|state| state.waiting.as_ref());
@@ -87,7 +88,7 @@ pub fn stuck(pods: &[Pod], now: Timestamp) -> Vec<(String, Timestamp)> {
     pods.iter().filter_map(stuck).collect()
 }
 
-/// What keeps the containers of a pod from being made.
+/// Why the containers of a pod have not been created.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Warning {
     pub text: String,
@@ -95,7 +96,7 @@ pub struct Warning {
     pub is_of_volume: bool,
 }
 
-/// What was warned of last about such a pod, by its kubelet or by who attaches volumes: they say so in events alone.
+/// The latest warning event about such a pod. The kubelet and the attach controller report only in events.
 pub async fn warning(
     client: &Client,
     desired: &Desired,
@@ -106,7 +107,7 @@ pub async fn warning(
     Ok(last_warning(events(client, desired, &about).await?, since))
 }
 
-/// Volume claims that were made so long ago and have no volume yet: whose they are, their UIDs and names, and since when.
+/// Ordinal, UID, name and creation time of the PVCs that are still pending after `CREATING_MAX`.
 pub fn unprovided(
     desired: &Desired,
     claims: &[PersistentVolumeClaim],
@@ -126,7 +127,7 @@ pub fn unprovided(
     claims.iter().filter_map(unprovided).collect()
 }
 
-/// What the provisioner said last of a claim that has no volume: it says so in events alone.
+/// The provisioner's latest message about a pending PVC. It reports only in events.
 pub async fn unprovided_why(
     client: &Client,
     desired: &Desired,
@@ -137,15 +138,15 @@ pub async fn unprovided_why(
     let (warnings, mut others): (Vec<Event>, Vec<Event>) = all.into_iter().partition(is_warning);
     // A provisioner that is not running emits no warning.
     others.retain(|event| event.reason.as_deref() == Some("ExternalProvisioning"));
-    Ok(last_said(warnings, since).or_else(|| last_said(others, since)).map(|(message, _)| message))
+    Ok(last_message(warnings, since).or_else(|| last_message(others, since)).map(|(message, _)| message))
 }
 
 pub(super) fn is_warning(event: &Event) -> bool {
     event.type_.as_deref() == Some("Warning")
 }
 
-/// Message and reason of the last event since then.
-fn last_said(events: Vec<Event>, since: Timestamp) -> Option<(String, String)> {
+/// Message and reason of the latest event since `since`.
+fn last_message(events: Vec<Event>, since: Timestamp) -> Option<(String, String)> {
     let said = |event: Event| Some((event.last_timestamp?.0, event.message?, event.reason.unwrap_or_default()));
     let (_, message, reason) = events.into_iter().filter_map(said).filter(|(at, ..)| *at >= since).max()?;
     Some((message, reason))
@@ -155,16 +156,16 @@ fn last_said(events: Vec<Event>, since: Timestamp) -> Option<(String, String)> {
 const OF_VOLUMES: [&str; 3] = ["FailedAttachVolume", "FailedMapVolume", "FailedMount"];
 
 fn last_warning(events: Vec<Event>, since: Timestamp) -> Option<Warning> {
-    let (message, reason) = last_said(events, since)?;
-    // Its Secrets are files in the memory that the pod may have.
+    let (message, reason) = last_message(events, since)?;
+    // Secret volumes are on tmpfs, which counts against the pod's memory limit.
     let has_no_room = message.contains("kubernetes.io~secret") && message.contains("no space left on device");
-    let why = if has_no_room { "its memory limit has no room for its Secrets: " } else { "" };
-    let text = format!("its containers are not made: {why}{message}");
+    let why = if has_no_room { "its memory limit is too low to mount its Secrets: " } else { "" };
+    let text = format!("its containers cannot be created: {why}{message}");
     Some(Warning { text, is_of_volume: OF_VOLUMES.contains(&reason.as_str()) && !has_no_room })
 }
 
-/// What the controller of the StatefulSet said last, and not long ago, of each pod that it could not make: mostly that a quota or a policy
-/// refuses the pod or its claim. It says so in events alone.
+/// The StatefulSet controller's latest recent error for each pod that it could not create. Usually a quota or policy
+/// rejects the pod or its PVC. The controller reports only in events.
 pub async fn refusals(client: &Client, desired: &Desired) -> Result<BTreeMap<u32, RefusedPod>, kube::Error> {
     let about = format!("involvedObject.kind=StatefulSet,involvedObject.name={},reason=FailedCreate", desired.name);
     Ok(refused(desired, events(client, desired, &about).await?, Timestamp::now()))
@@ -174,13 +175,13 @@ pub(super) async fn events(client: &Client, desired: &Desired, about: &str) -> R
     let events: Api<Event> = Api::namespaced(client.clone(), &desired.namespace);
     match events.list(&ListParams::default().fields(about)).await {
         Ok(events) => Ok(events.items),
-        // The rights are those of an earlier release.
+        // The RBAC permissions are those of an earlier release.
         Err(kube::Error::Api(status)) if status.code == 403 => Ok(Vec::new()),
         Err(error) => Err(error),
     }
 }
 
-/// The controller tries again at least so often.
+/// The StatefulSet controller retries at least this often.
 const REFUSAL_LIFE: SignedDuration = SignedDuration::from_mins(20);
 
 fn refused(desired: &Desired, events: Vec<Event>, now: Timestamp) -> BTreeMap<u32, RefusedPod> {
@@ -195,14 +196,14 @@ fn refused(desired: &Desired, events: Vec<Event>, now: Timestamp) -> BTreeMap<u3
         let (what, error) = message.split_once(" failed error: ")?;
         let words: Vec<&str> = what.split(' ').collect();
         let pod = words.iter().position(|word| *word == "Pod").and_then(|at| words.get(at + 1))?;
-        // A claim that is refused is told of twice: as itself, and as what keeps the pod from being made.
+        // A rejected PVC is reported twice: by itself, and as the reason that the pod cannot be created.
         let claim = match words.as_slice() {
             [_, "Claim", claim, ..] => Some((*claim, error)),
             _ => error.strip_prefix("failed to create PVC ").and_then(|rest| rest.split_once(": ")),
         };
         let why = match claim {
-            Some((claim, error)) => format!("the volume claim {claim} is refused: {error}"),
-            None => format!("the pod is refused: {error}"),
+            Some((claim, error)) => format!("the PVC {claim} was rejected: {error}"),
+            None => format!("the pod was rejected: {error}"),
         };
         Some((desired.ordinal(pod)?, RefusedPod { why, since, at }))
     };
@@ -217,7 +218,7 @@ mod tests {
     use crate::plan::fixture;
 
     #[test]
-    fn killed_for_its_memory_is_said_with_the_limit_until_it_serves_again() {
+    fn oom_kill_is_reported_with_the_limit_until_the_container_is_ready_again() {
         let said = |ready: bool| {
             let waiting = json!({"waiting": {"reason": "CrashLoopBackOff", "message": "back-off 40s"}});
             let container = json!({
@@ -238,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn container_that_ends_again_and_again_is_said_while_it_seems_to_start_too() {
+    fn crash_loop_is_reported_even_while_the_container_is_starting() {
         let said = |restarts: i32, state: Value| {
             let container = json!({
                 "name": "quorate", "image": "quorate", "imageID": "", "ready": false, "restartCount": restarts, "state": state,
@@ -248,13 +249,13 @@ mod tests {
         };
         let waiting = json!({"waiting": {"reason": "CrashLoopBackOff"}});
         for state in [waiting.clone(), json!({"running": {}})] {
-            assert_eq!(said(2, state), "Error with exit code 1, 2 restarts: its log says why");
+            assert_eq!(said(2, state), "Error with exit code 1, 2 restarts: see its log");
         }
         assert_eq!((said(1, json!({"running": {}})), said(1, waiting)), (String::new(), "CrashLoopBackOff".to_owned()));
     }
 
     #[test]
-    fn pod_whose_containers_are_not_made_is_looked_into_after_a_while() {
+    fn pod_without_containers_is_investigated_after_a_minute() {
         let pod = |uid: &str, reason: &str| -> Pod {
             let container = json!({
                 "name": "quorate", "image": "quorate", "imageID": "", "ready": false, "restartCount": 0,
@@ -282,14 +283,15 @@ mod tests {
             ("FailedMount", "write volumes/kubernetes.io~secret/tls/tls.crt: no space left on device", false),
         ] {
             let events = vec![event("2026-01-01T00:10:30Z", reason, message), before.clone()];
-            let why = if message.contains("~secret") { "its memory limit has no room for its Secrets: " } else { "" };
-            let text = format!("its containers are not made: {why}{message}");
+            let why =
+                if message.contains("~secret") { "its memory limit is too low to mount its Secrets: " } else { "" };
+            let text = format!("its containers cannot be created: {why}{message}");
             assert_eq!(last_warning(events, since), Some(Warning { text, is_of_volume }));
         }
     }
 
     #[test]
-    fn claim_without_a_volume_is_looked_into_after_a_while() {
+    fn pending_pvc_is_investigated_after_a_minute() {
         let claim = |name: &str, phase: &str| -> PersistentVolumeClaim {
             let metadata = json!({"name": name, "uid": name, "creationTimestamp": "2026-01-01T00:10:00Z"});
             serde_json::from_value(json!({"metadata": metadata, "status": {"phase": phase}})).unwrap()
@@ -303,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn refused_claim_is_named_with_what_refuses_it() {
+    fn rejected_pvc_is_reported_with_the_cause() {
         let event = |time: &str, message: &str| {
             let object = json!({"kind": "StatefulSet", "name": "main"});
             serde_json::from_value(json!({
@@ -325,7 +327,7 @@ mod tests {
             ];
             let said = refused(&fixture::desired(3), events, "2026-01-01T00:11:00Z".parse().unwrap());
             let at: Timestamp = "2026-01-01T00:10:00Z".parse().unwrap();
-            let why = format!("the volume claim data-main-1 is refused: {quota}");
+            let why = format!("the PVC data-main-1 was rejected: {quota}");
             assert_eq!(said, BTreeMap::from([(1, RefusedPod { why, since: at - SignedDuration::from_secs(60), at })]));
         }
     }

@@ -1,4 +1,4 @@
-//! The volume claims of the members: which member lives on each, how large it is, and what it waits for while it grows.
+//! Observes the members' PVCs: which member each belongs to, its size, and the progress of its expansion.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use crate::crd::{
 use crate::desired::Desired;
 use crate::observed::{VolumeMark, VolumeSeen};
 
-/// The volume claims of one kind by ordinal.
+/// The PVCs of one kind, by ordinal.
 pub fn volumes(desired: &Desired, kind: Claim, claims: &[PersistentVolumeClaim]) -> BTreeMap<u32, VolumeSeen> {
     let of_kind = |claim: &PersistentVolumeClaim| {
         let name = claim.name_any();
@@ -48,7 +48,7 @@ fn volume_seen(claim: &PersistentVolumeClaim) -> VolumeSeen {
     }
 }
 
-/// The size that was asked for.
+/// The requested size.
 pub(super) fn request(spec: Option<&PersistentVolumeClaimSpec>) -> Option<String> {
     let requests = spec?.resources.as_ref()?.requests.as_ref()?;
     requests.get("storage").map(|size| size.0.clone())
@@ -58,11 +58,12 @@ fn capacity(claim: &PersistentVolumeClaim) -> Option<String> {
     claim.status.as_ref()?.capacity.as_ref()?.get("storage").map(|capacity| capacity.0.clone())
 }
 
-/// What a person can do about a growth that does not get on.
-const RESTART: &str = "some drivers do that only when the pod is restarted, as by a QuorateOperation with `restart`";
-const PUT_BACK: &str = "the size in the spec may be put back while it has not grown";
+/// Remedies for a stuck expansion.
+const RESTART: &str =
+    "some drivers do that only when the pod is restarted, for example by a QuorateOperation with `restart`";
+const REVERT: &str = "you can revert the size in the spec as long as the volume has not grown";
 
-/// What a growth waits for, by the claim's conditions and the state of what is allocated to it.
+/// What an expansion is waiting for, according to the PVC's conditions and allocated resource status.
 fn growth(claim: &PersistentVolumeClaim) -> String {
     let status = claim.status.as_ref();
     let conditions = || {
@@ -73,18 +74,18 @@ fn growth(claim: &PersistentVolumeClaim) -> String {
     let states: Vec<&str> = conditions().map(|one| one.type_.as_str()).chain(allocated.map(String::as_str)).collect();
     let is = |state: &str| states.iter().any(|one| one.contains(state));
     let awaited = if is("Infeasible") {
-        format!("its driver cannot enlarge it; {PUT_BACK}")
+        format!("its driver cannot expand it; {REVERT}")
     } else if is("ResizeError") {
-        format!("its driver fails to enlarge it; {RESTART}; {PUT_BACK}")
+        format!("its driver failed to expand it; {RESTART}; {REVERT}")
     } else if is("NodeResizeInProgress") {
-        "the volume has grown, and the node is enlarging its file system".to_owned()
+        "the volume has grown, and the node is expanding its file system".to_owned()
     } else if is("FileSystemResizePending") || is("NodeResizePending") {
-        format!("the volume has grown, and its file system waits for the node to enlarge it; {RESTART}")
+        format!("the volume has grown, and is waiting for the node to expand its file system; {RESTART}")
     } else if is("Resizing") || is("ControllerResizeInProgress") {
-        "its driver is enlarging the volume".to_owned()
+        "its driver is expanding the volume".to_owned()
     } else {
-        // The API server takes the request only if the storage class allows it.
-        format!("its driver has not begun to enlarge it; {RESTART}")
+        // The API server accepts the request only if the storage class allows expansion.
+        format!("its driver has not started to expand it; {RESTART}")
     };
     let messages = conditions().filter_map(|one| one.message.as_deref());
     let said: Vec<&str> = messages.filter(|message| !message.is_empty()).collect();
@@ -100,32 +101,32 @@ mod tests {
     use crate::plan::fixture;
 
     #[test]
-    fn growing_claim_says_what_it_waits_for() {
+    fn expanding_pvc_reports_what_it_is_waiting_for() {
         let said = |status: Value| {
             growth(&serde_json::from_value(json!({"metadata": {"name": "data-main-0"}, "status": status})).unwrap())
         };
         let condition = |kind: &str, message: &str| json!({"type": kind, "status": "True", "message": message});
         assert!(
             said(json!({}))
-                .contains("has not begun to enlarge it; some drivers do that only when the pod is restarted")
+                .contains("has not started to expand it; some drivers do that only when the pod is restarted")
         );
-        assert_eq!(said(json!({"conditions": [condition("Resizing", "")]})), "its driver is enlarging the volume");
+        assert_eq!(said(json!({"conditions": [condition("Resizing", "")]})), "its driver is expanding the volume");
         let pending = said(json!({"conditions": [condition("FileSystemResizePending", "Waiting for user")]}));
         assert!(
-            pending.contains("waits for the node") && pending.ends_with("`restart` (Waiting for user)"),
+            pending.contains("waiting for the node") && pending.ends_with("`restart` (Waiting for user)"),
             "{pending}"
         );
         let state = |state: &str| said(json!({"allocatedResourceStatuses": {"storage": state}}));
         assert_eq!(state("NodeResizePending"), said(json!({"conditions": [condition("FileSystemResizePending", "")]})));
-        assert!(state("NodeResizeInProgress").ends_with("the node is enlarging its file system"));
+        assert!(state("NodeResizeInProgress").ends_with("the node is expanding its file system"));
         let refused = state("ControllerResizeInfeasible");
-        assert!(refused.contains("may be put back") && !refused.contains("restart"), "{refused}");
+        assert!(refused.contains("can revert the size") && !refused.contains("restart"), "{refused}");
         let failed = said(json!({"conditions": [condition("ControllerResizeError", "it is in use")]}));
-        assert!(failed.contains("may be put back") && failed.contains("restart"), "{failed}");
+        assert!(failed.contains("can revert the size") && failed.contains("restart"), "{failed}");
     }
 
     #[test]
-    fn claims_are_told_apart_by_name_and_each_size_is_that_of_its_own_template() {
+    fn pvcs_are_distinguished_by_name_and_sizes_come_from_their_own_templates() {
         let desired = fixture::desired_with_wal(3);
         let claim = |name: &str, size: &str| json!({"metadata": {"name": name, "uid": name}, "spec": {"resources": {"requests": {"storage": size}}}});
         let names = ["data-main-0", "wal-main-1", "wal-main-10", "data-main", "walls-main-2", "wal-other-3"];

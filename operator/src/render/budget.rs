@@ -1,4 +1,4 @@
-//! The PodDisruptionBudget: evictions leave the votes that are needed.
+//! Renders the PodDisruptionBudget, which keeps evictions from breaking the quorum.
 
 use serde_json::{Value, json};
 

@@ -1,5 +1,5 @@
-//! Compares a live object with the rendered one. Only fields that the operator owns count, not defaults that the API server adds or
-//! fields of other owners. A hash of the last applied document would not notice that somebody edited the object.
+//! Compares a live object with the rendered one. Only fields that the operator owns count, not defaults that the API
+//! server adds or fields of other owners. A hash of the last applied document would not detect manual edits.
 //!
 //! Admission may raise resources and add tolerations, as GKE Autopilot does. A spec that lowers or removes them is still applied, because the
 //! workload carries a hash of its pod template.
@@ -39,7 +39,7 @@ fn compare(live: &Value, wanted: &Value, path: &str) -> Result<(), String> {
             .try_for_each(|(index, (live, wanted))| compare(live, wanted, &format!("{path}[{index}]"))),
         // The API server writes quantities in a canonical form.
         (Value::String(live), Value::String(wanted)) if is_same_quantity(live, wanted) => Ok(()),
-        // A policy may add which digest the tag stands for.
+        // A policy may pin the tag to a digest.
         (Value::String(live), Value::String(wanted)) if path.ends_with(".image") && is_pinned(live, wanted) => Ok(()),
         (live, wanted) if live == wanted => Ok(()),
         _ => differs(),

@@ -1,5 +1,5 @@
-//! Jobs that make, verify and restore backups. `quoratectl backup` runs in pods of its own, so that no member waits for a bucket. [`continuous`]
-//! is the pod that ships what is written between two backups.
+//! Renders the Jobs that create, verify and restore backups. `quoratectl backup` runs in separate pods, so that no
+//! member waits for a bucket. [`continuous`] renders the continuous backup Deployment.
 
 pub mod continuous;
 
@@ -24,13 +24,13 @@ use super::statefulset::{
 };
 use super::{labels, owner_reference};
 
-/// On the pods of a Job, and of those that ship the changes between backups: the name of the `QuorateCluster`. They cannot have the label of the
-/// members, by which Services know these.
+/// On the pods of Jobs and of continuous backup: the name of the `QuorateCluster`. They cannot use the members' label,
+/// which the Services select.
 pub const LABEL_JOB_OF: &str = "quorate.io/job-of";
 /// Name of the only container.
 pub(crate) const CONTAINER: &str = "quoratectl";
-const PROGRAM: &str = "/usr/bin/quoratectl";
-/// Kubernetes keeps what stands in this file at the end.
+const BINARY: &str = "/usr/bin/quoratectl";
+/// Kubernetes keeps the contents of this file as the termination message.
 const REPORT: &str = "/dev/termination-log";
 const KEY_PATH: &str = "/etc/quorate/key";
 const AUTHORITY_PATH: &str = "/etc/quorate/authority";
@@ -46,30 +46,30 @@ const NATIVE_SIDECARS: [&str; 3] = [
     "config.alpha.linkerd.io/proxy-enable-native-sidecar",
     "config.beta.linkerd.io/proxy-enable-native-sidecar",
 ];
-/// Exit codes after which another attempt ends in the same way: for a damaged backup, and for wrong arguments.
-const LASTING: [i32; 2] = [65, 128];
-/// Further attempts after the first one.
-const ATTEMPTS_MORE: u32 = 2;
-/// A slow bucket may take hours, and one that hangs must not hold up the next backup for ever.
+/// Exit codes that a retry would repeat: a corrupt backup, and invalid arguments.
+const PERMANENT_EXIT_CODES: [i32; 2] = [65, 128];
+/// Number of retries after the first attempt.
+const BACKOFF_LIMIT: u32 = 2;
+/// The Job's deadline. A slow bucket may take hours, but one that hangs must not block the next backup indefinitely.
 const SECONDS_MAX: i64 = 6 * 3_600;
-/// How long a Job is kept after its end, with its log.
+/// How long a finished Job and its log are kept.
 const KEPT_SECONDS: i64 = 3_600;
-/// The same for one that verified: its pod may keep a PVC. An operator that reads the result later makes it again.
+/// The same for a verification Job, whose pod may hold a PVC. If the operator misses the result, it runs the Job again.
 const VERIFIED_KEPT_SECONDS: i64 = 300;
-/// One that could not restore is made again after this time.
+/// A failed restore Job is recreated after this time.
 const RETRY_SECONDS: i64 = 600;
 
-/// The fingerprint of what a Job that lives was made of; empty where that cannot change.
+/// The hash of a live Job's inputs. Empty if it has none.
 pub fn made_of(job: &Job) -> String {
     job.annotations().get(ANNOTATION_MADE_OF).cloned().unwrap_or_default()
 }
 
-/// What differs between the Jobs.
+/// The settings that differ between the Jobs.
 struct Run<'a> {
     name: String,
-    /// The object with which the Job is deleted.
+    /// The owner reference, for garbage collection.
     owner: Value,
-    /// What it was made of, if that may change meanwhile.
+    /// Hash of the inputs, if they can change while the Job exists.
     made_of: Option<String>,
     destination: &'a DestinationSpec,
     template: &'a Template,
@@ -81,7 +81,7 @@ struct Run<'a> {
     kept_seconds: i64,
 }
 
-/// Name of the Job that makes a backup.
+/// Name of the Job that creates a backup.
 pub fn create_name(backup: &str) -> String {
     format!("{backup}-create")
 }
@@ -96,7 +96,8 @@ pub fn restore_name(desired: &Desired) -> String {
     format!("{}-restore", desired.name)
 }
 
-/// Makes a backup from the first of these members that answers; with `unless_taken` not where only other clusters have some.
+/// The Job that backs up from the first of `sources` that responds. With `unless_taken`, it fails if the destination
+/// holds only other clusters' backups.
 pub fn create(
     desired: &Desired,
     template: &Template,
@@ -122,14 +123,16 @@ pub fn create(
     job(desired, &Run { arguments, volumes, mounts, ..of_backup(desired, name, template, backup, destination) })
 }
 
-/// Tells the program what the cluster's own backups are called in the place. A variable that it does not know does not disturb an earlier version.
+/// Passes the name of the cluster's archive in the destination. It is an environment variable because earlier versions
+/// ignore unknown ones.
 pub fn tell_archive(create: &mut Value, archive: &str) {
     if let Value::Array(environment) = &mut create["spec"]["template"]["spec"]["containers"][0]["env"] {
         environment.push(json!({"name": "QUORATE_ARCHIVE", "value": archive}));
     }
 }
 
-/// Volumes and mounts of a client with a certificate, if the cluster asks for one, and the arguments that name its files.
+/// Returns the volumes and mounts of the client certificate if client TLS is enabled, and adds the arguments that name
+/// its files.
 fn as_client(desired: &Desired, arguments: &mut Vec<String>) -> (Vec<Value>, Vec<Value>) {
     if !desired.tls.client {
         return (Vec::new(), Vec::new());
@@ -183,13 +186,13 @@ pub(crate) fn backup_made_of(template: &Template, backup: &BackupSeen, destinati
     hash(&json!([template.fingerprint(), destination, backup.spec.verification]))
 }
 
-/// Most volume claims can be used on one node at a time, so their pods prefer that of each other.
-fn beside(desired: &Desired, destination: &DestinationSpec) -> Option<Value> {
+/// Most PVCs can be mounted on only one node at a time, so pods that use a PVC destination prefer the same node.
+fn colocation_affinity(desired: &Desired, destination: &DestinationSpec) -> Option<Value> {
     destination.volume_claim.as_ref()?;
     let selector = json!({"matchLabels": {LABEL_JOB_OF: desired.name}});
     let term = json!({"labelSelector": selector, "topologyKey": "kubernetes.io/hostname"});
-    let wishes = json!([{"weight": 100, "podAffinityTerm": term}]);
-    Some(json!({"podAffinity": {"preferredDuringSchedulingIgnoredDuringExecution": wishes}}))
+    let preferences = json!([{"weight": 100, "podAffinityTerm": term}]);
+    Some(json!({"podAffinity": {"preferredDuringSchedulingIgnoredDuringExecution": preferences}}))
 }
 
 fn of_backup<'a>(
@@ -212,12 +215,12 @@ fn of_backup<'a>(
         arguments: Vec::new(),
         volumes: Vec::new(),
         mounts: Vec::new(),
-        affinity: beside(desired, destination),
+        affinity: colocation_affinity(desired, destination),
         kept_seconds: KEPT_SECONDS,
     }
 }
 
-/// Where the state of a new cluster comes from: its own destination, or that of `spec.backup`.
+/// The destination that a new cluster is restored from: that of `spec.bootstrap`, or else of `spec.backup`.
 pub fn source(desired: &Desired) -> Option<&DestinationSpec> {
     let BootstrapSpec { backup, etcd_snapshot } = desired.bootstrap.as_ref()?;
     let own = backup.as_ref().and_then(|backup| backup.destination.as_ref());
@@ -225,12 +228,13 @@ pub fn source(desired: &Desired) -> Option<&DestinationSpec> {
     own.or_else(|| Some(&desired.backup.as_ref()?.destination))
 }
 
-/// A hash of all that decides what is restored, and where its Job can run.
+/// A hash of everything that determines what is restored and where the Job can run.
 pub fn restore_made_of(desired: &Desired) -> String {
     hash(&json!([desired.bootstrap, source(desired), desired.template.fingerprint()]))
 }
 
-/// Restores the first member. The pod runs where that of the member can run, because the volume may be bound to the node.
+/// The Job that restores the first member. It has the member's scheduling constraints, because the volume may become
+/// bound to the node.
 pub fn restore(desired: &Desired, destination: &DestinationSpec) -> Value {
     let (member, peer_url) = (desired.pod(0), desired.peer_url(0));
     let mut arguments = vec!["restore".to_owned()];
@@ -289,7 +293,7 @@ fn secret(volume: &str, name: &str) -> Value {
     json!({"name": volume, "secret": {"secretName": name, "defaultMode": 0o440}})
 }
 
-/// The URL as `quoratectl backup` takes it.
+/// The destination URL for `quoratectl backup`.
 fn url(destination: &DestinationSpec) -> String {
     destination.url().unwrap_or_else(|| format!("file://{CLAIM_PATH}"))
 }
@@ -307,13 +311,13 @@ fn environment(destination: &DestinationSpec) -> Vec<Value> {
         all.push(("AZURE_STORAGE_ACCOUNT", azure.account.clone()));
         all.extend(azure.endpoint.clone().map(|endpoint| ("AZURE_STORAGE_ENDPOINT", endpoint)));
     }
-    // In spite of its name it is for each of them.
+    // Despite its name, this variable applies to all providers.
     all.extend(destination.ca_secret().map(|_| ("AWS_CA_BUNDLE", format!("{AUTHORITY_PATH}/ca.crt"))));
     let own = destination.pods.env.iter().filter(|one| all.iter().all(|(name, _)| *name != one.name));
     all.iter().map(|(name, value)| json!({"name": name, "value": value})).chain(own.map(|one| json!(one))).collect()
 }
 
-/// The template of its pod.
+/// The pod template.
 fn pod(desired: &Desired, run: &Run<'_>) -> Value {
     let (destination, template) = (run.destination, run.template);
     let (mut arguments, mut volumes, mut mounts) = (run.arguments.clone(), run.volumes.clone(), run.mounts.clone());
@@ -343,12 +347,12 @@ fn pod(desired: &Desired, run: &Run<'_>) -> Value {
         "name": CONTAINER,
         "image": image(template),
         "imagePullPolicy": template.image.pull_policy.as_str(),
-        "command": [PROGRAM, "backup"],
+        "command": [BINARY, "backup"],
         "args": arguments,
         "env": environment(destination),
         "resources": run.resources,
         "securityContext": container_security(),
-        // A program that does not get as far as its report has said something in its log.
+        // If the process fails before it writes its report, the log has the reason.
         "terminationMessagePolicy": "FallbackToLogsOnError",
         "volumeMounts": mounts,
     });
@@ -401,12 +405,12 @@ fn job(desired: &Desired, run: &Run<'_>) -> Value {
         "kind": "Job",
         "metadata": metadata,
         "spec": {
-            "backoffLimit": ATTEMPTS_MORE,
+            "backoffLimit": BACKOFF_LIMIT,
             "activeDeadlineSeconds": SECONDS_MAX,
             "ttlSecondsAfterFinished": run.kept_seconds,
             "podFailurePolicy": {"rules": [
-                {"action": "FailJob", "onExitCodes": {"containerName": CONTAINER, "operator": "In", "values": LASTING}},
-                // A drained node is no failure of the backup.
+                {"action": "FailJob", "onExitCodes": {"containerName": CONTAINER, "operator": "In", "values": PERMANENT_EXIT_CODES}},
+                // A node drain does not count as a failure of the backup.
                 {"action": "Ignore", "onPodConditions": [{"type": "DisruptionTarget", "status": "True"}]},
             ]},
             "template": pod(desired, run),

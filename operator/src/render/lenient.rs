@@ -1,38 +1,39 @@
-//! The spec's rules on who may run beside whom, as wishes: a member whose disk is bound to a node has to run there, whoever else does.
+//! Turns required inter-pod scheduling rules into preferences. A member whose volume is bound to a node must run there,
+//! whichever other pods do.
 
 use k8s_openapi::api::core::v1::{PodAffinityTerm, WeightedPodAffinityTerm};
 
 use crate::crd::PodsSpec;
 
-/// The highest weight that Kubernetes takes.
+/// The highest weight that Kubernetes accepts.
 const WEIGHT: i32 = 100;
 
-/// The same settings, by which no pod keeps another from running. Rules on nodes stay as they are.
+/// The same settings, relaxed so that no pod keeps another from being scheduled. Node rules are unchanged.
 pub fn lenient(pods: &PodsSpec) -> PodsSpec {
     let mut pods = pods.clone();
     for constraint in pods.topology_spread_constraints.iter_mut().flatten() {
         constraint.when_unsatisfiable = "ScheduleAnyway".to_owned();
-        // Taken with rules that forbid alone.
+        // `minDomains` is only valid with `DoNotSchedule`.
         constraint.min_domains = None;
     }
     if let Some(affinity) = &mut pods.affinity {
-        if let Some(beside) = &mut affinity.pod_affinity {
-            let required = beside.required_during_scheduling_ignored_during_execution.take();
-            wish(required, &mut beside.preferred_during_scheduling_ignored_during_execution);
+        if let Some(together) = &mut affinity.pod_affinity {
+            let required = together.required_during_scheduling_ignored_during_execution.take();
+            prefer(required, &mut together.preferred_during_scheduling_ignored_during_execution);
         }
         if let Some(apart) = &mut affinity.pod_anti_affinity {
             let required = apart.required_during_scheduling_ignored_during_execution.take();
-            wish(required, &mut apart.preferred_during_scheduling_ignored_during_execution);
+            prefer(required, &mut apart.preferred_during_scheduling_ignored_during_execution);
         }
     }
     pods
 }
 
-fn wish(required: Option<Vec<PodAffinityTerm>>, wishes: &mut Option<Vec<WeightedPodAffinityTerm>>) {
+fn prefer(required: Option<Vec<PodAffinityTerm>>, preferences: &mut Option<Vec<WeightedPodAffinityTerm>>) {
     let terms = required.into_iter().flatten();
     let mut weighted = terms.map(|term| WeightedPodAffinityTerm { pod_affinity_term: term, weight: WEIGHT }).peekable();
     if weighted.peek().is_some() {
-        wishes.get_or_insert_default().extend(weighted);
+        preferences.get_or_insert_default().extend(weighted);
     }
 }
 
@@ -43,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rules_between_pods_become_wishes_and_those_on_nodes_stay() {
+    fn inter_pod_rules_become_preferences_and_node_rules_stay() {
         let term = json!({"topologyKey": "kubernetes.io/hostname", "labelSelector": {"matchLabels": {"a": "b"}}});
         let node = json!({"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": [
             {"matchExpressions": [{"key": "disk", "operator": "Exists"}]},
@@ -54,10 +55,11 @@ mod tests {
             serde_json::from_value(json!({"affinity": affinity, "topologySpreadConstraints": [constraint]})).unwrap()
         };
         let strict = pods("DoNotSchedule", json!({"requiredDuringSchedulingIgnoredDuringExecution": [term]}));
-        let wish = json!({"weight": 100, "podAffinityTerm": term});
-        let wishes = pods("ScheduleAnyway", json!({"preferredDuringSchedulingIgnoredDuringExecution": [wish]}));
-        assert_eq!(lenient(&strict), wishes);
-        assert_eq!(lenient(&wishes), wishes);
+        let preference = json!({"weight": 100, "podAffinityTerm": term});
+        let preferences =
+            pods("ScheduleAnyway", json!({"preferredDuringSchedulingIgnoredDuringExecution": [preference]}));
+        assert_eq!(lenient(&strict), preferences);
+        assert_eq!(lenient(&preferences), preferences);
         assert_eq!(lenient(&PodsSpec::default()), PodsSpec::default());
     }
 }

@@ -1,5 +1,5 @@
-//! The children as documents: pure, one file a kind, holding only the fields that the operator owns, so that the same
-//! document serves server-side apply and the comparison with what lives.
+//! Renders a cluster's child objects, with pure functions and one file per kind. A document holds only the fields that
+//! the operator owns, so it serves both for server-side apply and for comparison with the live object.
 
 mod budget;
 mod compare;
@@ -20,12 +20,13 @@ use crate::tls::SecretKind;
 pub use compare::holds;
 pub use statefulset::{METRICS_PORT, claims_of, edition, is_lenient, made_of, patch as statefulset_patch};
 
-/// Label that the client Service and the budget select. Every pod's template carries it as `true`; the operator turns it on
-/// pods whose member does not belong to the cluster (`plan/serving`).
+/// The label that the client Service and the PodDisruptionBudget select. The pod template sets it to `true`, and the
+/// operator flips it on pods whose member does not belong to the cluster (`plan/serving`).
 pub const LABEL_SERVING: &str = "quorate.io/serving";
-/// Label by which GitOps tools know what they made: whatever carries it and stands in no repository they prune. An earlier operator set it.
+/// The label by which GitOps tools track their objects. They prune any object that has it and is not in the repository.
+/// An earlier operator set it.
 pub const LABEL_TRACKING: &str = "app.kubernetes.io/instance";
-/// Annotation on Secrets without an owner reference: UID of the `QuorateCluster` they were made for.
+/// On Secrets without an owner reference: the UID of the `QuorateCluster` that they were created for.
 pub const ANNOTATION_OWNER_UID: &str = "quorate.io/owner-uid";
 
 /// A child of a cluster.
@@ -38,18 +39,18 @@ pub enum Child {
     StatefulSet,
 }
 
-/// A child that is not as it shall be.
+/// A child that differs from the desired state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Drift {
     pub child: Child,
     /// What differs, for the log.
     pub reason: String,
-    /// The child exists and is not ours: why nothing is done, with the remedy.
+    /// If the child exists but has another owner: why it is left alone, and the remedy.
     pub conflict: Option<String>,
 }
 
 impl Child {
-    /// Children with a document, in the order in which they are applied: what others refer to comes first.
+    /// Children with a document, in the order in which they are applied: dependencies first.
     pub const DOCUMENTS: [Self; 4] = [Self::PeersService, Self::ClientService, Self::Budget, Self::StatefulSet];
 
     /// Name of the object.
@@ -71,7 +72,7 @@ impl Child {
         }
     }
 
-    /// The document; `None` when the child shall not exist, or is a Secret, whose content is made by `tls`.
+    /// The document; `None` if the child should not exist, or is a Secret, whose contents come from `tls`.
     pub fn document(&self, desired: &Desired, observed: &Observed) -> Option<Value> {
         match self {
             Self::Secret(_) => None,
@@ -83,15 +84,16 @@ impl Child {
     }
 }
 
-/// The StatefulSet, making pods of an edition of the template with this number.
+/// The StatefulSet with the given template revision.
 pub fn statefulset_of(desired: &Desired, observed: &Observed, edition: (u32, &Template)) -> Value {
     let sizes = observed.statefulset.as_ref().map(|set| &set.claim_sizes);
     let replicas = plan::statefulset_replicas(desired, observed);
     statefulset::statefulset(desired, edition, replicas, sizes, plan::is_lenient(observed))
 }
 
-/// The volume claims of pods that the StatefulSet is about to get, where volumes have grown: its templates of claims cannot change, but it uses
-/// claims that exist. Only in a size that a member was given already: where none can be, the spec has to be put back, and larger volumes forbid that.
+/// The PVCs to create ahead of new pods after volumes have been expanded. The StatefulSet's `volumeClaimTemplates` are
+/// immutable, but it uses existing PVCs. Only a size that some member has already reached is used: if the size is
+/// unattainable, the spec must be reverted, which larger volumes would prevent.
 pub fn claims_to_come(desired: &Desired, observed: &Observed) -> Vec<Value> {
     let Some((set, record)) = observed.statefulset.as_ref().zip(observed.record.record()) else { return Vec::new() };
     let is_to_be_made = |ordinal: u32, claim: Claim, document: &Value| {
@@ -115,7 +117,7 @@ pub fn claims_to_come(desired: &Desired, observed: &Observed) -> Vec<Value> {
         .collect()
 }
 
-/// How a child with a document lives, compared with how it shall be.
+/// Compares a live child with its rendered document.
 pub fn drift(desired: &Desired, observed: &Observed, child: Child, live: Option<&Value>) -> Option<Drift> {
     let wanted = child.document(desired, observed);
     let drift = |reason: &str, conflict| Drift { child: child.clone(), reason: reason.to_owned(), conflict };
@@ -123,7 +125,7 @@ pub fn drift(desired: &Desired, observed: &Observed, child: Child, live: Option<
         (None, None) => None,
         (Some(_), None) => Some(drift("it does not exist", None)),
         (_, Some(live)) if !is_ours(desired, live) => {
-            Some(drift("it is not ours", Some(conflict(desired, &child, live))))
+            Some(drift("it belongs to another owner", Some(conflict(desired, &child, live))))
         }
         (None, Some(_)) => Some(drift("it is no longer wanted", None)),
         (Some(wanted), Some(live)) => {
@@ -133,7 +135,7 @@ pub fn drift(desired: &Desired, observed: &Observed, child: Child, live: Option<
     }
 }
 
-/// Whether an object names this very `QuorateCluster` as its controller. Others are never overwritten or deleted.
+/// Whether this `QuorateCluster` is the object's controller, by UID. Other objects are never overwritten or deleted.
 pub fn is_ours(desired: &Desired, live: &Value) -> bool {
     let references = live.pointer("/metadata/ownerReferences").and_then(Value::as_array);
     references.into_iter().flatten().any(|reference| {
@@ -141,7 +143,7 @@ pub fn is_ours(desired: &Desired, live: &Value) -> bool {
     })
 }
 
-/// What somebody else controls is never to be deleted.
+/// Describes a name conflict. It never advises deleting an object that has another controller.
 fn conflict(desired: &Desired, child: &Child, live: &Value) -> String {
     let (_, kind, plural) = child.kind();
     let name = child.name(desired);
@@ -150,13 +152,15 @@ fn conflict(desired: &Desired, child: &Child, live: &Value) -> String {
     let owner = controller.and_then(|owner| Some((owner["kind"].as_str()?, owner["name"].as_str()?)));
     match owner {
         Some(("QuorateCluster", owner)) if owner == desired.name => {
-            format!("{kind} {name} is that of an earlier QuorateCluster of this name, and is going away")
+            format!("{kind} {name} belongs to an earlier QuorateCluster of this name, and is being deleted")
         }
         Some((owner_kind, owner)) => format!(
             "{kind} {name} belongs to {owner_kind} {owner}: delete this QuorateCluster and create it under another name"
         ),
         None => format!(
-            "{kind} {name} exists and is not controlled by this QuorateCluster: if nobody needs it, delete it with `kubectl delete {plural} {name} -n {}`; else delete this QuorateCluster and create it under another name",
+            "{kind} {name} exists and is not controlled by this QuorateCluster: if it is not needed, delete it \
+             with `kubectl delete {plural} {name} -n {}`; otherwise delete this QuorateCluster and create it \
+             under another name",
             desired.namespace
         ),
     }
@@ -172,7 +176,7 @@ fn metadata(desired: &Desired, name: &str) -> Value {
     })
 }
 
-/// The reference by which the garbage collector takes a child along.
+/// The owner reference by which a child is garbage collected with its cluster.
 pub fn owner_reference(desired: &Desired) -> Value {
     json!({
         "apiVersion": format!("{GROUP}/v1alpha1"),
@@ -184,7 +188,7 @@ pub fn owner_reference(desired: &Desired) -> Value {
     })
 }
 
-/// Labels of every child, none of which a GitOps tool takes for its own; neither are those on the parent copied.
+/// The labels of every child. GitOps tools track none of them, and the parent's labels are not copied.
 pub fn labels(desired: &Desired) -> Value {
     json!({
         "app.kubernetes.io/name": "quorate",

@@ -1,4 +1,4 @@
-//! Services: a headless one that gives every pod its name from the moment it starts, and one for clients.
+//! Renders the Services: a headless one that gives every pod a DNS name as soon as it starts, and one for clients.
 
 use serde_json::{Value, json};
 
@@ -7,7 +7,7 @@ use crate::desired::Desired;
 
 use super::{LABEL_SERVING, metadata};
 
-/// Names of pods, ready or not: members find each other before they are ready, else none would ever be.
+/// The headless Service. It includes unready pods, because members must find each other to become ready.
 pub fn peers(desired: &Desired) -> Value {
     json!({
         "apiVersion": "v1",
@@ -27,7 +27,7 @@ pub fn peers(desired: &Desired) -> Value {
     })
 }
 
-/// Where clients connect: only to members that are ready.
+/// The client Service, which routes only to ready members.
 pub fn client(desired: &Desired) -> Value {
     json!({
         "apiVersion": "v1",

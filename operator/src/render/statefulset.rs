@@ -1,7 +1,8 @@
-//! The StatefulSet: a passive factory of pods. It never decides: Parallel, OnDelete, volumes kept; the operator alone
-//! writes `replicas` and deletes pods and claims.
+//! Renders the StatefulSet, which only creates pods and makes no decisions (Parallel, OnDelete, PVCs retained). Only
+//! the operator sets `replicas` and deletes pods and PVCs.
 //!
-//! One template serves founding, joining and restarting (`--initial-cluster-state=await`): no flag carries a member list.
+//! One template serves bootstrap, joining and restarting (`--initial-cluster-state=await`), so no flag carries a member
+//! list.
 
 use std::collections::BTreeMap;
 
@@ -23,39 +24,40 @@ use super::{LABEL_SERVING, labels, metadata};
 const USER: i64 = 65_532;
 pub(super) const VOLUME_PATH: &str = "/var/lib/quorate";
 pub(super) const WAL_PATH: &str = "/var/lib/quorate-wal";
-/// Where every member answers without TLS: for its metrics, and for who asks whether it lives.
+/// The plaintext port for metrics and health probes.
 pub const METRICS_PORT: u16 = 2381;
 pub(super) const TLS_PATH: &str = "/etc/quorate/tls";
-/// How often the kubelet asks a member whether it runs after its start, and then whether it serves. A member that comes back waits for these two
-/// answers, and in an update the next one waits for it.
+/// Period of the startup and readiness probes. A restarted member waits for both, and in a rolling update so does the
+/// next member.
 const PROBE_SECONDS: i64 = 1;
 /// Ten minutes for opening, replaying or installing before the kubelet restarts a member that shows no progress.
 const STARTUP_FAILURES_MAX: i64 = 600;
-/// A ready member that says no for four seconds leaves the Service. One that only was busy or behind for a moment stays.
+/// A member leaves the Service after failing readiness for four seconds. One that is briefly busy or lagging stays.
 const READY_FAILURES_MAX: i64 = 4;
-/// How much a node or a zone without a member is preferred. The scheduler adds the weights up; a node counts for more than a zone.
-const APART: [(i64, &str); 2] = [(100, "kubernetes.io/hostname"), (50, "topology.kubernetes.io/zone")];
-/// Fields that the API server lets nobody change.
+/// Anti-affinity weights for nodes and zones without a member. The scheduler sums them, and a node counts for more than
+/// a zone.
+const ANTI_AFFINITY_WEIGHTS: [(i64, &str); 2] = [(100, "kubernetes.io/hostname"), (50, "topology.kubernetes.io/zone")];
+/// The StatefulSet's immutable fields.
 const FIXED: [&str; 4] = ["serviceName", "podManagementPolicy", "selector", "volumeClaimTemplates"];
-/// Hash of the pod template as it was rendered: by it a field is missed that was taken out of the spec.
+/// Hash of the rendered pod template. It reveals fields that were removed from the spec.
 pub(super) const ANNOTATION_TEMPLATE: &str = "quorate.io/template";
 /// The cluster autoscaler keeps the node of a pod with an `emptyDir` that is not listed here.
 pub(super) const ANNOTATION_EVICTABLE: &str = "cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes";
-/// Number of the edition of the template that pods are made of, and its fingerprint: what is left of it when the record is lost.
+/// The template revision and its fingerprint. They survive a loss of the record.
 pub(super) const ANNOTATION_MADE_OF: &str = "quorate.io/made-of";
-/// On a pod: the number of the edition of the template that it was made of.
+/// On a pod: the template revision that it was created from.
 const ANNOTATION_EDITION: &str = "quorate.io/edition";
-/// What follows the number where the spec's rules between pods are wishes.
+/// Suffix of the revision if the inter-pod rules are relaxed to preferences.
 const LENIENT_EDITION: &str = "-lenient";
-/// What the hash begins with where the spec's rules between pods are wishes.
+/// Prefix of the hash if the inter-pod rules are relaxed to preferences.
 const LENIENT: &str = "lenient-";
 
-/// Voter, of its cluster, not fenced, not behind, and not whether there is a quorum: when that is lost, its members must not all
-/// leave the Service, because they still serve serializable reads and tell clients what is wrong.
+/// Ready means a voter of its cluster that is neither fenced nor lagging. The quorum is not checked: without one,
+/// members must stay in the Service, because they still serve serializable reads and return meaningful errors.
 const READY_PATH: &str = "/readyz?exclude=linearizable_read";
 
-/// Renders it for an edition of the template, a number of pods, and the sizes of claims that it was made with, if there is one; `lenient` where a
-/// member has to run beside others whatever the spec says.
+/// Renders the StatefulSet for a template revision and a replica count. `claim_sizes` are those of the existing
+/// StatefulSet, if any. `lenient` relaxes the inter-pod rules, for a member that must share a node.
 pub fn statefulset(
     desired: &Desired,
     (edition, template): (u32, &Template),
@@ -68,7 +70,7 @@ pub fn statefulset(
     } else {
         pod(desired, template)
     };
-    // A pod without it is one of the first edition, also when an operator made it that knew of no other.
+    // A pod without the annotation has revision 0, including one from an operator that predates revisions.
     if edition > 0 || lenient {
         let suffix = if lenient { LENIENT_EDITION } else { "" };
         pod["metadata"]["annotations"][ANNOTATION_EDITION] = json!(format!("{edition}{suffix}"));
@@ -96,26 +98,26 @@ pub fn statefulset(
     })
 }
 
-/// Whether a StatefulSet that lives has a lenient template.
+/// Whether a live StatefulSet has a lenient template.
 pub fn is_lenient(set: &StatefulSet) -> bool {
     set.annotations().get(ANNOTATION_TEMPLATE).is_some_and(|hash| hash.starts_with(LENIENT))
 }
 
-/// The edition that a StatefulSet that lives makes pods of, and its fingerprint.
+/// The template revision of a live StatefulSet, and its fingerprint.
 pub fn made_of(set: &StatefulSet) -> Option<(u32, String)> {
     let (number, fingerprint) = set.annotations().get(ANNOTATION_MADE_OF)?.split_once(' ')?;
     Some((number.parse().ok()?, fingerprint.to_owned()))
 }
 
-/// The edition that a pod was made of, and whether the spec's rules between pods were wishes in it.
+/// The template revision of a pod, and whether its inter-pod rules were relaxed.
 pub fn edition(pod: &Pod) -> (u32, bool) {
     let text = pod.annotations().get(ANNOTATION_EDITION).map_or("0", String::as_str);
     let number = text.strip_suffix(LENIENT_EDITION);
     (number.unwrap_or(text).parse().unwrap_or(0), number.is_some())
 }
 
-/// The document as a strategic merge patch of the StatefulSet that lives. Its pod template is the operator's alone and is replaced as a
-/// whole, so that what is no longer asked for goes.
+/// The document as a strategic merge patch for the live StatefulSet. The operator owns the whole pod template and
+/// replaces it, so that fields removed from the spec disappear.
 pub fn patch(mut document: Value) -> Value {
     if let Some(spec) = document["spec"].as_object_mut() {
         spec.retain(|field, _| !FIXED.contains(&field.as_str()));
@@ -133,7 +135,7 @@ fn claims(desired: &Desired, live: Option<&BTreeMap<Claim, String>>) -> Vec<Valu
     std::iter::once(of(Claim::Data, &storage.size, storage.class.as_ref())).chain(wal).collect()
 }
 
-/// The volume claims of a member, as a StatefulSet that is created now would make them.
+/// The PVCs of a member, as a newly created StatefulSet would create them.
 pub fn claims_of(desired: &Desired, ordinal: u32) -> Vec<(Claim, Value)> {
     let named = |(kind, mut claim): (Claim, Value)| {
         claim["metadata"]["name"] = json!(desired.claim(kind, ordinal));
@@ -213,27 +215,27 @@ pub(super) fn pull_secrets(template: &Template) -> Option<Value> {
     (!secrets.is_empty()).then(|| secrets.iter().map(|name| json!({"name": name})).collect())
 }
 
-/// What the spec says and, unless it spreads the pods itself, a wish for nodes and zones without a member. It is never more than a wish:
-/// a member's disk may be bound to its node, and then it has to run there, whoever else does.
+/// The spec's affinity and, unless the spec has topology spread constraints, a preference for nodes and zones without a
+/// member. It is never a requirement, because a member whose volume is bound to a node must run there.
 pub(super) fn affinity(desired: &Desired, pods: &PodsSpec) -> Option<Value> {
     let own = pods.affinity.as_ref().map(|affinity| json!(affinity));
     if pods.topology_spread_constraints.is_some() {
         return own;
     }
     let selector = json!({"matchLabels": {LABEL_CLUSTER: desired.name}});
-    let apart = APART.map(|(weight, topology)| {
+    let apart = ANTI_AFFINITY_WEIGHTS.map(|(weight, topology)| {
         json!({"weight": weight, "podAffinityTerm": {"labelSelector": selector, "topologyKey": topology}})
     });
     let mut affinity = own.unwrap_or_else(|| json!({}));
     match &mut affinity["podAntiAffinity"]["preferredDuringSchedulingIgnoredDuringExecution"] {
-        Value::Array(wishes) => wishes.extend(apart),
+        Value::Array(preferences) => preferences.extend(apart),
         none => *none = apart.into_iter().collect(),
     }
     Some(affinity)
 }
 
-/// Of every pod that the operator makes: who its processes are, and whose its volumes. Where the platform chooses the user and the groups, it
-/// adds them to the pod.
+/// The security context of every pod that the operator creates. If the platform assigns the user and groups, it adds
+/// them itself.
 pub(super) fn pod_security(desired: &Desired) -> Value {
     let mut context = json!({
         "runAsNonRoot": true,
@@ -248,7 +250,7 @@ pub(super) fn pod_security(desired: &Desired) -> Value {
     context
 }
 
-/// Of every container in them.
+/// The security context of every container.
 pub(super) fn container_security() -> Value {
     json!({
         "allowPrivilegeEscalation": false,
@@ -280,7 +282,7 @@ fn container(desired: &Desired, template: &Template) -> Value {
         "livenessProbe": probe("/livez", 10, 3),
         "readinessProbe": probe(READY_PATH, PROBE_SECONDS, READY_FAILURES_MAX),
         "volumeMounts": mounts(desired),
-        // The condition of the cluster says why a member ends (`observe/trouble.rs`).
+        // The cluster's conditions report why a member exited (`observe/trouble.rs`).
         "terminationMessagePolicy": "FallbackToLogsOnError",
     })
 }
@@ -289,7 +291,8 @@ fn environment(template: &Template) -> Value {
     let own = [
         json!({"name": "POD_NAME", "valueFrom": {"fieldRef": {"apiVersion": "v1", "fieldPath": "metadata.name"}}}),
         json!({"name": "TMPDIR", "value": "/tmp"}),
-        // The operator decides this (`plan/finalize`). Earlier releases ignore a variable that they do not know, but not a flag.
+        // The operator controls this (`plan/finalize`). Earlier releases ignore an unknown variable, but reject an
+        // unknown flag.
         json!({"name": "QUORATE_RAISE_FEATURE_LEVEL", "value": "false"}),
     ];
     // The API server drops an empty value.
@@ -300,7 +303,7 @@ fn environment(template: &Template) -> Value {
     own.into_iter().chain(others).collect()
 }
 
-/// The digest, where there is one, decides; the tag says to people which version it is.
+/// The image reference. A digest, if set, selects the image, and the tag only shows the version.
 pub(super) fn image(template: &Template) -> String {
     let tagged = format!("{}:{}", template.image.repository, template.version);
     template.image.digest.iter().fold(tagged, |tagged, digest| format!("{tagged}@{digest}"))
@@ -310,7 +313,7 @@ fn quantities(all: &BTreeMap<String, QuantityText>) -> Value {
     all.iter().map(|(name, quantity)| (name.clone(), json!(quantity.0))).collect::<Map<_, _>>().into()
 }
 
-/// On the plain port, because the client port may ask for certificates that the kubelet lacks.
+/// Probes use the plaintext port, because the client port may require a certificate that the kubelet lacks.
 fn probe(path: &str, period_seconds: i64, failures: i64) -> Value {
     json!({
         "httpGet": {"path": path, "port": "metrics", "scheme": "HTTP"},
@@ -344,7 +347,7 @@ fn arguments(desired: &Desired, template: &Template) -> Vec<String> {
         "--log-format=json".to_owned(),
     ];
     if desired.storage.wal.is_some() {
-        // Below the mount point, which holds what the file system put there and cannot be renamed.
+        // Use a subdirectory: the mount point holds the file system's own entries, and cannot be renamed.
         arguments.push(format!("--wal-dir={WAL_PATH}/wal"));
     }
     if !template.pre_vote {
@@ -355,13 +358,13 @@ fn arguments(desired: &Desired, template: &Template) -> Vec<String> {
 }
 
 fn tls_arguments(desired: &Desired) -> Vec<String> {
-    let pair = |prefix: &str, folder: &str| {
+    let pair = |prefix: &str, dir: &str| {
         vec![
-            format!("--{prefix}cert-file={TLS_PATH}/{folder}/tls.crt"),
-            format!("--{prefix}key-file={TLS_PATH}/{folder}/tls.key"),
+            format!("--{prefix}cert-file={TLS_PATH}/{dir}/tls.crt"),
+            format!("--{prefix}key-file={TLS_PATH}/{dir}/tls.key"),
         ]
     };
-    let authority = |prefix: &str, folder: &str| format!("--{prefix}trusted-ca-file={TLS_PATH}/{folder}/ca.crt");
+    let authority = |prefix: &str, dir: &str| format!("--{prefix}trusted-ca-file={TLS_PATH}/{dir}/ca.crt");
     let mut arguments = Vec::new();
     if desired.tls.client {
         arguments.extend(pair("", "client"));
@@ -380,7 +383,7 @@ fn tls_arguments(desired: &Desired) -> Vec<String> {
     arguments
 }
 
-/// Folder below the TLS path and the Secret it comes from.
+/// Each subdirectory of the TLS path, and the Secret that is mounted there.
 fn secrets(desired: &Desired) -> Vec<(&'static str, SecretKind)> {
     let mut secrets = Vec::new();
     if desired.tls.client {
@@ -399,17 +402,17 @@ fn mounts(desired: &Desired) -> Value {
     let fixed =
         [json!({"name": Claim::Data.name(), "mountPath": VOLUME_PATH}), json!({"name": "tmp", "mountPath": "/tmp"})];
     let wal = desired.storage.wal.as_ref().map(|_| json!({"name": Claim::Wal.name(), "mountPath": WAL_PATH}));
-    let secrets = secrets(desired).into_iter().map(|(folder, _)| {
-        json!({"name": format!("tls-{folder}"), "mountPath": format!("{TLS_PATH}/{folder}"), "readOnly": true})
-    });
+    let secrets = secrets(desired).into_iter().map(
+        |(dir, _)| json!({"name": format!("tls-{dir}"), "mountPath": format!("{TLS_PATH}/{dir}"), "readOnly": true}),
+    );
     fixed.into_iter().chain(wal).chain(secrets).collect()
 }
 
 fn volumes(desired: &Desired) -> Value {
     let temporary = json!({"name": "tmp", "emptyDir": {"sizeLimit": "64Mi"}});
-    let secrets = secrets(desired).into_iter().map(|(folder, kind)| {
+    let secrets = secrets(desired).into_iter().map(|(dir, kind)| {
         json!({
-            "name": format!("tls-{folder}"),
+            "name": format!("tls-{dir}"),
             "secret": {"secretName": kind.name(desired), "defaultMode": 0o440},
         })
     });

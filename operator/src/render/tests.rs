@@ -1,4 +1,4 @@
-//! What is rendered for a cluster, as snapshots.
+//! Tests and snapshots of the rendered child objects.
 
 use crate::backup::fixture::backup;
 use crate::observed::RecordSeen;
@@ -12,7 +12,7 @@ fn yaml(child: &Child, desired: &Desired, observed: &Observed) -> String {
     serde_yaml::to_string(&child.document(desired, observed)).unwrap()
 }
 
-/// Every document that has pods or addresses in it, for a Kubernetes of this kind.
+/// Every document that contains pods or addresses, for this platform.
 fn documents(platform: Platform) -> Vec<Value> {
     let desired = Desired { platform, ..fixture::desired(3) };
     let observed = fixture::running(&desired, 3);
@@ -29,7 +29,7 @@ fn documents(platform: Platform) -> Vec<Value> {
 }
 
 #[test]
-fn names_are_found_whatever_the_domain_is() {
+fn documents_do_not_depend_on_the_cluster_domain() {
     let usual = documents(Platform::default());
     assert!(usual.iter().all(|document| !document.to_string().contains("cluster.local")), "{usual:?}");
     assert_eq!(documents(Platform { domain: "k8s.example.org".to_owned(), ..Platform::default() }), usual);
@@ -103,7 +103,7 @@ fn statefulset_with_the_logs_on_volumes_of_their_own() {
 }
 
 #[test]
-fn template_at_rest_is_the_recorded_one_whatever_the_spec_says() {
+fn template_outside_an_update_is_the_recorded_one_regardless_of_the_spec() {
     let mut desired = fixture::desired(3);
     let observed = fixture::running(&desired, 3);
     let before = yaml(&Child::StatefulSet, &desired, &observed);
@@ -129,7 +129,7 @@ fn variables_of_pods_cannot_set_what_the_command_line_does() {
 }
 
 #[test]
-fn template_of_claims_keeps_the_size_that_it_was_made_with() {
+fn volume_claim_template_keeps_its_initial_size() {
     let mut desired = fixture::desired(3);
     let observed = fixture::running(&desired, 3);
     let before = yaml(&Child::StatefulSet, &desired, &observed);
@@ -138,7 +138,7 @@ fn template_of_claims_keeps_the_size_that_it_was_made_with() {
 }
 
 #[test]
-fn claims_of_pods_to_come_have_the_size_that_volumes_have_grown_to_and_all_else_from_the_template() {
+fn pvcs_of_new_pods_have_the_expanded_size_and_otherwise_follow_the_template() {
     let mut desired = fixture::desired_with_wal(5);
     let mut observed = fixture::running(&desired, 3);
     let sizes = [(Claim::Data, "1Gi".to_owned()), (Claim::Wal, "512Mi".to_owned())];
@@ -175,7 +175,7 @@ fn child_of_another_owner_is_a_conflict_and_never_forced() {
     let conflict =
         |live: &Value| drift(&desired, &observed, Child::ClientService, Some(live)).unwrap().conflict.unwrap();
     live["metadata"]["ownerReferences"][0]["uid"] = json!("somebody else");
-    assert!(conflict(&live).contains("of an earlier QuorateCluster of this name"), "{}", conflict(&live));
+    assert!(conflict(&live).contains("belongs to an earlier QuorateCluster of this name"), "{}", conflict(&live));
     live["metadata"]["ownerReferences"][0]["name"] = json!("other");
     let said =
         "Service main belongs to QuorateCluster other: delete this QuorateCluster and create it under another name";

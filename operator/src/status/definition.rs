@@ -1,5 +1,5 @@
-//! An operator that is newer than the definition of its resource: the API server refuses a status with fields that the definition lacks.
-//! The cluster is looked after all the same, and its status says what is missing.
+//! Handles a CRD that is older than the operator, for which the API server rejects a status with unknown fields. The
+//! cluster is still reconciled, and its status names the missing fields.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard};
@@ -12,10 +12,10 @@ use crate::crd::QuorateClusterStatus;
 
 use super::conditions::stalled_besides;
 
-/// For so long a definition is taken to lack what it lacked: else every round would be refused once more.
-const BELIEVED: Duration = Duration::from_secs(60);
+/// How long the list of missing fields is cached, so that not every reconcile is rejected first.
+const CACHE_TTL: Duration = Duration::from_secs(60);
 
-/// Fields that the definition lacked when the API server said so last.
+/// The fields that the API server last reported as missing from the CRD.
 pub struct Lacking(Mutex<Option<(Instant, Vec<String>)>>);
 
 impl Lacking {
@@ -26,11 +26,11 @@ impl Lacking {
 
     pub fn fields(&self, now: Instant) -> Vec<String> {
         let said = self.said();
-        let fresh = said.as_ref().filter(|(at, _)| now.duration_since(*at) < BELIEVED);
+        let fresh = said.as_ref().filter(|(at, _)| now.duration_since(*at) < CACHE_TTL);
         fresh.map(|(_, fields)| fields.clone()).unwrap_or_default()
     }
 
-    /// The same, however long ago it was said.
+    /// The missing fields, however long ago they were reported.
     pub fn latest(&self) -> Vec<String> {
         self.said().as_ref().map(|(_, fields)| fields.clone()).unwrap_or_default()
     }
@@ -44,10 +44,10 @@ impl Lacking {
     }
 }
 
-/// What the API server says of such a field, after its path.
+/// The API server's error text after the path of an unknown field.
 const UNKNOWN: &str = ": field not declared in schema";
 
-/// Paths of the fields that a refusal names, without the keys of list items: `.status.members[name="main-0"].node` is
+/// Paths of the unknown fields in a rejection, without list keys: `.status.members[name="main-0"].node` becomes
 /// `status.members.node`.
 pub fn unknown_fields(refusal: &str) -> Vec<String> {
     let named =
@@ -61,7 +61,7 @@ pub fn unknown_fields(refusal: &str) -> Vec<String> {
     paths.into_iter().collect()
 }
 
-/// The status without these fields, and with the condition that says so.
+/// The status without these fields, and with a Stalled condition that names them.
 pub fn without(
     status: &QuorateClusterStatus,
     previous: Option<&QuorateClusterStatus>,
@@ -69,7 +69,8 @@ pub fn without(
     now: Timestamp,
 ) -> Value {
     let message = format!(
-        "the definition quorateclusters.quorate.io is older than this operator and lacks {}: apply crds/ of the operator's release; until then the status is shown without",
+        "the CRD quorateclusters.quorate.io is older than this operator and lacks {}: apply crds/ of the \
+         operator's release; until then the status omits these fields",
         fields.join(", ")
     );
     let mut document =
@@ -99,16 +100,16 @@ mod tests {
     use crate::crd::MemberStatus;
 
     #[test]
-    fn what_a_definition_lacks_is_remembered_for_a_while() {
+    fn missing_fields_are_cached_for_a_minute() {
         let (lacking, now) = (Lacking::nothing(), Instant::now());
         assert!(lacking.fields(now).is_empty());
         lacking.note(now, &["status.voters".to_owned()]);
         assert_eq!(lacking.fields(now), ["status.voters"]);
-        assert!(lacking.fields(now + BELIEVED).is_empty(), "it may have been updated");
+        assert!(lacking.fields(now + CACHE_TTL).is_empty(), "it may have been updated");
     }
 
     #[test]
-    fn status_is_written_without_what_an_older_definition_lacks_and_says_so() {
+    fn status_omits_and_reports_the_fields_that_an_older_crd_lacks() {
         let one = "failed to create typed patch object (team/main; quorate.io/v1alpha1, Kind=QuorateCluster): .status.featureLevel: field not declared in schema";
         assert_eq!(unknown_fields(one), ["status.featureLevel"]);
         let more = "failed to create typed patch object (team/main; quorate.io/v1alpha1, Kind=QuorateCluster): errors:\n  .status.members[name=\"main-0\"].node: field not declared in schema\n  .status.members[name=\"main-1\"].node: field not declared in schema\n  .status.featureLevel: field not declared in schema";

@@ -1,4 +1,4 @@
-//! Events: what a person reads at the end of `kubectl describe qc`. Pure, like the rest of status.
+//! Builds the Kubernetes events that `kubectl describe qc` shows. Pure, like the rest of `status`.
 
 use crate::crd::QuorateClusterStatus;
 use crate::crd::operation::OperationPhase;
@@ -15,7 +15,7 @@ use super::type_;
 pub struct NewEvent {
     pub warning: bool,
     pub reason: &'static str,
-    /// What it is about, in short.
+    /// A short key for what the event is about.
     pub subject: String,
     pub note: String,
 }
@@ -24,7 +24,7 @@ fn normal(reason: &'static str, subject: impl Into<String>, note: String) -> Opt
     Some(NewEvent { warning: false, reason, subject: subject.into(), note })
 }
 
-/// What is said of an action that was performed; `None` of those that only prepare others.
+/// The event for a completed action; `None` for preparatory actions.
 pub fn of_action(desired: &Desired, record: &RecordSeen, action: &Action, why: &str) -> Option<NewEvent> {
     let pod = |ordinal: &u32| desired.pod(*ordinal);
     match action {
@@ -48,31 +48,31 @@ pub fn of_action(desired: &Desired, record: &RecordSeen, action: &Action, why: &
         Action::WriteRecord { record: written, what, .. } => of_operation(desired, record.record(), written, what),
         Action::ProposeTemplate { record: written, .. } => {
             let number = written.editions.others.last().map_or(0, |edition| edition.number);
-            let note = format!("members will be made anew, one at a time (edition {number} of their pods): {why}");
+            let note = format!("members will be updated one at a time to template revision {number}: {why}");
             normal("UpdateAsked", number.to_string(), note)
         }
         Action::AskBackup { name, .. } => {
             normal("BackupAsked", name, format!("QuorateBackup {name} was created: {why}"))
         }
         Action::Restore => normal("Restoring", "", format!("restoring the volume of {}: {why}", desired.pod(0))),
-        Action::DeleteRestoration { .. } => normal("RestoreStopped", "", format!("the restore begins anew: {why}")),
+        Action::DeleteRestoration { .. } => normal("RestoreStopped", "", format!("the restore starts over: {why}")),
         Action::CreateRecord(record) if record.phase == Phase::Founded => {
-            let (id, founder) = (record.cluster_id, desired.pod(0));
-            normal("Restored", id, format!("cluster {id} starts from the restored volume of {founder}: {why}"))
+            let (id, first_pod) = (record.cluster_id, desired.pod(0));
+            normal("Restored", id, format!("cluster {id} starts from the restored volume of {first_pod}: {why}"))
         }
         Action::CreateRecord(record) => {
-            let (id, founder) = (record.cluster_id, desired.pod(0));
-            normal("Founding", id, format!("cluster {id} is being founded on the disk of {founder}"))
+            let (id, first_pod) = (record.cluster_id, desired.pod(0));
+            normal("Founding", id, format!("bootstrapping cluster {id} on the volume of {first_pod}"))
         }
         Action::RestoreRecord(record) => {
             let (id, name) = (record.cluster_id, desired.record_name());
-            normal("RecordRestored", id, format!("the record of cluster {id}, ConfigMap {name}, was made anew: {why}"))
+            normal("RecordRestored", id, format!("the record of cluster {id}, ConfigMap {name}, was recreated: {why}"))
         }
         Action::Found { ordinal, cluster_id: id, .. } => {
-            normal("Founded", *id, format!("{} founded cluster {id}", pod(ordinal)))
+            normal("Founded", *id, format!("{} bootstrapped cluster {id}", pod(ordinal)))
         }
         Action::Admit { ordinal, .. } => {
-            normal("MemberAdmitted", pod(ordinal), format!("{} was let in and receives the data", pod(ordinal)))
+            normal("MemberAdmitted", pod(ordinal), format!("{} was admitted and is receiving the data", pod(ordinal)))
         }
         Action::Adopt { ordinal, cluster_id } => {
             let note = format!("{} resumes with its volume of cluster {cluster_id}", pod(ordinal));
@@ -81,12 +81,13 @@ pub fn of_action(desired: &Desired, record: &RecordSeen, action: &Action, why: &
         Action::SetAside { ordinal, .. } => {
             let pod = pod(ordinal);
             let note =
-                format!("what an earlier, removed member left on the volume of {pod} was renamed and is kept there");
+                format!("the data directory of a removed member on the volume of {pod} was renamed and is kept there");
             normal("DiskSetAside", pod, note)
         }
         Action::ChangeMembership { change, .. } => of_change(desired, record.record(), change, why),
         Action::Drain { ordinal, draining } => {
-            let (pod, asked) = (pod(ordinal), if *draining { "were asked to go" } else { "need no longer go" });
+            let (pod, asked) =
+                (pod(ordinal), if *draining { "were asked to move" } else { "are no longer asked to move" });
             normal(
                 "ClientsDrained",
                 format!("{pod}:{draining}"),
@@ -95,17 +96,17 @@ pub fn of_action(desired: &Desired, record: &RecordSeen, action: &Action, why: &
         }
         Action::HandOver { to } => {
             let successor = name_of(desired, record.record(), *to);
-            normal("LeadershipMoved", *to, format!("{successor} was asked to lead: {why}"))
+            normal("LeadershipMoved", *to, format!("leadership is being transferred to {successor}: {why}"))
         }
         Action::Fence { ordinal, fenced, .. } => {
-            let (pod, turned) = (pod(ordinal), if *fenced { "was fenced" } else { "is not fenced any more" });
+            let (pod, turned) = (pod(ordinal), if *fenced { "was fenced" } else { "was unfenced" });
             normal("MemberFenced", format!("{pod}:{fenced}"), format!("{pod} {turned}: {why}"))
         }
         Action::Recover { ordinal, cluster_id, .. } => Some(NewEvent {
             warning: true,
             reason: "QuorumRecovered",
             subject: cluster_id.to_string(),
-            note: format!("{} goes on alone as cluster {cluster_id}: {why}", pod(ordinal)),
+            note: format!("{} continues as the only member of cluster {cluster_id}: {why}", pod(ordinal)),
         }),
         Action::SetTimers { ordinal, timers, .. } => {
             let (pod, beat, election) = (pod(ordinal), timers.heartbeat_milliseconds, timers.election_milliseconds);
@@ -116,20 +117,21 @@ pub fn of_action(desired: &Desired, record: &RecordSeen, action: &Action, why: &
             let pod = pod(ordinal);
             let (quota, request, operations) = (limits.quota_bytes, limits.request_bytes_max, limits.txn_ops_max);
             let note = format!(
-                "{pod} now takes {quota} bytes of data, {request} bytes a request and {operations} operations a transaction"
+                "{pod} now has a quota of {quota} bytes, and allows {request} bytes per request and {operations} \
+                 operations per transaction"
             );
             normal("LimitsChanged", format!("{pod}:{quota}/{request}/{operations}"), note)
         }
         Action::Defragment { ordinal } => {
-            normal("Defragmenting", pod(ordinal), format!("{} gives back what was compacted: {why}", pod(ordinal)))
+            normal("Defragmenting", pod(ordinal), format!("defragmenting {}: {why}", pod(ordinal)))
         }
         Action::Compact { revision } => {
-            let note = format!("the history before revision {revision} was given up: {why}");
+            let note = format!("the history before revision {revision} was compacted: {why}");
             normal("HistoryCompacted", revision.to_string(), note)
         }
         Action::Disarm { member } => normal("AlarmDisarmed", *member, why.to_owned()),
         Action::RaiseFeatureLevel { level } => {
-            let note = format!("the members use all features of their version now (feature level {level}): {why}");
+            let note = format!("all features of the members' version are now enabled (feature level {level}): {why}");
             normal("UpgradeFinalized", level.to_string(), note)
         }
         Action::SetServing { pod, serving, .. } => {
@@ -147,15 +149,15 @@ pub fn of_action(desired: &Desired, record: &RecordSeen, action: &Action, why: &
             normal(
                 "VolumeResized",
                 format!("{volume}:{size}"),
-                format!("volume claim {volume} was asked for {size}: {why}"),
+                format!("expansion of PVC {volume} to {size} was requested: {why}"),
             )
         }
         Action::DeleteVolume { claim, ordinal, .. } => {
             let volume = desired.claim(*claim, *ordinal);
-            let note = format!("volume claim {volume} was deleted: {why}");
+            let note = format!("PVC {volume} was deleted: {why}");
             normal("VolumeDeleted", volume, note)
         }
-        Action::DeleteStatefulSet { .. } => normal("StatefulSetDeleted", "", format!("the pods end: {why}"))
+        Action::DeleteStatefulSet { .. } => normal("StatefulSetDeleted", "", format!("the pods are stopping: {why}"))
             .map(|event| NewEvent { warning: why == crate::plan::DELETED_WITH_LAG, ..event }),
         Action::DeleteRecord { .. } => {
             normal("RecordDeleted", "", format!("ConfigMap {} was deleted: {why}", desired.record_name()))
@@ -166,14 +168,14 @@ pub fn of_action(desired: &Desired, record: &RecordSeen, action: &Action, why: &
     }
 }
 
-/// What is said when a certificate authority takes the place of one that members and clients know.
+/// The event for the replacement of a CA that members and clients were using.
 pub fn of_replaced(desired: &Desired, plane: Plane, why: &str) -> NewEvent {
     let files = SecretKind::Leaf(LeafKind::Client).name(desired);
     let (warning, remedy) = match plane {
-        Plane::Clients => (true, format!("clients have to read the files of Secret {files} again")),
-        Plane::Peers | Plane::Admin => (false, "members load the new files by themselves".to_owned()),
+        Plane::Clients => (true, format!("clients must reload the files of Secret {files}")),
+        Plane::Peers | Plane::Admin => (false, "members load the new files automatically".to_owned()),
     };
-    let note = format!("there is a new certificate authority, and {remedy}: {why}");
+    let note = format!("the CA was replaced, and {remedy}: {why}");
     NewEvent { warning, reason: "AuthorityReplaced", subject: SecretKind::Authority(plane).name(desired), note }
 }
 
@@ -186,7 +188,7 @@ fn phase(phase: OperationPhase) -> &'static str {
     }
 }
 
-/// An operation begins, which may replace another one, or is over.
+/// The event for an operation that starts, possibly replacing another, or finishes.
 fn of_operation(desired: &Desired, before: Option<&Record>, written: &Record, what: &str) -> Option<NewEvent> {
     let before = before.and_then(|record| record.operation.as_ref());
     let name = |operation: &Operation| {
@@ -196,11 +198,11 @@ fn of_operation(desired: &Desired, before: Option<&Record>, written: &Record, wh
     match (before, &written.operation) {
         (before, Some(now)) if !before.is_some_and(|before| before.is(now)) => {
             let (subject, id) = name(now);
-            normal("OperationStarted", id.clone(), format!("{subject} began as operation {id}: {what}"))
+            normal("OperationStarted", id.clone(), format!("{subject} started as operation {id}: {what}"))
         }
         (Some(over), None) => {
             let (subject, id) = name(over);
-            normal("OperationEnded", id.clone(), format!("{subject}, operation {id}, is over: {what}"))
+            normal("OperationEnded", id.clone(), format!("{subject}, operation {id}, has ended: {what}"))
         }
         _ => None,
     }
@@ -209,19 +211,21 @@ fn of_operation(desired: &Desired, before: Option<&Record>, written: &Record, wh
 fn of_change(desired: &Desired, record: Option<&Record>, change: &MembershipChange, why: &str) -> Option<NewEvent> {
     match change {
         MembershipChange::AddLearner(member) => {
-            let note = format!("{} was added without a vote as member {}", member.name, member.id);
+            let note = format!("{} was added as a learner with member ID {}", member.name, member.id);
             normal("LearnerAdded", member.id, note)
         }
         MembershipChange::Promote(id) => {
-            normal("MemberPromoted", *id, format!("{} votes now: {why}", name_of(desired, record, *id)))
+            normal("MemberPromoted", *id, format!("{} was promoted to voter: {why}", name_of(desired, record, *id)))
         }
-        MembershipChange::Remove(id) => {
-            normal("MemberRemoved", *id, format!("{} left the cluster: {why}", name_of(desired, record, *id)))
-        }
+        MembershipChange::Remove(id) => normal(
+            "MemberRemoved",
+            *id,
+            format!("{} was removed from the cluster: {why}", name_of(desired, record, *id)),
+        ),
     }
 }
 
-/// Pod and id of a member of the record or of the operation in it.
+/// Pod name and ID of a member in the record or in its operation.
 fn name_of(desired: &Desired, record: Option<&Record>, id: crate::id::Id) -> String {
     let recorded = record.into_iter().flat_map(|record| &record.members).map(|one| (one.ordinal, one.disk.member_id));
     let operation = record.and_then(|record| record.operation.as_ref());
@@ -232,7 +236,7 @@ fn name_of(desired: &Desired, record: Option<&Record>, id: crate::id::Id) -> Str
     }
 }
 
-/// What is said of the transition of a condition that people wait for or fear.
+/// Events for the condition transitions that matter most to users.
 pub fn of_transitions(before: Option<&QuorateClusterStatus>, now: &QuorateClusterStatus) -> Vec<NewEvent> {
     const WATCHED: [(&str, &str, bool); 5] = [
         (type_::READY, "True", false),
@@ -253,7 +257,7 @@ pub fn of_transitions(before: Option<&QuorateClusterStatus>, now: &QuorateCluste
             type_::BACKUP_HEALTHY => "BackupUnhealthy",
             _ => kind,
         };
-        // Nothing was ready and nothing was degraded before there was a cluster. The members of one that is restored are known before they run.
+        // No warnings before a cluster has members. Those of a restored cluster are known before they run.
         let is_of_members = [type_::DEGRADED, type_::QUORUM_LOST].contains(&kind);
         let had_members = before.is_some_and(|before| before.voters > 0);
         let is_known = !warning || (was.is_some() && (had_members || !is_of_members));
@@ -288,13 +292,13 @@ mod tests {
         let event = of_action(&desired, &observed.record, &remove, "its disk is gone").unwrap();
         assert_eq!(
             (event.reason, event.note.as_str()),
-            ("MemberRemoved", "main-2 (member 0000000000000102) left the cluster: its disk is gone")
+            ("MemberRemoved", "main-2 (member 0000000000000102) was removed from the cluster: its disk is gone")
         );
         assert_eq!(of_action(&desired, &observed.record, &Action::AddFinalizer, ""), None);
     }
 
     #[test]
-    fn clients_are_told_to_read_their_files_when_their_authority_is_replaced() {
+    fn client_ca_replacement_warns_clients_to_reload_their_files() {
         let event = |plane| of_replaced(&fixture::desired(3), plane, "Secret x: it does not exist");
         let clients = event(Plane::Clients);
         assert!(clients.warning && clients.note.contains("main-client-tls"), "{}", clients.note);
@@ -303,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn operation_is_told_when_it_begins_and_when_it_is_over() {
+    fn operation_has_events_when_it_starts_and_ends() {
         let desired = fixture::desired(3);
         let observed = fixture::running(&desired, 2);
         let RecordSeen::Present { record: idle, .. } = observed.record else { panic!("no record") };
@@ -316,9 +320,9 @@ mod tests {
             of_action(&desired, &before, &write, "").map(|event| (event.reason, event.note))
         };
         let id = operation.id.unwrap();
-        let began = format!("ScaleOut of main-2 began as operation {id}: it says so");
+        let began = format!("ScaleOut of main-2 started as operation {id}: it says so");
         assert_eq!(event(&idle, &busy), Some(("OperationStarted", began)));
-        let over = format!("ScaleOut of main-2, operation {id}, is over: it says so");
+        let over = format!("ScaleOut of main-2, operation {id}, has ended: it says so");
         assert_eq!(event(&busy, &idle), Some(("OperationEnded", over)));
         let next = Operation { work: Work::Join { disk: Some(fixture::disk(2)) }, ..operation.clone() };
         assert_eq!(event(&busy, &Record { operation: Some(next), ..(*idle).clone() }), None, "the next stage");

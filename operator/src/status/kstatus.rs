@@ -1,5 +1,5 @@
-//! The rules by which Flux, `kustomize` and other GitOps tools judge an object: kstatus, in the order of its generic checks. Tests hold our
-//! status against them.
+//! A model of kstatus, by which Flux, `kustomize` and other GitOps tools assess an object, in the order of its generic
+//! checks. Tests check the operator's status against it.
 
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
@@ -8,17 +8,17 @@ use serde_json::json;
 use super::{invalid, refusal, type_};
 use crate::crd::{QuorateCluster, QuorateClusterStatus, schema};
 
-/// What kstatus calls an object.
+/// The kstatus result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// It is waited for.
+    /// The tool keeps waiting.
     InProgress,
-    /// The tool gives up at once.
+    /// The tool fails immediately.
     Failed,
     Current,
 }
 
-/// Judges an object with this generation of its spec. One that is being deleted is not judged by its status.
+/// Assesses an object with this spec generation. Objects being deleted, whose status kstatus ignores, are not modeled.
 pub fn judge(generation: i64, status: Option<&QuorateClusterStatus>) -> Verdict {
     let Some(status) = status else { return Verdict::Current };
     if status.observed_generation.is_some_and(|seen| seen != generation) {
@@ -34,7 +34,7 @@ pub fn judge(generation: i64, status: Option<&QuorateClusterStatus>) -> Verdict 
     standard.unwrap_or(rest)
 }
 
-/// Judges a status of ours, after checking what the three conditions promise beside each other.
+/// Assesses a status, after checking that Ready, Reconciling and Stalled are consistent.
 pub fn judge_consistent(generation: i64, status: &QuorateClusterStatus) -> Verdict {
     let holds = |kind: &str| {
         let condition = status.conditions.iter().find(|one| one.type_ == kind);
@@ -57,7 +57,7 @@ fn new_cluster_is_waited_for_before_the_operator_has_seen_it() {
 }
 
 #[test]
-fn what_cannot_be_read_or_observed_has_failed_also_after_an_edit() {
+fn invalid_or_unobservable_cluster_is_failed_even_after_an_edit() {
     let mut object: QuorateCluster = serde_json::from_value(json!({
         "apiVersion": "quorate.io/v1alpha1", "kind": "QuorateCluster", "metadata": {"name": "main", "generation": 1},
         "spec": {"version": "0.1.0", "storage": {"size": "1Gi"}}, "status": {"observedGeneration": -1},

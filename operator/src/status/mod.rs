@@ -1,4 +1,5 @@
-//! The status: a pure view of what was observed and decided, written by one patch on every exit path, only if changed.
+//! The cluster's status: a pure view of what was observed and decided. It is written with one patch on every exit path,
+//! and only if it changed.
 
 mod conditions;
 mod definition;
@@ -24,16 +25,16 @@ pub use conditions::{invalid, type_};
 pub use news::is_news;
 pub use view::{View, view};
 
-/// Name under which the operator owns the fields of status.
+/// The field manager name for the status.
 const FIELD_MANAGER: &str = "quorate-operator-status";
 
-/// Fields that a definition lacks are found by being refused, all at once as a rule.
+/// Most retries after the API server rejects unknown fields. It usually names all of them in one response.
 const REFUSALS_MAX: usize = 4;
-/// There is one definition for all clusters.
+/// Global, because all clusters share one CRD.
 static LACKING: definition::Lacking = definition::Lacking::nothing();
 
-/// Writes the status unless it is what the object is known to have. Fields that the API server's definition of the resource does not
-/// have are left out, and said. Returns the version that the object has since, if it was written.
+/// Writes the status unless it equals `known`. Fields that the installed CRD lacks are omitted and reported. Returns
+/// the new resource version if the status was written.
 pub async fn write(
     client: &Client,
     object: &QuorateCluster,
@@ -44,7 +45,7 @@ pub async fn write(
         return Ok(None);
     }
     let (Some(namespace), Some(name)) = (&object.metadata.namespace, &object.metadata.name) else { return Ok(None) };
-    // The answer may hold a spec that this release cannot read.
+    // Untyped, because the response may contain a spec that this release cannot parse.
     let resource = ApiResource::erase::<QuorateCluster>(&());
     let api: Api<DynamicObject> = Api::namespaced_with(client.clone(), namespace, &resource);
     let mut document = json!({

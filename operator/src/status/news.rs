@@ -1,5 +1,6 @@
-//! Which status says anything new. Round trips and sizes of databases vary while nothing happens. They are written with anything else, and when
-//! something of the cluster is read anyway. By themselves they neither begin a round nor end the cluster's rest.
+//! Decides whether a status change is significant. Round-trip times and database sizes vary on an idle cluster. They
+//! are written along with other changes, or when the cluster is read anyway, but do not by themselves trigger a
+//! reconcile or end the idle state.
 
 use jiff::Timestamp;
 
@@ -7,13 +8,13 @@ use crate::crd::QuorateClusterStatus;
 
 use super::{LACKING, definition};
 
-/// Whether a status says more than the one that is shown, apart from such numbers and from what the definition cannot hold.
+/// Whether a status differs from the current one, ignoring those numbers and the fields that the CRD lacks.
 pub fn is_news(shown: Option<&QuorateClusterStatus>, status: &QuorateClusterStatus) -> bool {
-    shown.is_none_or(|shown| shown != status && says_more(shown, status, &LACKING.latest()))
+    shown.is_none_or(|shown| shown != status && differs_significantly(shown, status, &LACKING.latest()))
 }
 
-/// `lacking`: fields that the definition does not have, as far as the API server has said so.
-fn says_more(shown: &QuorateClusterStatus, status: &QuorateClusterStatus, lacking: &[String]) -> bool {
+/// `lacking` lists the fields that the API server has reported as missing from the CRD.
+fn differs_significantly(shown: &QuorateClusterStatus, status: &QuorateClusterStatus, lacking: &[String]) -> bool {
     let status = with_numbers_of(shown, status.clone());
     if *shown == status {
         return false;
@@ -21,7 +22,7 @@ fn says_more(shown: &QuorateClusterStatus, status: &QuorateClusterStatus, lackin
     if lacking.is_empty() {
         return true;
     }
-    // The time is that of conditions that turn, which are news at any time.
+    // The time only affects conditions that flip, which are significant anyway.
     let written = definition::without(&status, Some(shown), lacking, Timestamp::UNIX_EPOCH);
     let written = serde_json::from_value::<QuorateClusterStatus>(written);
     !written.is_ok_and(|written| sorted(written) == sorted(shown.clone()))
@@ -40,7 +41,7 @@ fn with_numbers_of(shown: &QuorateClusterStatus, mut status: QuorateClusterStatu
     status
 }
 
-/// With its conditions by their types: the API server keeps them in an order of its own.
+/// Sorts the conditions by type, because the API server keeps them in its own order.
 fn sorted(mut status: QuorateClusterStatus) -> QuorateClusterStatus {
     status.conditions.sort_by_cached_key(|condition| condition.type_.clone());
     status
@@ -66,30 +67,33 @@ mod tests {
     }
 
     #[test]
-    fn numbers_that_vary_by_themselves_are_no_news_and_anything_else_is() {
+    fn only_round_trip_times_and_database_sizes_are_insignificant() {
         let shown = status(Some(1), 16 << 20);
         for (milliseconds, bytes) in [(Some(1), 16 << 20), (Some(64), 16 << 20), (None, 16 << 20), (Some(1), 1 << 30)] {
-            assert!(!says_more(&shown, &status(milliseconds, bytes), &[]), "{milliseconds:?} ms, {bytes} bytes");
+            assert!(
+                !differs_significantly(&shown, &status(milliseconds, bytes), &[]),
+                "{milliseconds:?} ms, {bytes} bytes"
+            );
         }
         let mut led_by_another = status(Some(64), 1 << 30);
         led_by_another.leader = Some("main-1".to_owned());
         let mut smaller = status(Some(1), 16 << 20);
         smaller.members.pop();
-        assert!(says_more(&shown, &led_by_another, &[]) && says_more(&shown, &smaller, &[]));
+        assert!(differs_significantly(&shown, &led_by_another, &[]) && differs_significantly(&shown, &smaller, &[]));
         assert!(is_news(None, &shown) && !is_news(Some(&shown), &shown));
     }
 
     #[test]
-    fn what_an_older_definition_cannot_hold_is_no_news_at_every_look() {
+    fn fields_that_an_older_crd_lacks_are_not_a_change_at_every_poll() {
         let (status, lacking) = (status(Some(1), 0), ["status.featureLevel".to_owned()]);
         let written = definition::without(&status, None, &lacking, Timestamp::UNIX_EPOCH);
         let mut shown: QuorateClusterStatus = serde_json::from_value(written).unwrap();
         assert_eq!((shown.feature_level, shown.conditions.len()), (None, 2), "it is said that something is missing");
         shown.conditions.reverse();
-        assert!(!says_more(&shown, &status, &lacking));
-        assert!(says_more(&shown, &status, &[]), "the definition has the field now");
-        assert!(!says_more(&status, &status, &lacking), "and so has the status");
+        assert!(!differs_significantly(&shown, &status, &lacking));
+        assert!(differs_significantly(&shown, &status, &[]), "the definition has the field now");
+        assert!(!differs_significantly(&status, &status, &lacking), "and so has the status");
         let fewer = QuorateClusterStatus { voters: 2, ..status };
-        assert!(says_more(&shown, &fewer, &lacking));
+        assert!(differs_significantly(&shown, &fewer, &lacking));
     }
 }

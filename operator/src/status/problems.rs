@@ -25,7 +25,8 @@ pub(super) fn ranked(view: &View<'_>, is_at_rest: bool) -> Vec<Stall> {
     terminating_volumes(view.desired, view.observed).into_iter().chain(all.into_iter().flatten()).collect()
 }
 
-/// All that a person has to decide: the reason of the first, and what each says. What stands of an earlier round may say the others already.
+/// Combines stalls into the reason of the first and all their messages. A stall from an earlier reconcile may already
+/// include the others.
 pub(super) fn decisions(stalls: &[&Stall]) -> (&'static str, String) {
     let Some((first, others)) = stalls.split_first() else { return ("Progressing", String::new()) };
     let others = others.iter().map(|stall| stall.said()).filter(|said| !first.message.contains(said.as_str()));
@@ -76,7 +77,7 @@ fn no_quorum(view: &View<'_>) -> Option<Stall> {
 fn failed_members(view: &View<'_>) -> Option<Stall> {
     let target = view.observed.record.record()?.operation.as_ref().map(|operation| operation.ordinal);
     view.facts.voters.keys().find(|ordinal| !view.facts.healthy.contains(ordinal) && Some(**ordinal) != target)?;
-    let mut parts = vec![view.member_count(), view.unhealthy()?, view.doings().1];
+    let mut parts = vec![view.member_count(), view.unhealthy()?, view.activity().1];
     parts.retain(|part| !part.is_empty());
     Some(Stall { reason: "MembersUnhealthy", message: parts.join("; ") })
 }

@@ -1,6 +1,6 @@
-//! A refused action is tried again, because the rule that forbids it may be gone. Until it succeeds the status shows the reason of the
-//! refusal. If each try cleared that condition first, people would sometimes see a healthy status, and each change of the status
-//! would start the next try at once.
+//! Reports rejected actions in the status. A rejected action is retried, because the rule that forbids it may be
+//! removed, and the status keeps the reason until it succeeds. If each retry cleared the condition first, the status
+//! would briefly look healthy, and each status change would trigger the next retry immediately.
 
 use crate::act;
 use crate::crd::{QuorateCluster, QuorateClusterStatus};
@@ -9,20 +9,20 @@ use crate::plan::{Stall, Step};
 use super::conditions::stalled_unseen;
 use super::type_;
 
-/// By the API server or an admission controller.
+/// Rejected by the API server or an admission controller.
 const REFUSED: &str = "Refused";
-/// By a member of an older release.
+/// Rejected by a member of an older release.
 const NOT_SUPPORTED: &str = "NotSupported";
-/// Taken by the API server, and changed by something else at once.
+/// Accepted by the API server, but modified by a webhook or another controller.
 const OVERRULED: &str = "Overruled";
 const NO_ANSWER: &str = "NoAnswer";
-/// Of any other error that comes again and again.
+/// Any other error that persists.
 const FAILING: &str = "Failing";
 const REASONS: [&str; 5] = [REFUSED, NOT_SUPPORTED, OVERRULED, NO_ANSWER, FAILING];
-/// Failures in a row from which on any error is shown: one that passes by itself has passed.
+/// Consecutive failures after which any error is shown, because it is not transient.
 const TRIES_MIN: u32 = 3;
 
-/// An act that is refused again and again although it is planned anew each time, because the world is not what it was planned on.
+/// An action that keeps failing its preconditions, although it is replanned each time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Lasting {
     /// Name of the action.
@@ -30,7 +30,7 @@ pub struct Lasting {
     pub said: String,
 }
 
-/// What an error says to people.
+/// The user-facing text of an error.
 pub fn said(error: &act::Error) -> String {
     match error {
         act::Error::Kubernetes(kube::Error::Api(status)) => status.message.clone(),
@@ -38,7 +38,7 @@ pub fn said(error: &act::Error) -> String {
     }
 }
 
-/// What an action's failure means to a person, if only a person helps; `tries` failed before it.
+/// The stall for an action's failure, if it needs an administrator. `tries` counts the earlier failures.
 pub fn stall(action: &'static str, error: &act::Error, tries: u32) -> Option<Stall> {
     let reason = match error {
         error if error.is_refused() => REFUSED,
@@ -50,22 +50,22 @@ pub fn stall(action: &'static str, error: &act::Error, tries: u32) -> Option<Sta
     };
     let said = match error {
         error if error.is_unanswered() => {
-            format!("{error}: see whether an admission webhook hangs, and the API server's log")
+            format!("{error}: check for a hanging admission webhook, and see the API server's log")
         }
         error => said(error),
     };
     Some(Stall { reason, message: format!("{action}: {said}") })
 }
 
-/// One stall for all acts that were refused in a round, so that whoever mends the first knows of the others.
+/// Combines all rejections of a reconcile into one stall, so that an administrator sees them together.
 pub fn together(first: Stall, others: &[Stall]) -> Stall {
     let others = others.iter().map(Stall::said);
     let messages: Vec<String> = std::iter::once(first.message).chain(others).collect();
     Stall { reason: first.reason, message: messages.join("; ") }
 }
 
-/// The status of a cluster that could not be observed, once that has failed often enough to be no accident. What its present spec is stalled
-/// for already is more urgent.
+/// The status of a cluster that repeatedly could not be observed. An existing stall of the current spec takes
+/// precedence.
 pub fn unobserved(
     object: &QuorateCluster,
     error: &str,
@@ -81,7 +81,7 @@ pub fn unobserved(
     (tries >= TRIES_MIN).then(|| previous.filter(is_urgent).cloned().unwrap_or_else(unseen))
 }
 
-/// What the previous status says of an action like the one of this step, as long as the spec is that of `generation` still.
+/// The previous status's stall for the same kind of action as this step's, if the spec still has this `generation`.
 pub fn standing(previous: Option<&QuorateClusterStatus>, generation: i64, step: &Step) -> Option<Stall> {
     let Step::Act { action, .. } = step else { return None };
     let stalled = previous?.conditions.iter().find(|one| one.type_ == type_::STALLED && one.status == "True")?;
@@ -136,14 +136,14 @@ mod tests {
     }
 
     #[test]
-    fn refusal_stands_while_the_action_is_tried_again() {
+    fn rejection_stays_in_the_status_while_the_action_is_retried() {
         let before = refused(4);
         let stands = standing(Some(&before), 4, &apply()).expect("the same action, the same spec");
         assert_eq!(status(4, &Step::Stall(stands), Some(&before)), before, "and nothing is written for the try");
     }
 
     #[test]
-    fn refusal_is_taken_back_for_another_spec_another_action_and_when_nothing_was_refused() {
+    fn rejection_is_cleared_for_another_spec_another_action_or_no_action() {
         let before = refused(4);
         assert_eq!(standing(Some(&before), 5, &apply()), None, "another spec");
         let other = Step::Act { action: Action::AddFinalizer, why: "it is missing".to_owned() };
@@ -155,7 +155,7 @@ mod tests {
         assert_eq!(standing(Some(&before), 4, &apply()), None, "planned afresh at every round");
     }
     #[test]
-    fn all_that_is_refused_is_shown_and_stands_beside_what_other_lanes_are_stalled_by() {
+    fn all_rejections_are_shown_together_with_the_stalls_of_other_lanes() {
         let refused = |message: &str| Stall { reason: REFUSED, message: message.to_owned() };
         let both = together(refused("ResizeVolume: it cannot grow"), &[refused("Apply: more than the limit")]);
         assert_eq!(both.message, "ResizeVolume: it cannot grow; Refused: Apply: more than the limit");

@@ -1,4 +1,4 @@
-//! What `kubectl get qc -o yaml` shows, made of one observation and the step that was decided on it.
+//! Builds the status that `kubectl get qc -o yaml` shows, from one observation and the step that was decided on it.
 
 use jiff::Timestamp;
 use sha2::{Digest as _, Sha256};
@@ -14,17 +14,17 @@ use crate::plan::{Action, Answer, Facts, Lane, Stall, Step, allowed_versions};
 use super::conditions;
 use super::refusal::Lasting;
 
-/// What a status is made of.
+/// The inputs of a status.
 pub struct View<'a> {
     pub desired: &'a Desired,
     pub observed: &'a Observed,
     pub facts: &'a Facts,
     pub step: &'a Step,
-    /// What each lane says that is not through.
+    /// The step of each lane that has work left.
     pub answers: &'a [Answer],
-    /// Of the operation under way, when it did not get on in time.
+    /// Set if the current operation has missed its deadline.
     pub overdue: Option<&'a Stall>,
-    /// What has refused acts for some time, if this round has one.
+    /// The persistent rejection of an action, if there is one.
     pub refusal: Option<&'a Lasting>,
     pub certificates: Vec<CertificateStatus>,
     pub previous: Option<&'a QuorateClusterStatus>,
@@ -32,7 +32,7 @@ pub struct View<'a> {
 }
 
 impl View<'_> {
-    /// Pods that are ready.
+    /// Number of ready pods.
     pub(super) fn ready_pods(&self) -> u32 {
         let ready = self.observed.pods.values().filter(|pod| pod.ready && !pod.deleting).count();
         u32::try_from(ready).unwrap_or(u32::MAX)
@@ -53,7 +53,7 @@ impl View<'_> {
         (!all.is_empty()).then(|| format!("not healthy: {}", all.join(", ")))
     }
 
-    /// What keeps the operator from going on, that of this round first.
+    /// All stalls, that of this reconcile's step first.
     pub(super) fn stalls(&self) -> Vec<&Stall> {
         let lanes = self.answers.iter().filter_map(|answer| answer.step.stalled());
         let mut stalls: Vec<&Stall> = Vec::new();
@@ -65,15 +65,15 @@ impl View<'_> {
         stalls
     }
 
-    /// What this round does, with the reason, and all that is waited for.
-    pub(super) fn doings(&self) -> (&'static str, String) {
+    /// The reason and message for this reconcile's action, followed by everything that is being waited for.
+    pub(super) fn activity(&self) -> (&'static str, String) {
         let waits = self.answers.iter().filter_map(|answer| match &answer.step {
             Step::Wait { reason, message } => Some((*reason, message.clone())),
             _ => None,
         });
         let own = match self.step {
             Step::Act { action, why } => Some((action.name(), self.why(action, why))),
-            // No lane was asked.
+            // No lane was consulted.
             Step::Wait { reason, message } if self.answers.is_empty() => Some((*reason, message.clone())),
             _ => None,
         };
@@ -82,10 +82,10 @@ impl View<'_> {
         (all.first().map_or("Steady", |(reason, _)| *reason), messages.join("; "))
     }
 
-    /// Why this is done, and what refuses it.
+    /// Why an action is performed, and its persistent rejection if any.
     fn why(&self, action: &Action, why: &str) -> String {
         match self.refusal.filter(|refusal| refusal.action == action.name()) {
-            Some(refusal) => format!("{why}; it is refused: {}", refusal.said),
+            Some(refusal) => format!("{why}; it was rejected: {}", refusal.said),
             None => why.to_owned(),
         }
     }
@@ -94,35 +94,38 @@ impl View<'_> {
         self.observed.members.values().filter_map(MemberSeen::state)
     }
 
-    /// Without a record the status is one more trace of the cluster, and must not be lost with it.
+    /// The cluster ID from the previous status, if there is no record. It is evidence that the cluster exists, and must
+    /// be kept.
     pub(super) fn remembered_cluster_id(&self) -> Option<String> {
         self.previous?.cluster_id.clone().filter(|_| self.observed.record.record().is_none())
     }
 
-    /// Whether a member is fenced until one is chosen to go on, or has gone on, alone.
-    fn begins_anew(&self, state: &MemberState) -> bool {
+    /// Whether a member is fenced for a recovery, in which one member is chosen to continue alone.
+    fn is_in_recovery(&self, state: &MemberState) -> bool {
         let record = self.observed.record.record();
         record.is_some_and(|record| record.copied || record.recovers(&state.disk_id))
     }
 
-    /// Whether the others can do without this voter until another one has joined.
+    /// Whether the other voters can keep the quorum until a replacement for this one has joined.
     fn can_be_replaced(&self, ordinal: u32) -> bool {
         let Facts { voters, healthy, .. } = self.facts;
         voters.len() > 2 && voters.contains_key(&ordinal) && healthy.len() + 1 == voters.len()
     }
 
-    /// Why a member is not healthy, as far as anything says so.
+    /// Why a member is unhealthy, as far as is known.
     pub(super) fn trouble(&self, ordinal: u32) -> String {
         if let Some((node, after)) = self.observed.deleted_nodes.get(&ordinal).zip(self.desired.lost_node) {
             let voters = self.facts.voters.len();
             if voters < 3 {
                 return format!(
-                    "its node {node} was deleted, and of {voters} voters none can be replaced: bring it back"
+                    "its node {node} was deleted, and a cluster with {voters} voters cannot replace a member: \
+                     restore the node"
                 );
             }
             let after = after.as_secs();
             return format!(
-                "its node {node} was deleted: it is replaced when that was {after} s ago and all others serve and hold all data"
+                "its node {node} was deleted: it is replaced after {after} s, once all other members are serving \
+                 and up to date"
             );
         }
         match (self.observed.pods.get(&ordinal), self.observed.members.get(&ordinal)) {
@@ -131,7 +134,8 @@ impl View<'_> {
                 None => "its pod does not exist".to_owned(),
             },
             (Some(pod), _) if pod.unschedulable && pod.lacks_its_volume() && self.can_be_replaced(ordinal) => {
-                let remedy = "uncordon the node of its volume, or if that is gone for good, a QuorateOperation with replaceMember gives its place to another member";
+                let remedy = "uncordon the node of its volume, or, if that node is permanently lost, replace the member with \
+                    a QuorateOperation with replaceMember";
                 format!("{}; {remedy}", pod.trouble)
             }
             (Some(pod), _) if !pod.trouble.is_empty() => pod.trouble.clone(),
@@ -141,16 +145,17 @@ impl View<'_> {
             (Some(_), Some(MemberSeen::Answered(state))) if !state.refusal.is_empty() => state.refusal.clone(),
             (Some(_), Some(MemberSeen::Answered(state))) => match state.phase {
                 MemberPhase::Running if state.left_behind => {
-                    "its disk is full, and the others go on without it".to_owned()
+                    "its disk is full, and the other members continue without it".to_owned()
                 }
                 MemberPhase::Running => state.behind(),
-                MemberPhase::Fenced if self.begins_anew(state) => {
-                    "it is fenced, because the cluster begins anew with the data of one member".to_owned()
+                MemberPhase::Fenced if self.is_in_recovery(state) => {
+                    "it is fenced, because the cluster is being recovered from the data of one member".to_owned()
                 }
                 MemberPhase::Fenced if self.observed.has_hidden_orders => {
-                    "it is fenced, and the operator cannot read all QuorateOperations that may ask for that".to_owned()
+                    "it is fenced, and the operator cannot read all QuorateOperations that may have requested this"
+                        .to_owned()
                 }
-                MemberPhase::Fenced => "it is fenced, as a QuorateOperation asks".to_owned(),
+                MemberPhase::Fenced => "it is fenced by a QuorateOperation".to_owned(),
                 phase => format!("{phase:?}"),
             },
             (Some(_), None) => "its pod has no address".to_owned(),
@@ -166,7 +171,7 @@ pub fn view(view: &View<'_>) -> QuorateClusterStatus {
     let learners = observed.configuration.iter().flat_map(|one| &one.members).filter(|member| member.learner).count();
     let backups = backup::health(desired, observed, view.now);
     let (first_backup, last_backup) = match (&observed.unread_backups, view.previous) {
-        // They are as good as they were.
+        // The backups could not be listed, so keep the previous values.
         (Some(_), Some(previous)) => (previous.first_backup.clone(), previous.last_backup.clone()),
         _ => backups.map(|health| (health.first, health.last)).unwrap_or_default(),
     };
@@ -210,8 +215,8 @@ pub fn view(view: &View<'_>) -> QuorateClusterStatus {
     }
 }
 
-/// The minor versions to which the spec can be changed. While no member runs, as in a hibernated cluster, none says what is on its disk, and what
-/// was known stays.
+/// The minor versions that the spec can be changed to. While no member runs, as during hibernation, none reports its
+/// data format, so the previous value is kept.
 fn versions(view: &View<'_>, is_recorded: bool) -> Vec<String> {
     let known = view.previous.map(|status| status.versions.clone()).unwrap_or_default();
     let is_reported = view.states().any(|state| state.phase == MemberPhase::Running);
@@ -228,7 +233,7 @@ fn signed(value: u64) -> i64 {
 
 fn operation(view: &View<'_>) -> Option<OperationStatus> {
     let operation = view.observed.record.record()?.operation.as_ref()?;
-    // Other lanes go on beside it. An act that was refused is said as the stall that it is.
+    // Other lanes run concurrently, so use the operation's own lane. A rejected action is shown as its stall.
     let of = |lane| view.answers.iter().find(|answer| answer.lane == lane).map(|answer| &answer.step);
     let own = of(Lane::Pending).or_else(|| of(Lane::Membership));
     let is_refused = view.step.stalled().is_some() && own.is_some_and(|own| matches!(own, Step::Act { .. }));
@@ -236,8 +241,8 @@ fn operation(view: &View<'_>) -> Option<OperationStatus> {
         Step::Act { action, why } => (action.name(), view.why(action, why)),
         Step::Wait { reason, message } => (*reason, message.clone()),
         Step::Stall(stall) => (stall.reason, stall.message.clone()),
-        Step::Paused => ("Paused", "mutations are switched off".to_owned()),
-        Step::Hibernated => ("Hibernated", "it goes on when the cluster is not hibernated any more".to_owned()),
+        Step::Paused => ("Paused", "reconciliation is paused".to_owned()),
+        Step::Hibernated => ("Hibernated", "the operation continues when the cluster resumes".to_owned()),
         Step::Steady | Step::Gone => ("Done", String::new()),
     };
     Some(OperationStatus {
@@ -252,7 +257,7 @@ fn operation(view: &View<'_>) -> Option<OperationStatus> {
     })
 }
 
-/// Members of the configuration or the record, and pods that want to become one.
+/// The members of the configuration or the record, and pods that are waiting to join.
 fn members(view: &View<'_>) -> Vec<MemberStatus> {
     let View { desired, observed, facts, .. } = view;
     let recorded = observed.record.record().map(|record| record.members.as_slice()).unwrap_or_default();
@@ -278,8 +283,8 @@ fn members(view: &View<'_>) -> Vec<MemberStatus> {
             voter: facts.voters.contains_key(&ordinal),
             ready: observed.pods.get(&ordinal).is_some_and(|pod| pod.ready),
             version: state.map(|state| state.version.clone()).filter(|version| !version.is_empty()),
-            // Counters that move with every write would make every round a write of status: only a lag that matters
-            // and sizes in steps are shown.
+            // Exact counters would cause a status write in every reconcile, so only a significant lag and rounded sizes
+            // are shown.
             applied_lag: state
                 .filter(|state| state.lag_entries > crate::plan::LAG_ENTRIES_MAX)
                 .map(|state| signed(state.lag_entries_at_most())),
@@ -310,8 +315,8 @@ fn members(view: &View<'_>) -> Vec<MemberStatus> {
     ordinals.into_iter().map(member).collect()
 }
 
-/// Sizes of the recorded members' volumes. What the provisioner gives beyond what was asked for counts for nothing, but for a volume that grows:
-/// whatever becomes of that, it keeps what it has.
+/// Sizes of the recorded members' volumes. Capacity beyond the request is ignored. A volume that is being expanded
+/// counts with its current capacity, which it keeps whatever the outcome.
 fn storage(view: &View<'_>) -> Option<StorageStatus> {
     let View { desired, observed, previous, .. } = view;
     let members = &observed.record.record()?.members;
@@ -325,7 +330,7 @@ fn storage(view: &View<'_>) -> Option<StorageStatus> {
             Some(if has_less { capacity } else { volume.request.as_str() })
         });
         let largest = sizes.max_by_key(|size| quantity_bytes(size).unwrap_or(0))?;
-        // The little that a growth leaves when it is taken back must not keep anybody from taking back the next one.
+        // The small excess that a reverted expansion leaves must not prevent reverting the next one.
         let bytes = quantity_bytes(largest).ok()?;
         let is_as_good = |shown: &&String| {
             quantity_bytes(shown).is_ok_and(|shown| (0..=MEBIBYTE).contains(&bytes.saturating_sub(shown)))
@@ -348,7 +353,7 @@ fn storage(view: &View<'_>) -> Option<StorageStatus> {
     })
 }
 
-/// One short word for both bundles; `None` where there is neither.
+/// A short hash of both CA bundles; `None` if there is neither.
 fn ca_bundle_hash(bundles: &Bundles) -> Option<String> {
     const DIGITS: usize = 16;
     let Bundles { peers, clients } = bundles;
@@ -356,8 +361,9 @@ fn ca_bundle_hash(bundles: &Bundles) -> Option<String> {
     (!peers.is_empty() || !clients.is_empty()).then(|| hash[..DIGITS].to_owned())
 }
 
-/// Microseconds in milliseconds and powers of two, lest every round be a write of status. On a busy machine a round trip of a millisecond takes
-/// three at times, so the shown value stays while the new one is about half or twice as long.
+/// Converts microseconds to milliseconds, rounded up to a power of two to avoid a status write in every reconcile. On a
+/// busy machine a 1 ms round trip sometimes takes 3 ms, so the shown value is kept while the new one is about half or
+/// twice as long.
 fn coarse_milliseconds(microseconds: u64, shown: Option<i64>) -> i64 {
     let step = |microseconds: i64| signed(microseconds.unsigned_abs().div_ceil(1_000).next_power_of_two());
     let microseconds = signed(microseconds);
@@ -380,7 +386,7 @@ fn in_steps(value: i64, slack: i64, shown: Option<i64>, step: impl Fn(i64) -> i6
 fn role(state: Option<&MemberState>, is_learner: bool) -> String {
     let Some(state) = state else { return "Silent".to_owned() };
     match (state.phase, state.role) {
-        // A learner that has not yet applied its own addition takes itself for a follower.
+        // A learner that has not yet applied its own addition reports itself as a follower.
         (MemberPhase::Running, _) if is_learner => "Learner".to_owned(),
         (MemberPhase::Running, Role::Unknown) => "Running".to_owned(),
         (MemberPhase::Running, role) => format!("{role:?}"),

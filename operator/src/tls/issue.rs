@@ -1,4 +1,5 @@
-//! Makes authorities, leaves and tokens. ECDSA P-256 throughout: every TLS stack of the last decade takes it.
+//! Issues CAs, leaf certificates and tokens. All keys are ECDSA P-256, which every TLS stack of the last decade
+//! supports.
 
 use jiff::{SignedDuration, Timestamp};
 use rand::RngExt as _;
@@ -11,7 +12,7 @@ use crate::desired::Desired;
 
 use super::{AUTHORITY_LIFE, BACKDATE, Error, LEAF_LIFE, LeafKind, Plane, names};
 
-/// Bytes of chance in a token.
+/// Random bytes in a token.
 const TOKEN_BYTES: usize = 32;
 
 /// A certificate and its private key in PEM.
@@ -21,10 +22,10 @@ pub struct Pair {
     pub key: String,
 }
 
-/// An authority's certificate and key in PEM.
+/// A CA's certificate and key in PEM.
 pub type Authority = Pair;
 
-/// A new authority of a plane.
+/// Creates a CA for a plane.
 pub fn authority(desired: &Desired, plane: Plane, now: Timestamp) -> Result<Authority, Error> {
     let plane = match plane {
         Plane::Peers => "peers",
@@ -39,13 +40,13 @@ pub fn authority(desired: &Desired, plane: Plane, now: Timestamp) -> Result<Auth
     Ok(Pair { certificate: certificate.pem(), key: key.serialize_pem() })
 }
 
-/// A new leaf, signed by the authority of its plane.
+/// Issues a leaf certificate from the CA of its plane.
 pub fn leaf(desired: &Desired, kind: LeafKind, authority: &Authority, now: Timestamp) -> Result<Pair, Error> {
     let common_name = match kind {
         LeafKind::Peer => format!("{}-peer", desired.name),
         LeafKind::Server => format!("{}-server", desired.name),
         LeafKind::Admin => format!("{}-admin", desired.name),
-        // The user that its holder is once authentication is enabled.
+        // The user name of the client once authentication is enabled.
         LeafKind::Client => "root".to_owned(),
     };
     let usages = match kind {
@@ -56,7 +57,7 @@ pub fn leaf(desired: &Desired, kind: LeafKind, authority: &Authority, now: Times
     sign(names(desired, kind), &common_name, usages, authority, now)
 }
 
-/// The certificate with which the operator speaks to the admin plane.
+/// Issues the operator's client certificate for the admin plane.
 pub fn operator_client(authority: &Authority, now: Timestamp) -> Result<Pair, Error> {
     sign(Vec::new(), "quorate-operator", vec![ExtendedKeyUsagePurpose::ClientAuth], authority, now)
 }

@@ -1,7 +1,7 @@
-//! Certificates of the operator's own making: three authorities (peers, clients, admin), so that no client certificate
-//! can speak raft and no shared issuer can mint an operator, and the leaves they sign.
+//! The certificates that the operator issues: three CAs (peer, client, admin) and their leaves. Separate CAs ensure
+//! that no client certificate is valid for Raft, and that no shared issuer can impersonate the operator.
 //!
-//! Authorities' keys are never mounted in pods. The operator's own certificate for the admin plane lives in memory only.
+//! CA keys are never mounted in pods. The operator's own certificate for the admin plane is kept only in memory.
 
 mod issue;
 mod succession;
@@ -18,18 +18,18 @@ use crate::desired::Desired;
 pub use issue::{Authority, Pair, authority, leaf, operator_client, token};
 pub use succession::{Held, outdated, signer, spent, succeed, trusts, worn};
 
-/// Life of an authority: ten years.
+/// Lifetime of a CA: ten years.
 pub const AUTHORITY_LIFE: SignedDuration = SignedDuration::from_hours(3_650 * 24);
-/// Life of a leaf: 90 days.
+/// Lifetime of a leaf: 90 days.
 pub const LEAF_LIFE: SignedDuration = SignedDuration::from_hours(90 * 24);
-/// A leaf is made anew this long before it ends: 30 days.
+/// A leaf is renewed this long before it expires: 30 days.
 pub const RENEW_BEFORE: SignedDuration = SignedDuration::from_hours(30 * 24);
-/// An authority gets a successor this long before it ends: what it signs until then ends before it.
+/// A CA is replaced this long before it expires, so that it outlives every leaf that it signs.
 pub const SUCCEED_BEFORE: SignedDuration = LEAF_LIFE;
-/// Certificates are valid from this long before they were made, for clocks that run behind.
+/// Certificates are backdated by this much, to tolerate clock skew.
 pub const BACKDATE: SignedDuration = SignedDuration::from_hours(1);
 
-/// A plane with an authority of its own.
+/// A traffic plane with a separate CA.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Plane {
     Peers,
@@ -37,21 +37,21 @@ pub enum Plane {
     Admin,
 }
 
-/// What a leaf is for.
+/// The purpose of a leaf certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum LeafKind {
-    /// Members among each other, both ways.
+    /// Used between members, as both server and client certificate.
     Peer,
-    /// Members towards clients.
+    /// Presented by members to clients.
     Server,
-    /// Members towards the operator.
+    /// Presented by members to the operator.
     Admin,
     /// Given to users as `NAME-client-tls`.
     Client,
 }
 
 impl LeafKind {
-    /// The authority that signs it.
+    /// The plane whose CA signs it.
     pub fn plane(self) -> Plane {
         match self {
             Self::Peer => Plane::Peers,
@@ -60,7 +60,8 @@ impl LeafKind {
         }
     }
 
-    /// The leaf whose Secret says whether this one is trusted. The others are shown to those who have the same Secret, and to the operator.
+    /// The leaf whose Secret has the CA bundle that verifies this one. `None` for leaves that are verified with their
+    /// own Secret's bundle, or by the operator.
     pub fn counterpart(self) -> Option<Self> {
         match self {
             Self::Server => Some(Self::Client),
@@ -95,13 +96,13 @@ impl SecretKind {
         format!("{}-{suffix}", desired.name)
     }
 
-    /// Secrets that outlive the `QuorateCluster` when its disks are retained.
+    /// Whether the Secret outlives the `QuorateCluster` when its volumes are retained.
     pub fn is_retained(self) -> bool {
         matches!(self, Self::Authority(_))
     }
 }
 
-/// Secrets that a cluster needs, authorities before what they sign.
+/// The Secrets that a cluster needs, CAs before their leaves.
 pub fn needed(desired: &Desired) -> Vec<SecretKind> {
     let mut needed = Vec::new();
     if desired.tls.peer {
@@ -121,7 +122,7 @@ pub fn needed(desired: &Desired) -> Vec<SecretKind> {
     needed
 }
 
-/// Names in a leaf: peers' and admin names end in this cluster's own headless Service.
+/// The subject alternative names of a leaf. Peer and admin names are under this cluster's headless Service.
 pub fn names(desired: &Desired, kind: LeafKind) -> Vec<String> {
     let domain = &desired.platform.domain;
     let peers = format!("{}.{}.svc", desired.peers_service(), desired.namespace);
@@ -140,25 +141,25 @@ pub fn names(desired: &Desired, kind: LeafKind) -> Vec<String> {
     names
 }
 
-/// When a certificate ends.
+/// The expiry and renewal times of a certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Life {
     pub not_after: Timestamp,
     pub renew_at: Timestamp,
 }
 
-/// Why a certificate cannot be read.
+/// Why a certificate cannot be read or issued.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("no certificate in PEM: {detail}")]
+    #[error("no valid PEM certificate: {detail}")]
     NoCertificate { detail: String },
-    #[error("making a certificate failed: {0}")]
+    #[error("cannot issue a certificate: {0}")]
     Making(#[from] rcgen::Error),
-    #[error("{seconds} is not a time that certificates can hold")]
+    #[error("the Unix time {seconds} is out of range for a certificate")]
     Time { seconds: i64 },
 }
 
-/// Reads the end of the first certificate in a PEM text.
+/// Reads the expiry of the first certificate in a PEM text.
 pub fn life(pem: &[u8]) -> Result<Life, Error> {
     let unreadable = |detail: String| Error::NoCertificate { detail };
     let block = Pem::iter_from_buffer(pem)

@@ -1,8 +1,10 @@
-//! An authority that was lost, was damaged or is about to end gets a successor with another key. The leaves that it has signed are used until they
-//! are renewed, and both are trusted until then: neither members nor clients have to learn of the successor at the same moment.
+//! CA rotation. A CA that is lost, corrupt or about to expire gets a successor with a new key. Its leaves stay in use
+//! until they are renewed, and both CAs are trusted until then, so members and clients need not switch at the same
+//! moment.
 //!
-//! Invariant: whatever is lost next, who has to accept the leaf in a Secret trusts its signer. Members and clients trust by Secrets of their own, so
-//! each of these is made with a look at the other one, and a leaf that the other side would refuse is issued anew.
+//! Invariant: whichever Secret is lost next, every party that must accept a leaf trusts its issuer. Members and clients
+//! have their CA bundles in separate Secrets, so each Secret is built with regard to the other, and a leaf that the
+//! other side would reject is reissued.
 
 use jiff::Timestamp;
 use rcgen::KeyPair;
@@ -17,15 +19,15 @@ use super::{Authority, Error, LeafKind, Pair, issue, lacks, life, names};
 const BEGIN: &str = "-----BEGIN CERTIFICATE-----";
 const END: &str = "-----END CERTIFICATE-----";
 
-/// What the Secret of a leaf holds.
+/// The contents of a leaf's Secret.
 #[derive(Clone)]
 pub struct Held {
     pub leaf: Pair,
-    /// The authorities that its holders trust.
+    /// The CA bundle.
     pub trust: String,
 }
 
-/// What it shall hold now. `other` is what the Secret of its [counterpart](LeafKind::counterpart) holds.
+/// The desired contents of a leaf's Secret. `other` is the Secret of its [counterpart](LeafKind::counterpart).
 pub fn succeed(
     desired: &Desired,
     kind: LeafKind,
@@ -44,7 +46,7 @@ pub fn succeed(
     Ok(Held { leaf, trust })
 }
 
-/// Why the Secret of a leaf has to be written anew.
+/// Why a leaf's Secret must be rewritten, if it must.
 pub fn outdated(
     desired: &Desired,
     kind: LeafKind,
@@ -54,21 +56,21 @@ pub fn outdated(
     now: Timestamp,
 ) -> Option<String> {
     if !trusts(&held.trust, authority) {
-        return Some("its authority changed".to_owned());
+        return Some("its CA changed".to_owned());
     }
     let is_refused = || is_ours(&held.leaf.certificate, authority) && accepted(held, other, authority).is_none();
-    let refused = || is_refused().then(|| "its signer is not trusted".to_owned());
-    // What clients trust is kept until their certificate is renewed: members may still show what they had.
+    let refused = || is_refused().then(|| "its issuer is not trusted".to_owned());
+    // The clients' bundle is kept until their certificate is renewed, because members may still present old leaves.
     let is_too_much = || kind == LeafKind::Server && has_obsolete(authority, held, other);
-    let obsolete = || is_too_much().then(|| "it trusts an authority that has signed nothing of use".to_owned());
+    let obsolete = || is_too_much().then(|| "it trusts a CA that has no certificates in use".to_owned());
     worn(desired, kind, &held.leaf, now).or_else(refused).or_else(obsolete)
 }
 
-/// Whom its holders have to trust: who signs now, and who has signed what they show or are shown.
+/// The CA bundle for a Secret: the current CA, and the issuers of its own leaf and its counterpart's.
 fn trusted(authority: &Authority, held: Option<&Held>, other: Option<&Held>) -> String {
-    // Others may still show the earlier leaf.
+    // Other parties may still present the previous leaf.
     let own = held.and_then(|held| accepted(held, other, authority));
-    // An authority that people brought for the other side is not trusted here.
+    // A user-supplied CA of the other side is not trusted here.
     let other_of_ours = other.filter(|other| is_ours(&other.leaf.certificate, authority));
     let shown = other_of_ours.and_then(|other| accepted(other, held, authority));
     let mut trust = authority.certificate.clone();
@@ -80,24 +82,24 @@ fn trusted(authority: &Authority, held: Option<&Held>, other: Option<&Held>) -> 
     trust
 }
 
-/// Who has signed a leaf, unless the other side refuses that one.
+/// The issuer of a leaf, unless the other side does not trust it.
 fn accepted(held: &Held, other: Option<&Held>, authority: &Authority) -> Option<String> {
     let by = |trust: &str| signer(&held.leaf.certificate, trust);
     let signer = by(&held.trust).or_else(|| by(&other?.trust))?;
-    // One that does not know the present authority is written anew itself, and trusts the signer then.
+    // A Secret that lacks the current CA is about to be rewritten, and will then trust the issuer.
     let accepts = |other: &Held| !trusts(&other.trust, authority) || other.trust.contains(signer.trim());
     other.is_none_or(accepts).then_some(signer)
 }
 
-/// Whether an earlier authority is trusted although all that it has signed was deleted, maybe because its key is in wrong hands.
+/// Whether an old CA is still trusted although all its leaves were deleted, possibly because its key is compromised.
 fn has_obsolete(authority: &Authority, held: &Held, other: Option<&Held>) -> bool {
     let Some(other) = other.filter(|other| trusts(&other.trust, authority)) else { return false };
     let needed = trusted(authority, Some(held), Some(other));
     authorities(&held.trust).any(|one| !needed.contains(one) && !other.trust.contains(one) && is_ours(one, authority))
 }
 
-/// Whether a certificate has the issuer of this authority, and of those before it, which had the same name. One that people brought has another
-/// issuer, and is left alone until it ends.
+/// Whether a certificate was issued by this CA or a predecessor, which has the same name. A user-supplied certificate
+/// has another issuer, and is kept until it expires.
 fn is_ours(certificate: &str, authority: &Authority) -> bool {
     let issuer = |text: &str| {
         let block = Pem::iter_from_buffer(text.as_bytes()).next()?.ok()?;
@@ -108,37 +110,37 @@ fn is_ours(certificate: &str, authority: &Authority) -> bool {
     ours.is_some() && issuer(certificate) == ours
 }
 
-/// Whether an authority is among those of a PEM text.
+/// Whether a PEM bundle contains this CA.
 pub fn trusts(trust: &str, authority: &Authority) -> bool {
     let certificate = authority.certificate.trim();
     !certificate.is_empty() && trust.contains(certificate)
 }
 
-/// Why a leaf has to be made anew, whoever has signed it.
+/// Why a leaf must be reissued, regardless of its issuer.
 pub fn worn(desired: &Desired, kind: LeafKind, leaf: &Pair, now: Timestamp) -> Option<String> {
     spent(leaf, now).or_else(|| {
-        // Its Kubernetes may have another domain than an earlier operator took for granted.
+        // The cluster domain may differ from the one that an earlier operator assumed.
         lacks(leaf.certificate.as_bytes(), &names(desired, kind)).map(|name| format!("it lacks the name {name}"))
     })
 }
 
-/// Why a certificate and its key are of no more use: the certificate is about to end, or one of them was damaged.
+/// Why a key pair is unusable: the certificate is about to expire, or it or the key is corrupt.
 pub fn spent(pair: &Pair, now: Timestamp) -> Option<String> {
     match life(pair.certificate.as_bytes()) {
-        Ok(life) if now >= life.renew_at => Some(format!("it ends at {}", life.not_after)),
-        Ok(_) if !is_whole(pair) => Some("its key is not that of its certificate".to_owned()),
+        Ok(life) if now >= life.renew_at => Some(format!("it expires at {}", life.not_after)),
+        Ok(_) if !key_matches(pair) => Some("its key does not match its certificate".to_owned()),
         Ok(_) => None,
         Err(error) => Some(error.to_string()),
     }
 }
 
-fn is_whole(Pair { certificate, key }: &Pair) -> bool {
+fn key_matches(Pair { certificate, key }: &Pair) -> bool {
     let Some(Ok(block)) = Pem::iter_from_buffer(certificate.as_bytes()).next() else { return false };
     let (Ok(certificate), Ok(key)) = (block.parse_x509(), KeyPair::from_pem(key)) else { return false };
     *certificate.public_key().subject_public_key.data == *key.public_key_raw()
 }
 
-/// Which authority of a PEM text has signed a leaf. Successors have the same name, so their keys tell them apart.
+/// The CA in a PEM bundle that signed a leaf. Successive CAs have the same name, so the signature decides.
 pub fn signer(leaf: &str, trust: &str) -> Option<String> {
     let block = Pem::iter_from_buffer(leaf.as_bytes()).next()?.ok()?;
     let leaf = block.parse_x509().ok()?;
@@ -151,7 +153,7 @@ fn has_signed(authority: &str, leaf: &X509Certificate<'_>) -> bool {
     block.parse_x509().is_ok_and(|authority| leaf.verify_signature(Some(authority.public_key())).is_ok())
 }
 
-/// The certificates in a PEM text, each without what stands around it.
+/// The certificates in a PEM text, without the surrounding text.
 fn authorities(trust: &str) -> impl Iterator<Item = &str> {
     let ended = trust.split_inclusive(END).filter(|text| text.ends_with(END));
     ended.filter_map(|text| text.get(text.rfind(BEGIN)?..))
@@ -166,7 +168,7 @@ mod tests {
     use crate::tls::{Plane, SUCCEED_BEFORE, authority};
 
     #[test]
-    fn certificate_is_of_use_with_its_own_key_and_an_authority_outlives_what_it_signs() {
+    fn certificate_needs_its_own_key_and_a_ca_outlives_its_leaves() {
         let desired = fixture::desired(3);
         let now: Timestamp = "2026-01-01T00:00:00Z".parse().unwrap();
         let [first, other] = [0, 1].map(|_| authority(&desired, Plane::Peers, now).unwrap());
@@ -185,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_lost_authority_has_signed_is_used_until_it_ends_and_trusted_until_nobody_shows_it() {
+    fn leaves_of_a_lost_ca_are_used_until_renewal_and_trusted_while_in_use() {
         let desired = fixture::desired(3);
         let first: Timestamp = "2026-01-01T00:00:00Z".parse().unwrap();
         let day = |days: i64| first + SignedDuration::from_hours(24 * days);
@@ -203,7 +205,7 @@ mod tests {
         assert!(trusts(&renewed.trust, &lost), "the other members show the first leaf for a while");
         let last = at(120, &next, Some(&renewed));
         assert_eq!(last.trust, next.certificate);
-        // Of a leaf from elsewhere nobody knows who trusts it.
+        // A leaf with an unknown issuer is reissued.
         let foreign = Held { trust: next.certificate.clone(), ..before.clone() };
         assert_ne!(at(20, &next, Some(&foreign)).leaf.certificate, before.leaf.certificate);
     }

@@ -1,11 +1,11 @@
-//! Certificates: what is made, when it is renewed, and who is trusted.
+//! Tests of the issued certificates: issuer, names and renewal time.
 
 use super::*;
 use crate::plan::fixture;
 use crate::platform::Platform;
 
 #[test]
-fn leaf_is_signed_by_its_authority_and_names_only_this_cluster() {
+fn leaf_is_signed_by_its_ca_and_names_only_this_cluster() {
     let desired = fixture::desired(3);
     let now: Timestamp = "2026-01-01T00:00:00Z".parse().unwrap();
     let peers = authority(&desired, Plane::Peers, now).unwrap();
@@ -21,7 +21,7 @@ fn leaf_is_signed_by_its_authority_and_names_only_this_cluster() {
 }
 
 #[test]
-fn leaf_is_backdated_and_renewed_thirty_days_before_its_end() {
+fn leaf_is_backdated_and_renewed_thirty_days_before_it_expires() {
     let now: Timestamp = "2026-01-01T00:00:00Z".parse().unwrap();
     let admin = authority(&fixture::desired(1), Plane::Admin, now).unwrap();
     let life = life(operator_client(&admin, now).unwrap().certificate.as_bytes()).unwrap();
@@ -30,7 +30,7 @@ fn leaf_is_backdated_and_renewed_thirty_days_before_its_end() {
 }
 
 #[test]
-fn leaf_has_the_names_of_the_domain_that_its_kubernetes_has() {
+fn leaf_names_use_the_cluster_domain() {
     let (usual, now) = (fixture::desired(3), "2026-01-01T00:00:00Z".parse().unwrap());
     let platform = Platform { domain: "k8s.example.org".to_owned(), ..Platform::default() };
     let other = Desired { platform, ..usual.clone() };
@@ -52,7 +52,7 @@ fn leaf_has_the_names_of_the_domain_that_its_kubernetes_has() {
 }
 
 #[test]
-fn members_show_clients_from_outside_the_names_and_addresses_that_these_know() {
+fn server_certificate_includes_the_additional_server_names() {
     let (inside, now) = (fixture::desired(3), "2026-01-01T00:00:00Z".parse().unwrap());
     let authority = authority(&inside, Plane::Clients, now).unwrap();
     let before = leaf(&inside, LeafKind::Server, &authority, now).unwrap();

@@ -1,4 +1,4 @@
-//! The Deployment that ships every change between two backups. Kubernetes keeps its pod running, also while no operator runs.
+//! Renders the continuous backup Deployment. Kubernetes keeps its pod running even while no operator runs.
 
 use serde_json::{Value, json};
 
@@ -8,44 +8,45 @@ use crate::desired::{Desired, Template, quantity_bytes, scheme};
 
 use super::super::statefulset::{ANNOTATION_TEMPLATE, hash};
 use super::super::{metadata, owner_reference};
-use super::{LABEL_JOB_OF, Run, as_client, beside, pod, url};
+use super::{LABEL_JOB_OF, Run, as_client, colocation_affinity, pod, url};
 
-/// Where its pod tells how far it is.
+/// The port on which the pod reports its lag.
 pub const STATUS_PORT: u16 = 2_381;
 /// On its pod: the destination that it writes to, which lags behind the spec after a change.
 pub(crate) const ANNOTATION_DESTINATION: &str = "quorate.io/destination";
-/// Label of its pods besides those of the Jobs' pods, and its value.
+/// The label, and its value, that distinguishes these pods from those of Jobs.
 const LABEL: &str = "app.kubernetes.io/component";
 const COMPONENT: &str = "continuous-backup";
-/// How long changes wait for others before they are written together. Longer would mean fewer requests. No more than ten seconds shall be missing,
-/// and this leaves four for writing.
+/// How long changes are batched. A longer interval would mean fewer requests, but the RPO is ten seconds, and this
+/// leaves four for writing.
 const INTERVAL: &str = "--interval=5s";
-/// After this time a failed request is reported, and begins anew.
-const PATIENCE: &str = "--patience=30s";
-/// It waits for a cluster that is woken, or has no quorum.
-const CONNECT_PATIENCE: &str = "--command-timeout=1h";
-/// What it needs as a rule. The limits are those of the Jobs: it makes a backup when the members have compacted what it has not read.
+/// After this time, a failing request is reported and started over.
+const RETRY_TIMEOUT: &str = "--patience=30s";
+/// Long enough to wait for a cluster that is resuming or has no quorum.
+const COMMAND_TIMEOUT: &str = "--command-timeout=1h";
+/// Its typical usage. The limits are those of the Jobs, because it takes a full backup if the members compact changes
+/// that it has not read.
 const REQUESTS: [(&str, &str); 2] = [("cpu", "10m"), ("memory", "64Mi")];
-/// It leaves a node that does not answer after this time. Two of them do no harm.
-const LEAVES_SECONDS: i64 = 10;
+/// The pod is evicted from an unresponsive node after this time. Two running pods do no harm.
+const TOLERATION_SECONDS: i64 = 10;
 
 /// Name of the Deployment.
 pub fn name(desired: &Desired) -> String {
     format!("{}-continuous-backup", desired.name)
 }
 
-/// By which labels its pods are found.
+/// The label selector of its pods.
 pub fn selector(desired: &Desired) -> String {
     format!("{LABEL_JOB_OF}={},{LABEL}={COMPONENT}", desired.name)
 }
 
-/// Ships every change to the destination.
+/// The Deployment that streams every change to the destination.
 pub fn deployment(desired: &Desired, template: &Template, destination: &DestinationSpec) -> Value {
-    // The Service leads to members that take part, whichever these are.
+    // The client Service routes to whichever members are serving.
     let endpoint = format!("{}://{}.{}.svc:2379", scheme(desired.tls.client), desired.name, desired.namespace);
     let mut arguments = vec!["follow".to_owned(), url(destination), format!("--endpoints={endpoint}")];
-    arguments.extend([INTERVAL, PATIENCE, CONNECT_PATIENCE].map(str::to_owned));
-    // A container that is started again has the present content of the Secret.
+    arguments.extend([INTERVAL, RETRY_TIMEOUT, COMMAND_TIMEOUT].map(str::to_owned));
+    // A restarted container gets the current contents of the Secret.
     arguments.extend(["--supervised".to_owned(), format!("--status-address=0.0.0.0:{STATUS_PORT}")]);
     let (volumes, mounts) = as_client(desired, &mut arguments);
     let resources = resources(destination);
@@ -61,7 +62,7 @@ pub fn deployment(desired: &Desired, template: &Template, destination: &Destinat
             arguments,
             volumes,
             mounts,
-            affinity: beside(desired, destination),
+            affinity: colocation_affinity(desired, destination),
             kept_seconds: 0,
         },
     );
@@ -70,7 +71,7 @@ pub fn deployment(desired: &Desired, template: &Template, destination: &Destinat
     pod["spec"]["restartPolicy"] = json!("Always");
     let leaves = ["not-ready", "unreachable"].map(|state| {
         let key = format!("node.kubernetes.io/{state}");
-        json!({"key": key, "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": LEAVES_SECONDS})
+        json!({"key": key, "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": TOLERATION_SECONDS})
     });
     match &mut pod["spec"]["tolerations"] {
         Value::Array(tolerations) => tolerations.extend(leaves),
@@ -78,7 +79,7 @@ pub fn deployment(desired: &Desired, template: &Template, destination: &Destinat
     }
     let container = &mut pod["spec"]["containers"][0];
     container["ports"] = json!([{"name": "status", "containerPort": STATUS_PORT, "protocol": "TCP"}]);
-    // In an update the former pod goes on until this one has caught up.
+    // During an update, the old pod keeps running until the new one has caught up.
     container["readinessProbe"] = json!({
         "httpGet": {"path": "/readyz", "port": "status", "scheme": "HTTP"},
         "periodSeconds": 5,
@@ -108,7 +109,7 @@ fn resources(destination: &DestinationSpec) -> ResourcesSpec {
         return own.clone();
     }
     let limits = destination.pods.resources.limits.clone();
-    // Without a request Kubernetes takes the limit for one.
+    // Without a request, Kubernetes defaults it to the limit.
     let fits = |name: &str, text: &str| {
         let bytes = |text: &str| quantity_bytes(text).unwrap_or(0);
         limits.get(name).is_none_or(|limit| bytes(&limit.0) >= bytes(text))
@@ -135,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn pods_of_a_volume_claim_go_to_one_node_and_stay_below_their_limits() {
+    fn pods_with_a_pvc_destination_prefer_one_node_and_request_no_more_than_their_limits() {
         let pods = json!({"resources": {"limits": {"memory": "32Mi"}}});
         let document = document(json!({"volumeClaim": {"name": "backups"}, "pods": pods}));
         let spec = &document["spec"]["template"]["spec"];

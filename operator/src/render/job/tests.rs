@@ -1,4 +1,4 @@
-//! What the Jobs run, and with what.
+//! Tests of the arguments, environment and volumes of the backup Jobs.
 
 use super::*;
 use crate::backup::fixture::backup;
@@ -18,7 +18,7 @@ fn arguments(job: &Value) -> Vec<&str> {
 }
 
 #[test]
-fn each_place_has_its_url_and_its_credentials() {
+fn each_destination_has_its_url_and_its_credentials() {
     let desired = fixture::desired(3);
     let s3 = json!({"bucket": "b", "prefix": "team/main", "endpoint": "https://minio:9000", "caSecret": "minio-ca"});
     let azure = json!({"account": "acc", "container": "c", "endpoint": "http://azurite:10000/acc", "caSecret": "ca"});
@@ -48,7 +48,7 @@ fn each_place_has_its_url_and_its_credentials() {
 }
 
 #[test]
-fn a_backup_is_told_which_others_are_its_clusters_own() {
+fn backup_job_gets_the_name_of_the_clusters_archive() {
     let desired = fixture::desired(3);
     let place = destination(json!({"gcs": {"bucket": "b"}}));
     let mut job = create(&desired, &desired.template, &backup("b1"), &place, &[0], false);
@@ -58,7 +58,7 @@ fn a_backup_is_told_which_others_are_its_clusters_own() {
 }
 
 #[test]
-fn pods_of_jobs_are_no_members_and_go_with_their_backup() {
+fn job_pods_are_not_members_and_are_deleted_with_their_backup() {
     let desired = fixture::desired(3);
     let place = destination(json!({"gcs": {"bucket": "b"}, "pods": {"labels": {"team": "a"}}}));
     let job = verify(&desired, &desired.template, &backup("b1"), &place, "20260101T000000Z-r9", "7Gi");

@@ -1,4 +1,4 @@
-//! What the status shows in the situations that it is looked at for.
+//! Tests of the status in the situations in which users consult it.
 
 mod headline;
 mod paused;
@@ -50,15 +50,15 @@ fn status_of_a_whole_cluster() {
 }
 
 #[test]
-fn fence_that_nobody_asked_for_is_not_said_to_be_anybodys_wish() {
+fn fence_for_a_recovery_is_not_attributed_to_a_quorate_operation() {
     let desired = fixture::desired(3);
     let mut observed = fixture::running(&desired, 3);
     fixture::state_of(&mut observed, 2).phase = MemberPhase::Fenced;
     let said = |observed: &Observed| status(observed, 3).members[2].message.clone().unwrap_or_default();
-    assert_eq!(said(&observed), "it is fenced, as a QuorateOperation asks");
+    assert_eq!(said(&observed), "it is fenced by a QuorateOperation");
     let RecordSeen::Present { record, .. } = &mut observed.record else { panic!("no record") };
     record.copied = true;
-    assert_eq!(said(&observed), "it is fenced, because the cluster begins anew with the data of one member");
+    assert_eq!(said(&observed), "it is fenced, because the cluster is being recovered from the data of one member");
 }
 
 #[test]
@@ -76,7 +76,7 @@ fn operation_that_did_not_get_on_in_time_is_stalled_and_still_shown_as_it_is() {
 }
 
 #[test]
-fn act_that_is_refused_for_long_is_shown_with_the_refusal() {
+fn persistently_rejected_action_is_shown_with_the_rejection() {
     let desired = fixture::desired(3);
     let mut observed = fixture::running(&desired, 3);
     let facts = plan(&desired, &observed, Timestamp::UNIX_EPOCH, 7).facts;
@@ -102,16 +102,16 @@ fn act_that_is_refused_for_long_is_shown_with_the_refusal() {
         let said = status.conditions.into_iter().filter(|one| ["Reconciling", "Stalled"].contains(&one.type_.as_str()));
         (status.operation.unwrap().message, said.map(|one| one.message).collect::<Vec<_>>())
     };
-    let refused = "main-0 leads; it is refused: main-0: it lags";
+    let refused = "main-0 leads; it was rejected: main-0: it lags";
     let (operation, conditions) = shown("HandOver", None);
     assert_eq!((operation.as_str(), conditions[0].as_str()), (refused, refused));
     assert_eq!(shown("Drain", None).0, "main-0 leads", "that was another act");
     let (_, conditions) = shown("HandOver", Some(&overdue));
-    assert_eq!(conditions[1], "it takes too long; HandOver is refused: main-0: it lags");
+    assert_eq!(conditions[1], "it takes too long; HandOver was rejected: main-0: it lags");
 }
 
 #[test]
-fn first_and_last_backup_stay_as_they_were_while_nobody_can_read_them() {
+fn first_and_last_backup_are_kept_while_backups_cannot_be_listed() {
     let time = crate::crd::whole_seconds(Timestamp::UNIX_EPOCH);
     let last = Some(crate::crd::status::LastBackupStatus { name: "b".to_owned(), time, revision: 7 });
     let before = QuorateClusterStatus { last_backup: last.clone(), ..QuorateClusterStatus::default() };
@@ -125,7 +125,7 @@ fn first_and_last_backup_stay_as_they_were_while_nobody_can_read_them() {
 }
 
 #[test]
-fn member_with_another_bundle_is_told_by_its_hash() {
+fn member_with_another_ca_bundle_has_another_hash() {
     let desired = fixture::desired(3);
     let mut observed = fixture::running(&desired, 3);
     let hashes = |observed: &Observed| -> Vec<Option<String>> {
@@ -135,7 +135,7 @@ fn member_with_another_bundle_is_told_by_its_hash() {
     state.bundles.peers = "cc".repeat(32);
     observed.members.insert(1, MemberSeen::Answered(Box::new(state.clone())));
     let seen = hashes(&observed);
-    // What the description of the field says, by coreutils: printf '%s\n%s\n' aa… bb… | sha256sum
+    // The formula in the field's description, with coreutils: printf '%s\n%s\n' aa… bb… | sha256sum
     assert_eq!(seen[0].as_deref(), Some("913f9338fb6c1725"));
     assert_eq!(seen[2], seen[0]);
     assert_ne!(seen[1], seen[0]);
@@ -145,7 +145,7 @@ fn member_with_another_bundle_is_told_by_its_hash() {
 }
 
 #[test]
-fn certificates_are_ready_when_members_trust_whom_they_shall_and_clients_are_told_of_a_new_authority() {
+fn certificates_are_ready_once_members_load_the_current_cas_and_a_new_client_ca_is_reported() {
     let desired = fixture::desired(3);
     let mut observed = fixture::running(&desired, 3);
     let shown = |observed: &Observed| {
@@ -158,8 +158,8 @@ fn certificates_are_ready_when_members_trust_whom_they_shall_and_clients_are_tol
     fixture::state_of(&mut observed, 1).bundles.clients = "cc".repeat(32);
     let (holds, reason, message) = shown(&observed);
     assert_eq!((holds.as_str(), reason.as_str()), ("False", "AwaitMembers"));
-    assert!(message.starts_with("main-1 may refuse") && message.contains("delete the pod"), "{message}");
-    // Members that ask clients for no certificate trust nobody there.
+    assert!(message.starts_with("main-1 may reject") && message.contains("delete the pod"), "{message}");
+    // Members that do not require client certificates load no client CA.
     fixture::state_of(&mut observed, 1).bundles.clients.clear();
     observed.trust.replaced_at = Some(Timestamp::UNIX_EPOCH);
     let (holds, reason, message) = shown(&observed);
@@ -183,7 +183,7 @@ fn node_that_runs_too_many_voters_reduces_the_protection() {
 }
 
 #[test]
-fn member_whose_disk_is_full_is_named_with_what_helps() {
+fn member_with_a_full_disk_is_reported_with_the_remedy() {
     let desired = fixture::desired(3);
     let mut observed = fixture::running(&desired, 3);
     let said = |observed: &Observed| {
@@ -201,7 +201,7 @@ fn member_whose_disk_is_full_is_named_with_what_helps() {
     assert_eq!(said(&observed), [full.clone(), is("False", "every voter is healthy")]);
     (state.left_behind, state.no_space) = (true, Vec::new());
     observed.members.insert(1, fixture::answered(state.clone()));
-    let left_behind = is("True", "not healthy: main-1 (its disk is full, and the others go on without it)");
+    let left_behind = is("True", "not healthy: main-1 (its disk is full, and the other members continue without it)");
     assert_eq!(said(&observed), [full, left_behind]);
     (state.disk_full, state.left_behind, state.no_space) = (false, false, vec![fixture::member(1)]);
     state.db_in_use_bytes = state.limits.quota_bytes;
@@ -214,7 +214,7 @@ fn member_whose_disk_is_full_is_named_with_what_helps() {
 }
 
 #[test]
-fn members_are_not_missed_while_they_sleep_and_until_they_had_time_to_start() {
+fn members_are_not_unhealthy_while_hibernated_or_resuming() {
     let mut desired = Desired { hibernated: true, ..fixture::desired(3) };
     let mut observed = fixture::running(&desired, 3);
     (observed.pods, observed.members, observed.configuration) = Default::default();
@@ -254,7 +254,7 @@ fn hibernated_cluster_does_not_forget_which_versions_cannot_read_its_disks() {
 }
 
 #[test]
-fn protection_from_deletion_is_promised_only_where_something_sees_to_it() {
+fn deletion_protection_is_reported_only_if_it_is_enforced() {
     let mut previous = None;
     let mut said = |is_protected, has_policy| {
         let desired = Desired { is_protected, has_policy, ..fixture::desired(1) };
@@ -273,8 +273,8 @@ fn protection_from_deletion_is_promised_only_where_something_sees_to_it() {
 }
 
 #[test]
-fn member_whose_node_was_deleted_is_promised_a_successor_only_where_one_comes() {
-    for (voters, expected) in [(3, "it is replaced when that was 300 s ago"), (1, "of 1 voters none can be replaced")] {
+fn member_on_a_deleted_node_is_reported_as_replaceable_only_if_it_is() {
+    for (voters, expected) in [(3, "it is replaced after 300 s"), (1, "with 1 voters cannot replace a member")] {
         let lost_node = Some(jiff::SignedDuration::from_mins(5));
         let desired = Desired { lost_node, ..fixture::desired(voters) };
         let mut observed = fixture::running(&desired, voters);
@@ -287,7 +287,7 @@ fn member_whose_node_was_deleted_is_promised_a_successor_only_where_one_comes() 
 }
 
 #[test]
-fn member_that_catches_up_changes_the_status_with_few_of_its_steps() {
+fn member_that_is_catching_up_rarely_changes_the_status() {
     let desired = fixture::desired(3);
     let mut observed = fixture::running(&desired, 3);
     let mut behind = |lag_entries| {
@@ -302,7 +302,7 @@ fn member_that_catches_up_changes_the_status_with_few_of_its_steps() {
 }
 
 #[test]
-fn value_beside_the_bound_of_a_step_stays_as_it_was_shown() {
+fn value_near_a_rounding_boundary_keeps_its_shown_value() {
     let milliseconds =
         |shown| [300, 900, 1_400, 3_500, 5_000].map(|microseconds| coarse_milliseconds(microseconds, shown));
     assert_eq!(milliseconds(None), [1, 1, 2, 4, 8]);
@@ -340,7 +340,7 @@ fn value_beside_the_bound_of_a_step_stays_as_it_was_shown() {
 }
 
 #[test]
-fn smallest_size_is_what_was_given_and_never_more_than_what_is_asked_for() {
+fn min_capacity_is_the_provisioned_size_and_never_more_than_the_requested_one() {
     let desired = fixture::desired(3);
     let mut observed = fixture::running(&desired, 3);
     let storage = |observed: &Observed| status(observed, 3).storage.unwrap();
@@ -363,7 +363,7 @@ fn smallest_size_is_what_was_given_and_never_more_than_what_is_asked_for() {
 }
 
 #[test]
-fn second_growth_can_be_taken_back_to_the_same_size_as_the_first() {
+fn second_expansion_can_be_reverted_to_the_same_size_as_the_first() {
     let mut desired = fixture::desired(1);
     let mut observed = fixture::running(&desired, 1);
     let before = status(&observed, 1);
@@ -378,7 +378,7 @@ fn second_growth_can_be_taken_back_to_the_same_size_as_the_first() {
 }
 
 #[test]
-fn cluster_is_not_ready_from_an_edit_until_it_is_carried_out() {
+fn cluster_is_not_ready_from_an_edit_until_it_is_applied() {
     let mut desired = fixture::desired(3);
     let observed = fixture::running(&desired, 3);
     let facts = plan(&desired, &observed, Timestamp::UNIX_EPOCH, 7).facts;
@@ -414,7 +414,7 @@ fn cluster_is_not_ready_from_an_edit_until_it_is_carried_out() {
 }
 
 #[test]
-fn person_is_told_to_replace_a_member_only_if_its_volume_is_elsewhere_and_the_others_can_do_without_it() {
+fn replacement_is_advised_only_if_the_volume_is_unreachable_and_the_others_keep_the_quorum() {
     let elsewhere = "not scheduled: 0/2 nodes are available: 2 node(s) had volume node affinity conflict.";
     let newer_words =
         "not scheduled: 0/2 nodes are available: 2 node(s) didn't match PersistentVolume's node affinity.";
@@ -445,14 +445,14 @@ fn members_whose_image_is_of_another_version_are_not_up_to_date() {
     let mut desired = fixture::desired(3);
     desired.template.version = "0.2.0".to_owned();
     desired.template.image.digest = Some(format!("sha256:{}", "0a".repeat(32)));
-    // Their pods are made of what the spec asks for, and they run 0.1.0.
+    // Their pods match the spec, but they run 0.1.0.
     let status = status_of(&desired, &fixture::running(&desired, 3), Timestamp::UNIX_EPOCH);
     let said = status.conditions.iter().find(|one| one.type_ == "UpToDate").unwrap();
     assert_eq!((said.status.as_str(), said.reason.as_str()), ("False", "OtherVersion"), "{}", said.message);
 }
 
 #[test]
-fn fewer_members_than_there_are_is_no_larger_part_of_them() {
+fn member_count_during_a_scale_in_is_relative_to_the_current_voters() {
     let observed = fixture::running(&fixture::desired(5), 5);
     let status = status(&observed, 3);
     let ready = status.conditions.iter().find(|one| one.type_ == "Ready").unwrap();
@@ -464,7 +464,7 @@ fn fewer_members_than_there_are_is_no_larger_part_of_them() {
 }
 
 #[test]
-fn cluster_whose_record_cannot_be_read_is_not_called_unfounded() {
+fn cluster_with_an_unreadable_record_is_not_reported_as_not_bootstrapped() {
     let desired = fixture::desired(3);
     let mut observed = fixture::running(&desired, 3);
     let known = status(&observed, 3);

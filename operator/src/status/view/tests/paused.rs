@@ -1,11 +1,11 @@
-//! What the status of a paused cluster says.
+//! Tests of the status of a paused cluster.
 
 use super::*;
 use crate::desired::Maintenance;
 use crate::render::{Child, Drift};
 
 #[test]
-fn paused_cluster_promises_nothing_that_it_does_not_do() {
+fn paused_cluster_reports_that_maintenance_is_on_hold() {
     let spec = serde_json::from_value(json!({"defragmentation": {"minReclaimable": "1Mi"}})).unwrap();
     let mut desired = Desired { maintenance: Maintenance::of(&spec), ..fixture::desired(3) };
     let mut observed = fixture::running(&desired, 3);
@@ -13,9 +13,9 @@ fn paused_cluster_promises_nothing_that_it_does_not_do() {
     observed.members.insert(1, fixture::answered(MemberState { db_size_bytes: 9 << 20, ..state }));
     let said = |desired: &Desired| {
         let conditions = status_of(desired, &observed, Timestamp::UNIX_EPOCH).conditions;
-        ["StorageHealthy", "Maintained"].map(|kind| {
+        [("StorageHealthy", "not paused any more"), ("Maintained", "cluster is unpaused")].map(|(kind, held)| {
             let found = conditions.iter().find(|one| one.type_ == kind).unwrap();
-            (found.reason.clone(), found.message.contains("not paused any more"))
+            (found.reason.clone(), found.message.contains(held))
         })
     };
     let is = |reason: &str, is_held| (reason.to_owned(), is_held);
@@ -25,7 +25,7 @@ fn paused_cluster_promises_nothing_that_it_does_not_do() {
 }
 
 #[test]
-fn paused_cluster_misses_its_members_although_it_shall_be_hibernated() {
+fn paused_cluster_reports_unhealthy_members_even_if_hibernation_is_requested() {
     let desired = Desired { hibernated: true, paused: true, ..fixture::desired(3) };
     let mut observed = fixture::running(&desired, 3);
     let reasons = |observed: &Observed| {
@@ -38,7 +38,7 @@ fn paused_cluster_misses_its_members_although_it_shall_be_hibernated() {
 }
 
 #[test]
-fn edit_of_a_paused_cluster_waits_whatever_becomes_of_its_members() {
+fn edit_of_a_paused_cluster_stays_pending_through_member_failures() {
     let mut desired = fixture::desired(3);
     let whole = fixture::running(&desired, 3);
     let mut degraded = whole.clone();
@@ -64,7 +64,7 @@ fn edit_of_a_paused_cluster_waits_whatever_becomes_of_its_members() {
 }
 
 #[test]
-fn paused_cluster_is_ready_also_if_an_earlier_operator_made_its_children() {
+fn paused_cluster_is_ready_even_if_an_earlier_operator_created_its_children() {
     let mut desired = Desired { paused: true, ..fixture::desired(3) };
     let mut observed = fixture::running(&desired, 3);
     observed.drift = vec![Drift { child: Child::StatefulSet, reason: "it differs".to_owned(), conflict: None }];
@@ -79,7 +79,7 @@ fn paused_cluster_is_ready_also_if_an_earlier_operator_made_its_children() {
 }
 
 #[test]
-fn paused_cluster_that_is_to_have_another_number_of_members_is_paused_and_not_unhealthy() {
+fn paused_cluster_with_a_pending_scale_change_is_paused_and_not_unhealthy() {
     for (members, wanted) in [(3, 5), (5, 3), (0, 3)] {
         let desired = Desired { paused: true, ..fixture::desired(wanted) };
         let mut observed = if members == 0 { fixture::nothing() } else { fixture::running(&desired, members) };
