@@ -1,5 +1,5 @@
-//! Compiles `proto/` with protox, so that no protoc is needed. Servers, clients and descriptors are made only with the feature
-//! `services`; `quorate-core` takes the messages alone.
+//! Compiles `proto/` with protox, so that no protoc is needed. Servers, clients and descriptors are generated only with
+//! the `services` feature; `quorate-core` uses only the messages.
 
 use std::error::Error;
 use std::path::PathBuf;

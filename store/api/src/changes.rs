@@ -6,7 +6,7 @@
 use crate::admin::change::Kind;
 use crate::admin::{Change, Position, RowChange, StateRow};
 
-/// The bucket of a state that holds its `ChangeRecord`s.
+/// The bucket of a state snapshot that holds its `ChangeRecord`s.
 pub const BUCKET: &str = "changes";
 
 /// The finalizer of MurmurHash3 over the running hash and one more value.
@@ -22,7 +22,7 @@ fn mix_bytes(hash: u64, bytes: &[u8]) -> u64 {
     bytes.chunks(8).map(word).fold(mix(hash, bytes.len() as u64), mix)
 }
 
-/// The share of one row in `Position::rows_hash`, which is the wrapping sum over all rows. 0 for an empty value.
+/// One row's contribution to `Position::rows_hash`, which is the wrapping sum over all rows. 0 for an empty value.
 pub fn row_hash(bucket: &str, key: &[u8], value: &[u8]) -> u64 {
     if value.is_empty() { 0 } else { [bucket.as_bytes(), key, value].into_iter().fold(0, mix_bytes) }
 }
@@ -72,7 +72,8 @@ impl Position {
         }
     }
 
-    /// Follows a change from a stream. Returns false if it is a commit that the changes before it do not lead to.
+    /// Advances by one change from a stream. Returns false if the change is a commit whose position does not match the
+    /// preceding changes.
     #[must_use]
     pub fn follow(&mut self, change: &Change) -> bool {
         let Some(Kind::Commit(reported)) = &change.kind else {

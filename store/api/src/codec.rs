@@ -1,7 +1,7 @@
-//! Encodes and decodes the messages of gRPC, each in a buffer of its own length. The generated services and clients use it (`build.rs`).
+//! A gRPC codec that sizes each buffer to its message. The generated services and clients use it (`build.rs`).
 //!
-//! tonic's own codec allocates 8 KiB for every request and every answer. A request keeps that memory as long as its key or value is in use.
-//! For long answers the buffer is doubled again and again, with a copy each time.
+//! tonic's codec allocates 8 KiB for every request and response, and a request retains that memory while its key or
+//! value is in use. For large responses, tonic doubles the buffer repeatedly and copies it each time.
 
 use std::marker::PhantomData;
 
@@ -10,19 +10,20 @@ use tonic::Status;
 use tonic::codec::{BufferSettings, Codec, EncodeBuf, Encoder};
 use tonic_prost::ProstDecoder;
 
-/// Most requests and answers fit into this. A longer one gets the memory that it needs, in one step.
+/// Initial buffer size, enough for most requests and responses. For a larger message the buffer grows once, to the
+/// required size.
 const BUFFER_BYTES: usize = 512;
-/// Messages of a stream that are ready at the same time are sent together, up to about this size, as in tonic.
-const TOGETHER_BYTES: usize = 32 << 10;
+/// Stream messages that are ready at the same time are batched up to about this size, as in tonic.
+const BATCH_BYTES: usize = 32 << 10;
 
 /// The buffer sizes of a call.
 pub fn settings() -> BufferSettings {
     settings_from(BUFFER_BYTES)
 }
 
-/// The same with buffers that are so long at first.
+/// Like [`settings`], with the given initial buffer size.
 pub fn settings_from(buffer_bytes: usize) -> BufferSettings {
-    BufferSettings::new(buffer_bytes, TOGETHER_BYTES)
+    BufferSettings::new(buffer_bytes, BATCH_BYTES)
 }
 
 /// Encodes `T` and decodes `U`.
@@ -54,7 +55,7 @@ where
     }
 }
 
-/// See [`Exact`].
+/// The encoder of [`Exact`].
 #[derive(Debug, Clone)]
 pub struct ExactEncoder<T>(PhantomData<T>);
 

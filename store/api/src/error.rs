@@ -1,12 +1,12 @@
-//! The one table of errors that clients see: etcd's exact texts and gRPC codes (its `rpctypes`), because clients match
-//! on the text. Names are etcd's without `ErrGRPC`.
+//! The errors that clients see, with etcd's exact texts and gRPC codes (its `rpctypes`), because clients match on the
+//! text. The names are etcd's without `ErrGRPC`.
 //!
-//! Two of them have a code in etcd's table and yet leave an etcd server as Unknown, because the server maps them to the
-//! client-side error: [`Error::MemberNotEnoughStarted`] and [`Error::RequestTooManyRequests`]. We do the same.
+//! Two errors have a code in etcd's table, but an etcd server returns them as Unknown because it maps them to the
+//! client-side error: [`Error::MemberNotEnoughStarted`] and [`Error::RequestTooManyRequests`]. Quorate does the same.
 
 use std::fmt;
 
-/// A gRPC status code by its number on the wire; exists so that messages without gRPC can name one.
+/// A gRPC status code with its wire number. Defined here so that builds without gRPC can use it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[repr(i32)]
 pub enum Code {
@@ -30,15 +30,15 @@ macro_rules! errors {
         #[derive(Debug, Clone, PartialEq, Eq, Hash)]
         pub enum Error {
             $($(#[$doc])* $name,)*
-            /// A text that etcd has no code for; leaves as Unknown.
+            /// A text for which etcd has no code. Returned as Unknown.
             Unmapped(String),
         }
 
         impl Error {
-            /// Every error of the table, in its order; without [`Error::Unmapped`].
+            /// Every error in table order, except [`Error::Unmapped`].
             pub const TABLE: &[Error] = &[$(Error::$name),*];
 
-            /// The gRPC code it leaves the server with.
+            /// The gRPC code that the server returns for this error.
             pub fn code(&self) -> Code {
                 match self {
                     $(Error::$name => Code::$code,)*
@@ -54,7 +54,7 @@ macro_rules! errors {
                 }
             }
 
-            /// The error that a received text stands for; how clients tell errors apart.
+            /// Maps a received text to its error. Clients distinguish errors by their text.
             pub fn from_message(text: &str) -> Error {
                 match text {
                     $($text => Error::$name,)*
@@ -129,16 +129,17 @@ errors! {
     NoInflightDowngrade, FailedPrecondition, "etcdserver: no inflight downgrade job";
     Canceled, Canceled, "etcdserver: request canceled";
     DeadlineExceeded, DeadlineExceeded, "etcdserver: context deadline exceeded";
-    // Texts without a gRPC code in etcd, which therefore leave it as Unknown.
+    // These texts have no gRPC code in etcd, which returns them as Unknown.
     NoPasswordUser, Unknown, "auth: authentication failed, password was given for no password user";
     TimeoutLeaderTransfer, Unknown, "etcdserver: request timed out, leader transfer took too long";
     SessionExpired, Unknown, "mutex: session is expired";
     ElectionNotLeader, Unknown, "election: not leader";
     ElectionNoLeader, Unknown, "election: no leader";
     LeaderKeyMissing, Unknown, "\"leader\" field must be provided";
-    // etcd's client for Go returns this when it reached no endpoint. Only after this error does it send a write to the next endpoint, too.
+    // etcd's Go client returns this if it reached no endpoint. It is the only error after which it retries a write on
+    // the next endpoint.
     NoConnection, Unavailable, "there is no connection available";
-    // The caller's own context, which etcd passes on as gRPC has it.
+    // Errors of the caller's context, which etcd returns with gRPC's text and code.
     ContextCanceled, Canceled, "context canceled";
     ContextDeadlineExceeded, DeadlineExceeded, "context deadline exceeded";
 }
@@ -162,7 +163,7 @@ impl From<Error> for tonic::Status {
     }
 }
 
-/// The text of the cause below all others, which tonic and other clients leave out of their own.
+/// The message of an error's root cause, which tonic and other clients omit from their own messages.
 pub fn innermost(error: &dyn std::error::Error) -> String {
     let mut error = error;
     while let Some(source) = error.source() {

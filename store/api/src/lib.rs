@@ -1,9 +1,9 @@
-//! The wire contract of Quorate: etcd's v3 messages and services, `quorate.v1.Admin`, gRPC health, and the one table of
-//! errors. Generated from `proto/`; names, numbers and types there are etcd's, so any etcd client speaks to us.
+//! Quorate's wire API: etcd's v3 messages and services, `quorate.v1.Admin`, gRPC health, and the error table. Generated
+//! from `proto/`, where names, numbers and types are etcd's, so any etcd client can connect.
 //!
 //! Rust names follow prost: `ID` becomes `id`, `peerURLs` `peer_ur_ls`, `dbSizeInUse` `db_size_in_use`. Every `bytes`
-//! field is a `bytes::Bytes`, which decodes without a copy.
-//! With `default-features = false` only messages and [`Error`] remain: no tonic, no async.
+//! field is a `bytes::Bytes`, which decodes without a copy. With `default-features = false` only messages and [`Error`]
+//! remain: no tonic, no async.
 
 pub mod changes;
 #[cfg(feature = "services")]
@@ -16,7 +16,7 @@ pub use error::{Code, Error};
 #[cfg(feature = "services")]
 pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));
 
-/// The whole client surface: KV, Watch, Lease, Cluster, Maintenance and Auth.
+/// etcd's client API: KV, Watch, Lease, Cluster, Maintenance and Auth.
 #[allow(clippy::all)]
 pub mod etcdserverpb {
     include!(concat!(env!("OUT_DIR"), "/etcdserverpb.rs"));
@@ -34,7 +34,7 @@ pub mod authpb {
     include!(concat!(env!("OUT_DIR"), "/authpb.rs"));
 }
 
-/// Membership as etcd's raft log carries it.
+/// Membership as encoded in etcd's raft log.
 #[allow(clippy::all)]
 pub mod membershippb {
     include!(concat!(env!("OUT_DIR"), "/membershippb.rs"));
@@ -58,7 +58,7 @@ pub mod v3electionpb {
     include!(concat!(env!("OUT_DIR"), "/v3electionpb.rs"));
 }
 
-/// `quorate.v1`: what the operator needs of a member beyond etcd's surface.
+/// `quorate.v1`: the member APIs that the operator needs in addition to etcd's.
 #[allow(clippy::all)]
 pub mod admin {
     include!(concat!(env!("OUT_DIR"), "/quorate.v1.rs"));
@@ -70,7 +70,7 @@ pub mod health {
     include!(concat!(env!("OUT_DIR"), "/grpc.health.v1.rs"));
 }
 
-/// What OpenTelemetry's collectors take of traces.
+/// The trace export messages of OpenTelemetry collectors (OTLP).
 #[allow(clippy::all)]
 pub mod otlp {
     include!(concat!(env!("OUT_DIR"), "/opentelemetry.proto.collector.trace.v1.rs"));

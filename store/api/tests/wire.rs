@@ -1,4 +1,4 @@
-//! Field numbers and types on the wire, byte by byte, where etcd's numbering is easy to get wrong.
+//! Checks field numbers and wire types byte by byte, where etcd's numbering is easy to get wrong.
 #![allow(clippy::unwrap_used)]
 
 use bytes::Bytes;
@@ -17,7 +17,7 @@ fn check<M: Message + Default + PartialEq + std::fmt::Debug>(message: M, wire: &
 }
 
 #[test]
-fn compare_keeps_its_range_end_at_64_and_the_operand_apart_from_the_target() {
+fn compare_has_range_end_in_field_64_and_separate_fields_for_operand_and_target() {
     check(
         Compare {
             result: compare::CompareResult::Greater.into(),
@@ -71,7 +71,7 @@ fn range_revision_bounds_are_10_to_13() {
 }
 
 #[test]
-fn status_ends_with_size_in_use_9_to_downgrade_13() {
+fn status_fields_9_to_13_are_size_in_use_to_downgrade_info() {
     check(
         StatusResponse {
             version: "3".into(),
@@ -123,7 +123,7 @@ fn members_leases_and_roles_have_etcds_numbers() {
 }
 
 #[test]
-fn a_nested_transaction_answers_inside_field_4() {
+fn a_nested_transaction_response_is_field_4() {
     let inner = TxnResponse { succeeded: true, ..TxnResponse::default() };
     check(
         TxnResponse {

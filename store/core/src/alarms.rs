@@ -1,4 +1,4 @@
-//! The alarms that are raised. They are replicated, so that all members refuse the same writes (`apply`).
+//! The active alarms. They are replicated, so that all members reject the same writes (`apply`).
 //!
 //! Rows of `meta`: `alarm` ∥ type ∥ member → nothing.
 
@@ -32,7 +32,7 @@ impl Alarms {
     /// Reads the alarms from a view.
     ///
     /// # Errors
-    /// The backend's, or a malformed row.
+    /// A backend error or a malformed row.
     pub fn load(view: &dyn View) -> Result<Alarms, Error> {
         let mut raised = BTreeSet::new();
         let mut cursor = view.cursor(Family::Meta, PREFIX, Some(AFTER_PREFIX))?;

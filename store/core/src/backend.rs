@@ -1,22 +1,22 @@
-//! The interface of the ordered store that the state machine needs: families of rows, a consistent view of them, and atomic batches of
-//! writes.
+//! The state machine's interface to the ordered store: column families, consistent views, and atomic write batches.
 //!
 //! Two implementations exist: RocksDB in the server and an ordered map in the simulator and the tests.
 
 use bytes::Bytes;
 
-/// A separate keyspace. All families are flushed together, so after a crash they are at the same point of the raft log.
+/// A column family. All are flushed together, so after a crash they have the same applied index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Family {
     /// user key → newest mod revision, create revision, version, lease (small rows: existence, compares, counts).
     Keys,
     /// (escaped user key, newest revision first) → KeyValue in wire format, or a tombstone.
     Values,
-    /// revision → the kind of change, its key, and the version that it replaced: for watchers that are behind, compaction, and HashKV.
+    /// revision → the kind of change, its key, and the version that it replaced. Used by lagging watchers, compaction
+    /// and HashKV.
     Log,
     /// leases, and the keys attached to each.
     Lease,
-    /// users, roles and the auth switch.
+    /// users, roles and the auth-enabled flag.
     Auth,
     /// the members of the configuration and the ids of removed ones.
     Members,
@@ -25,7 +25,7 @@ pub enum Family {
 }
 
 impl Family {
-    /// Every family, in the order in which their names appear on disk.
+    /// Every column family, in the order in which their names appear on disk.
     pub const ALL: [Family; 7] =
         [Family::Keys, Family::Values, Family::Log, Family::Lease, Family::Auth, Family::Members, Family::Meta];
 
@@ -43,8 +43,8 @@ impl Family {
     }
 }
 
-/// The store failed. The caller is never the cause, and nothing is retried: the member stops, because after a disk error the state on disk
-/// is unknown.
+/// A failure of the store, never caused by the caller. It is not retried: the member exits, because the on-disk state
+/// is unknown after a disk error.
 #[derive(Debug, thiserror::Error)]
 #[error("backend: {operation} in family {family}: {reason}")]
 pub struct Error {
@@ -53,36 +53,36 @@ pub struct Error {
     pub reason: String,
 }
 
-/// The rows at one point in time. A view that is a snapshot does not show rows that are written later. The view of the apply role is live,
-/// but nobody else writes while it reads.
+/// The rows at one point in time. A snapshot view does not show later writes. The view used for applying is live, but
+/// there is no concurrent writer.
 pub trait View {
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, Error>;
 
-    /// A cursor over `lower <= key < upper` (`None` = to the end of the family). It starts before the first row.
+    /// A cursor over `lower <= key < upper` (`None` = to the end of the column family). It starts before the first row.
     fn cursor(&self, family: Family, lower: &[u8], upper: Option<&[u8]>) -> Result<Box<dyn Cursor + '_>, Error>;
 
-    /// The row of `Values` with this key, if it is in memory (`mvcc::RecentValues`). Only for who has read in this view a row of `Keys` that names it:
-    /// the memory also has rows that the view does not show.
+    /// The row of `Values` with this key, if it is cached (`mvcc::RecentValues`). Call it only for a version that a row
+    /// of `Keys` in this view refers to, because the cache also holds rows that the view does not show.
     fn recent_value(&self, _row_key: &[u8]) -> Option<Bytes> {
         None
     }
 
-    /// Reserves memory for data of an answer, before they are read. Returns false if so many bytes more are not available.
+    /// Reserves memory for response data before it is read. Returns false if that many bytes are not available.
     fn admits(&self, _bytes: usize) -> bool {
         true
     }
 
-    /// The number of keys from `lower` to `upper` (exclusive; `None` = to the last one) that existed at a revision, if it is known without
-    /// visiting them all. If not, the caller visits them.
+    /// The number of keys from `lower` to `upper` (exclusive; `None` = unbounded) that existed at a revision, if it is
+    /// known without a scan. Otherwise the caller scans.
     fn count(&self, _lower: &[u8], _upper: Option<&[u8]>, _revision: i64) -> Option<usize> {
         None
     }
 
-    /// Tells that so many keys were visited because `count` did not know their number.
+    /// Reports how many keys were scanned because `count` returned `None`.
     fn visited(&self, _keys: usize) {}
 }
 
-/// Visits the rows of one family within fixed bounds, in either direction.
+/// Iterates over the rows of one column family within fixed bounds, in either direction.
 pub trait Cursor {
     /// Moves to the first row at or after `key` (clamped to the bounds); `None` when there is none.
     fn seek(&mut self, key: &[u8]) -> Result<Option<Row<'_>>, Error>;
@@ -132,7 +132,7 @@ impl WriteBatch {
         &self.writes
     }
 
-    /// The total size of keys and values, for limits of memory.
+    /// The total size of keys and values, for memory accounting.
     pub fn bytes(&self) -> usize {
         self.bytes
     }

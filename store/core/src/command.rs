@@ -1,7 +1,7 @@
-//! A replicated command and the batch of them that makes one raft entry.
+//! Replicated commands, and their encoding as a batch in one raft entry.
 //!
-//! Everything that depends on time or random numbers is decided before a command is made. So applying it gives the same bytes on every
-//! member.
+//! Everything that depends on time or random numbers is decided before a command is created, so applying it produces
+//! the same bytes on every member.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use prost::Message;
@@ -14,28 +14,29 @@ use crate::feature;
 /// Version of the batch encoding below; the first byte of every normal entry that is not empty.
 pub const FORMAT: u8 = 1;
 
-/// Identifies one command for ever. It is executed at most once, and its outcome goes to the client that waits for this id.
+/// Uniquely identifies a command. The command is executed at most once, and its outcome goes to the client that waits
+/// for this id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct CommandId {
     /// The member that proposed it.
     pub member: u64,
-    /// That member's boot, as `next_boot` numbers them.
+    /// That member's boot number (`next_boot`).
     pub boot: u64,
     /// Increases with each command of the same member and boot.
     pub counter: u64,
 }
 
-/// The boot number of a process that starts at `now_micros` (microseconds since 1970) on a disk that has `before` as its last one. Numbers
-/// increase and never repeat. Because they contain the time, that is true even if the disk is an old copy, or is used at the same time as
-/// its copy.
+/// The boot number for a process that starts at `now_micros` (microseconds since 1970) on a data directory whose last
+/// boot number is `before`. Boot numbers increase and never repeat. Because they are based on the time, this holds even
+/// if the directory is an old copy or is used concurrently with a copy.
 pub fn next_boot(before: u64, now_micros: u64) -> u64 {
     now_micros.max(before.saturating_add(1))
 }
 
-/// Proof that an expiry was proposed for exactly the lease that expired.
+/// Ties a proposed expiry to the exact lease that expired.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Expiry {
-    /// Raft index of the grant. A later lease with the same id has another one.
+    /// Raft index of the grant. A later lease with the same id has a different index.
     pub grant_index: u64,
     /// The term of the leader that noticed the expiry. In a later term the expiry has no effect.
     pub term: u64,
@@ -60,21 +61,21 @@ pub enum Request {
         name: String,
         client_urls: Vec<String>,
     },
-    /// Raises the feature level, and never lowers it. So it also ends a downgrade.
+    /// Raises the feature level, which also ends a downgrade. Never lowers the level.
     FeatureLevel(u32),
-    /// A member registers the disk that it runs on, from feature level 3 on. The first one stays.
+    /// Registers the id of a member's data directory. The first registration is permanent. Requires feature level 3.
     MemberDisk {
         member: u64,
         disk_id: String,
     },
-    /// Users and roles, from feature level 4 on.
+    /// Changes users and roles. Requires feature level 4.
     Auth(Change),
-    /// Prepares a return to the previous version. From feature level 5 on. Raising the level ends it.
+    /// Prepares a downgrade to the previous version; raising the level ends it. Requires feature level 5.
     Downgrade {
-        /// The cluster version to show from then on.
+        /// The cluster version to report afterwards.
         target: String,
     },
-    /// The commit time of the entry, from feature level 6 on. The leader puts it before the other commands.
+    /// The entry's commit time, which the leader puts before the other commands. Requires feature level 6.
     CommitTime {
         unix_ms: i64,
     },
@@ -113,9 +114,10 @@ impl Request {
 #[derive(Debug, Clone, PartialEq)]
 pub struct Command {
     pub id: CommandId,
-    /// The caller; empty with auth off, and for a member itself.
+    /// The caller. Empty if auth is disabled or a member made the request itself.
     pub user: String,
-    /// The auth revision under which the caller was authenticated; 0 with auth off or for one who was not, the highest for a member itself.
+    /// The auth revision at which the caller was authenticated. 0 if auth is disabled or the caller is unauthenticated;
+    /// `u64::MAX` for a member.
     pub auth_revision: u64,
     pub request: Request,
 }
@@ -133,8 +135,8 @@ impl Command {
     }
 }
 
-/// Why an entry cannot be read. It is committed, so the member stops: if it skipped a command, its state would differ from that of the
-/// others.
+/// Why an entry cannot be decoded. The entry is committed, so the member exits: skipping a command would make its state
+/// diverge.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     #[error("command batch has format {found}, this version reads up to {FORMAT}: upgrade this member before it joins")]
@@ -143,9 +145,9 @@ pub enum Error {
         "command of kind {kind} is unknown to this version: upgrade this member before the feature level is raised"
     )]
     Kind { kind: u8 },
-    #[error("command batch ends {missing} bytes early")]
+    #[error("command batch is truncated: {missing} bytes are missing")]
     Truncated { missing: usize },
-    #[error("command of kind {kind} does not decode: {reason}")]
+    #[error("cannot decode command of kind {kind}: {reason}")]
     Payload { kind: u8, reason: String },
 }
 
@@ -158,13 +160,13 @@ const KIND_LEASE_REVOKE: u8 = 6;
 const KIND_ALARM: u8 = 7;
 const KIND_MEMBER_ATTRIBUTES: u8 = 8;
 const KIND_FEATURE_LEVEL: u8 = 9;
-/// From feature level 3 on.
+/// Since feature level 3.
 const KIND_MEMBER_DISK: u8 = 10;
-/// From feature level 4 on.
+/// Since feature level 4.
 const KIND_AUTH: u8 = 11;
-/// From feature level 5 on.
+/// Since feature level 5.
 const KIND_DOWNGRADE: u8 = 12;
-/// From feature level 6 on.
+/// Since feature level 6.
 const KIND_COMMIT_TIME: u8 = 13;
 
 /// Bytes before a command's payload: id (24), auth revision (8), kind (1), user length (2), payload length (4).
@@ -172,8 +174,8 @@ const HEAD_BYTES: usize = 39;
 /// The encoded size of [`Command::stamp`].
 pub(crate) const STAMP_BYTES: usize = HEAD_BYTES + 8;
 
-/// The size of an encoded command as etcd compares it with its limit: that of the request in a raft message. The message's header has the
-/// caller and the id of the request, which begins with the last 16 bits of the member's id.
+/// The size that etcd would compare with its request limit for this command: the request wrapped in a raft message. The
+/// message's header contains the caller and the request id, which starts with the low 16 bits of the member id.
 pub fn counted_bytes(encoded: &[u8], member: u64) -> usize {
     let Ok(Head { auth_revision, user_length, .. }) = Head::take(&mut &encoded[..]) else { return encoded.len() };
     let request = encoded.len() - HEAD_BYTES - user_length;
@@ -185,7 +187,8 @@ pub fn counted_bytes(encoded: &[u8], member: u64) -> usize {
     header + 1 + encoded_len_varint(request as u64) + request
 }
 
-/// Collects commands into the data of one entry. Shape: `FORMAT`, then each command as head, user, payload; integers big-endian.
+/// Collects commands into the data of one entry. Layout: `FORMAT`, then head, user and payload of each command;
+/// integers are big-endian.
 #[derive(Debug)]
 pub struct BatchBuilder {
     data: BytesMut,
@@ -199,7 +202,7 @@ impl Default for BatchBuilder {
 }
 
 impl BatchBuilder {
-    /// For commands of so many bytes in total, so that nothing is copied again while the batch grows.
+    /// Preallocates this many bytes for commands, so that the batch grows without copying.
     pub fn with_room(bytes: usize) -> BatchBuilder {
         let mut data = BytesMut::with_capacity(1 + bytes);
         data.put_u8(FORMAT);
@@ -252,7 +255,7 @@ fn encode_command(command: &Command, data: &mut BytesMut) {
     data.put_slice(user.as_bytes());
     let start = data.len();
     encode_payload(request, data);
-    assert_eq!(data.len() - start, length, "the payload has the length that its head says");
+    assert_eq!(data.len() - start, length, "the payload length must match its header");
 }
 
 fn kind_and_length(request: &Request) -> (u8, usize) {
@@ -315,7 +318,7 @@ fn encode_payload(request: &Request, data: &mut BytesMut) {
 /// Reads the data of a normal entry; an empty entry is an empty batch.
 ///
 /// # Errors
-/// Anything that this version does not fully understand.
+/// Any data that this version cannot fully decode.
 pub fn decode(mut data: Bytes) -> Result<Vec<Command>, Error> {
     if data.is_empty() {
         return Ok(Vec::new());
@@ -331,8 +334,8 @@ pub fn decode(mut data: Bytes) -> Result<Vec<Command>, Error> {
     Ok(commands)
 }
 
-/// The disk ids that members register in the data of a normal entry. Everything else is skipped. Data that cannot be read are ignored here;
-/// applying the entry reports them.
+/// Extracts the disk ids that members register in a normal entry, skipping other commands. Undecodable data is ignored
+/// here; applying the entry reports it.
 pub fn registered_disks(mut data: Bytes) -> Vec<(u64, String)> {
     let mut disks = Vec::new();
     if data.first() != Some(&FORMAT) {
@@ -426,7 +429,7 @@ fn decode_payload(kind: u8, mut payload: Bytes) -> Result<Request, Error> {
             Request::MemberDisk { member, disk_id }
         }
         KIND_MEMBER_DISK => {
-            return Err(Error::Payload { kind, reason: format!("{} bytes, at least 8", payload.len()) });
+            return Err(Error::Payload { kind, reason: format!("{} bytes, expected at least 8", payload.len()) });
         }
         KIND_AUTH => Request::Auth(Change::decode(payload).map_err(|reason| Error::Payload { kind, reason })?),
         KIND_DOWNGRADE => {
@@ -448,7 +451,7 @@ mod tests {
     }
 
     #[test]
-    fn a_start_on_an_old_copy_of_a_disk_gets_a_number_of_its_own() {
+    fn a_start_from_an_old_copy_of_a_data_directory_gets_a_unique_boot_number() {
         let copied = next_boot(0, 1_000);
         let original = next_boot(copied, 2_000);
         assert!(next_boot(copied, 3_000) > original);
@@ -456,7 +459,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_reads_back_as_the_commands_it_was_made_of() {
+    fn a_batch_decodes_to_its_commands() {
         let commands = vec![
             command(1, Request::Put(pb::PutRequest { key: "k".into(), value: "v".into(), ..Default::default() })),
             command(2, Request::LeaseRevoke { id: -5, expiry: Some(Expiry { grant_index: 9, term: 4 }) }),
@@ -481,7 +484,7 @@ mod tests {
     }
 
     #[test]
-    fn a_registered_disk_stands_in_the_log_as_it_did_when_the_kind_was_new() {
+    fn a_disk_registration_keeps_its_encoding() {
         let bytes = [
             &[0, 0, 0, 0, 0, 0, 0, 7, 0, 0, 0, 0, 0, 0, 0, 2, 0, 0, 0, 0, 0, 0, 0, 1][..],
             &[0, 0, 0, 0, 0, 0, 0, 3, 10, 0, 5, 0, 0, 0, 12],
@@ -494,7 +497,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_of_users_stands_in_the_log_as_it_did_when_the_kind_was_new() {
+    fn an_auth_change_keeps_its_encoding() {
         let bytes = [
             &[0, 0, 0, 0, 0, 0, 0, 7, 0, 0, 0, 0, 0, 0, 0, 2, 0, 0, 0, 0, 0, 0, 0, 1][..],
             &[0, 0, 0, 0, 0, 0, 0, 3, 11, 0, 5, 0, 0, 0, 4],
@@ -506,7 +509,7 @@ mod tests {
     }
 
     #[test]
-    fn a_downgrade_stands_in_the_log_as_it_did_when_the_kind_was_new() {
+    fn a_downgrade_keeps_its_encoding() {
         let bytes = [
             &[0, 0, 0, 0, 0, 0, 0, 7, 0, 0, 0, 0, 0, 0, 0, 2, 0, 0, 0, 0, 0, 0, 0, 1][..],
             &[0, 0, 0, 0, 0, 0, 0, 3, 12, 0, 5, 0, 0, 0, 5],
@@ -522,7 +525,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_format_kind_or_a_cut_batch_is_refused() {
+    fn an_unknown_format_an_unknown_kind_or_a_truncated_batch_is_rejected() {
         let mut batch = BatchBuilder::default();
         batch.push(&command(1, Request::FeatureLevel(2)));
         let good = batch.finish();

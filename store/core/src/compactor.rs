@@ -1,67 +1,68 @@
-//! Automatic compaction: when, and at which revision, as in etcd. The caller passes in the time and the revision, and gets a revision to
-//! compact at.
+//! Decides when automatic compaction runs and at which revision, as in etcd. The caller passes in the time and the
+//! current revision, and gets a revision to compact at.
 //!
-//! By age: the newest revision is noted ten times within the retention time (within an hour if that is shorter). When the retention time
-//! has passed, the oldest note is compacted, and then again after each retention time, at least every hour. By number of revisions: every
-//! five minutes. Every member takes these notes, but only the leader compacts. So a new leader knows which revision is old enough.
+//! Periodic mode samples the current revision ten times per retention period (or per hour, if that is shorter). Once
+//! the retention period has passed, it compacts at the oldest sample, and then again after each retention period, at
+//! least hourly. Revision mode runs every five minutes. Every member takes samples, so that a new leader knows which
+//! revision is old enough, but only the leader compacts.
 
 use std::collections::VecDeque;
 
 /// Which part of the history is kept.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Keep {
-    /// Everything that was written in the last so many milliseconds.
+    /// Everything that was written within this many milliseconds.
     Millis(u64),
     /// This many revisions before the newest one.
     Revisions(i64),
 }
 
 const HOUR_MS: u64 = 3_600_000;
-const LOOKS_PER_PERIOD: u64 = 10;
-/// Time between two checks, when a number of revisions is kept.
-const BY_NUMBER_MS: u64 = 300_000;
-/// Shortest time between two checks. A check costs nothing, but a compaction does.
-const LOOK_MIN_MS: u64 = 100;
+const CHECKS_PER_PERIOD: u64 = 10;
+/// Interval between checks in revision mode.
+const REVISION_MODE_INTERVAL_MS: u64 = 300_000;
+/// Minimum interval between checks. A check is cheap, but a compaction is not.
+const CHECK_INTERVAL_MIN_MS: u64 = 100;
 
-/// See the module. Times are in milliseconds on a clock that never goes back.
+/// The auto-compaction schedule. Times are milliseconds on a monotonic clock.
 #[derive(Debug)]
 pub struct Compactor {
     keep: Keep,
-    /// The newest revision at each of the last checks, the oldest first. Invariant: at most one more than there are checks within the
-    /// retention time.
-    notes: VecDeque<i64>,
+    /// The current revision at each recent check, oldest first. Invariant: at most one more than the number of checks
+    /// per retention period.
+    samples: VecDeque<i64>,
     /// The revision of the last compaction; 0 = none.
     compacted: i64,
     /// The time of the last compaction, or of the first check.
     since_ms: u64,
-    /// Whether there was an attempt to compact. After the first one, it need not wait for the whole retention time any more.
+    /// Whether a compaction has been attempted. Only the first attempt waits for the whole retention period.
     began: bool,
 }
 
 impl Compactor {
     pub fn new(keep: Keep, now_ms: u64) -> Compactor {
-        Compactor { keep, notes: VecDeque::new(), compacted: 0, since_ms: now_ms, began: false }
+        Compactor { keep, samples: VecDeque::new(), compacted: 0, since_ms: now_ms, began: false }
     }
 
-    /// The pause between two checks.
+    /// The interval between checks.
     pub fn pause_ms(&self) -> u64 {
         match self.keep {
-            Keep::Millis(kept) => (kept.min(HOUR_MS) / LOOKS_PER_PERIOD).max(LOOK_MIN_MS),
-            Keep::Revisions(_) => BY_NUMBER_MS,
+            Keep::Millis(kept) => (kept.min(HOUR_MS) / CHECKS_PER_PERIOD).max(CHECK_INTERVAL_MIN_MS),
+            Keep::Revisions(_) => REVISION_MODE_INTERVAL_MS,
         }
     }
 
-    /// Makes one check. `revision` is the newest one. Returns the revision at which to compact now, if this member leads and anything is
-    /// old enough.
+    /// Runs one check; `revision` is the current revision. Returns the revision to compact at, if this member is the
+    /// leader and a revision is old enough.
     pub fn look(&mut self, now_ms: u64, revision: i64, leads: bool) -> Option<i64> {
         match self.keep {
             Keep::Millis(kept) => {
                 let due = self.oldest(now_ms, kept).filter(|_| leads);
                 self.began |= due.is_some();
-                let notes_max = kept / self.pause_ms() + 1;
-                self.notes.push_back(revision);
-                if self.notes.len() as u64 > notes_max {
-                    self.notes.pop_front();
+                let samples_max = kept / self.pause_ms() + 1;
+                self.samples.push_back(revision);
+                if self.samples.len() as u64 > samples_max {
+                    self.samples.pop_front();
                 }
                 due
             }
@@ -74,14 +75,14 @@ impl Compactor {
         }
     }
 
-    /// The oldest note, if it is time to compact and something was written since the last compaction.
+    /// The oldest sample, if a compaction is due and something was written since the last one.
     fn oldest(&self, now_ms: u64, kept: u64) -> Option<i64> {
         let wait = if self.began { kept.min(HOUR_MS) } else { kept };
-        let oldest = self.notes.front().copied().filter(|oldest| *oldest != self.compacted);
+        let oldest = self.samples.front().copied().filter(|oldest| *oldest != self.compacted);
         oldest.filter(|_| now_ms.saturating_sub(self.since_ms) >= wait)
     }
 
-    /// The history was compacted at this revision, by this member or another one. Without this call the next check tries again.
+    /// Records a compaction at this revision by any member. Without this call, the next check retries.
     pub fn compacted(&mut self, now_ms: u64, revision: i64) {
         (self.compacted, self.since_ms) = (revision, now_ms);
     }
@@ -121,22 +122,22 @@ mod tests {
     }
 
     #[test]
-    fn half_a_day_is_waited_for_once_and_then_compacted_every_hour() {
+    fn a_half_day_retention_waits_once_and_then_compacts_hourly() {
         let mut compactor = Compactor::new(Keep::Millis(12 * HOUR_MS), 0);
         assert_eq!(run(&mut compactor, 0..901, true, false), [(720, 1), (780, 55), (840, 115), (900, 175)]);
     }
 
     #[test]
-    fn less_than_an_hour_is_kept_as_it_is() {
+    fn a_retention_below_an_hour_is_also_the_compaction_interval() {
         let mut compactor = Compactor::new(Keep::Millis(10 * MINUTE_MS), 0);
         assert_eq!(compactor.pause_ms(), MINUTE_MS);
         assert_eq!(run(&mut compactor, 0..35, true, false), [(10, 1), (20, 10), (30, 20)]);
         let hardly_any = Compactor::new(Keep::Millis(1), 0);
-        assert_eq!(hardly_any.pause_ms(), LOOK_MIN_MS);
+        assert_eq!(hardly_any.pause_ms(), CHECK_INTERVAL_MIN_MS);
     }
 
     #[test]
-    fn a_number_of_revisions_is_kept_at_looks_of_five_minutes() {
+    fn revision_mode_checks_every_five_minutes() {
         let mut compactor = Compactor::new(Keep::Revisions(8), 0);
         assert_eq!(run(&mut compactor, 0..21, true, false), [(10, 3), (15, 8), (20, 13)]);
         assert_eq!(compactor.look(25 * MINUTE_MS, 21, true), None, "nothing was written since");
@@ -146,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_takes_the_lead_over_compacts_at_its_first_look() {
+    fn a_new_leader_compacts_at_its_first_check() {
         for (keep, first) in [(Keep::Millis(HOUR_MS), (150, 85)), (Keep::Revisions(8), (150, 143))] {
             let mut compactor = Compactor::new(keep, 0);
             assert_eq!(run(&mut compactor, 0..150, false, false), []);
@@ -155,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn what_failed_is_tried_again_at_the_next_look() {
+    fn a_failed_compaction_is_retried_at_the_next_check() {
         let mut compactor = Compactor::new(Keep::Millis(10 * MINUTE_MS), 0);
         assert_eq!(run(&mut compactor, 0..13, true, true), [(10, 1), (11, 1), (12, 2)]);
         assert_eq!(run(&mut compactor, 13..34, true, false), [(13, 3), (23, 13), (33, 23)]);
@@ -173,9 +174,9 @@ mod tests {
     }
 
     #[test]
-    fn what_is_noted_stays_bounded() {
+    fn the_number_of_samples_is_bounded() {
         let mut compactor = Compactor::new(Keep::Millis(24 * HOUR_MS), 0);
         run(&mut compactor, 0..10_000, false, false);
-        assert_eq!(compactor.notes.len(), 241);
+        assert_eq!(compactor.samples.len(), 241);
     }
 }

@@ -1,15 +1,16 @@
-//! The replicated state machine and the decisions of a member, as pure functions of their inputs.
+//! The replicated state machine and a member's decision logic, as pure functions of their inputs.
 //!
 //! In reading order:
-//! - the replicated data: `log`, `command`, `feature` (which commands a cluster may propose), `validate` (the form of requests)
+//! - the replicated data: `log`, `command`, `feature` (which commands a cluster may propose), `validate` (request
+//!   validation)
 //! - how entries are committed, and the order of effects: `node`, `replica` (wraps the raft crate), `wal_format`
-//! - the effect of a committed command: `apply`, `mvcc` (keys and their versions), `auth`, `membership`, `alarms`, `integrity` (a hash of it all),
-//!   `changes` (the ordered log of all effects)
-//! - what follows from that: `lease` (when leases expire), `watch` (who gets which events), `compactor` (when history is compacted)
-//! - the storage: `backend` (its interface), `memory` (that of tests and of the simulator)
+//! - the effect of a committed command: `apply`, `mvcc` (keys and their versions), `auth`, `membership`, `alarms`,
+//!   `integrity` (the hash that members compare), `changes` (the ordered log of all effects)
+//! - logic built on that state: `lease` (lease expiry), `watch` (event delivery), `compactor` (automatic compaction)
+//! - storage: `backend` (the interface), `memory` (the implementation for tests and the simulator)
 //!
-//! Invariant: nothing here does I/O, reads a clock, draws random numbers, starts threads or awaits. The manifest has no dependency for
-//! that.
+//! Invariant: nothing here does I/O, reads a clock, generates random numbers, starts threads or awaits. The manifest
+//! has no dependency that could.
 
 pub mod alarms;
 pub mod apply;

@@ -1,5 +1,6 @@
-//! The basic types of the raft log: entries, hard state, configuration state, and how far a follower has it. They are our own, so that the
-//! WAL, the peer protocol and the simulator do not depend on the raft crate's generated types. Only `replica` converts between the two.
+//! The basic types of the raft log: entries, hard state, configuration state and follower progress. They are defined
+//! here so that the WAL, the peer protocol and the simulator do not depend on the raft crate's generated types. Only
+//! `replica` converts between the two.
 
 use bytes::Bytes;
 
@@ -7,7 +8,7 @@ use bytes::Bytes;
 pub type Index = u64;
 /// Raft term; 0 = never voted.
 pub type Term = u64;
-/// Member id, made as in etcd; 0 = no member.
+/// Member id, computed as in etcd; 0 = no member.
 pub type MemberId = u64;
 
 /// The kind of an entry.
@@ -27,7 +28,7 @@ pub struct Entry {
     pub data: Bytes,
 }
 
-/// What raft must find again after a restart (Raft paper, figure 2, persistent state).
+/// The state that raft must recover after a restart (Raft paper, figure 2, persistent state).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct HardState {
     pub term: Term,

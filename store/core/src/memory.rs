@@ -1,4 +1,4 @@
-//! An ordered store in memory: the `backend::View` of tests and of the simulator.
+//! An ordered in-memory store: the `backend::View` for tests and the simulator.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -10,15 +10,15 @@ use crate::backend::{Cursor, Error, Family, Row, View, Write, WriteBatch};
 
 type Rows = BTreeMap<Bytes, Bytes>;
 
-/// The rows of all families. A clone is a snapshot; it shares the unchanged parts.
+/// The rows of all column families. A clone is a snapshot that shares the unchanged parts.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Memory {
     families: [Arc<Rows>; Family::ALL.len()],
-    /// A damaged row, whose block has a wrong checksum. Reading it is an error.
+    /// A row that simulates a block with a bad checksum. Reading it returns an error.
     damaged: Option<(Family, Bytes)>,
 }
 
-/// The error text of a damaged row.
+/// The error text for a corrupt row.
 pub const DAMAGE: &str = "the checksum of its block does not match";
 
 impl Memory {
@@ -38,7 +38,7 @@ impl Memory {
         }
     }
 
-    /// Damages a row, also in all later clones, until the row is written again.
+    /// Corrupts a row, also in later clones, until the row is written again.
     pub fn damage(&mut self, family: Family, key: Bytes) {
         self.damaged = Some((family, key));
     }
@@ -47,12 +47,12 @@ impl Memory {
         self.damaged.is_some()
     }
 
-    /// Makes the damaged row readable again.
+    /// Makes the corrupt row readable again.
     pub fn repair(&mut self) {
         self.damaged = None;
     }
 
-    /// The damaged row of a family.
+    /// The corrupt row of a column family.
     fn damaged_in(&self, family: Family) -> Option<&Bytes> {
         self.damaged.as_ref().filter(|(damaged, _)| *damaged == family).map(|(_, key)| key)
     }
@@ -106,7 +106,7 @@ enum At<'a> {
     /// It was not moved yet.
     Before,
     Row(&'a Bytes),
-    /// There was no further row. The next move begins again.
+    /// The cursor moved out of bounds. Only a seek repositions it.
     Out,
 }
 
@@ -120,7 +120,7 @@ impl<'a> MapCursor<'a> {
         };
         let found = self.rows.range::<[u8], _>((from, Bound::Unbounded)).next();
         let found = found.filter(|(key, _)| self.upper.as_ref().is_none_or(|upper| key[..] < upper[..]));
-        self.stand(found)
+        self.move_to(found)
     }
 
     /// The last row up to `to`, inside the bounds.
@@ -134,10 +134,10 @@ impl<'a> MapCursor<'a> {
         };
         let found = self.rows.range::<[u8], _>((Bound::Unbounded, to)).next_back();
         let found = found.filter(|(key, _)| key[..] >= self.lower[..]);
-        self.stand(found)
+        self.move_to(found)
     }
 
-    fn stand(&mut self, found: Option<(&'a Bytes, &'a Bytes)>) -> Result<Option<Row<'a>>, Error> {
+    fn move_to(&mut self, found: Option<(&'a Bytes, &'a Bytes)>) -> Result<Option<Row<'a>>, Error> {
         if self.damaged.is_some() && found.map(|(key, _)| key) == self.damaged {
             return Err(damage(self.family));
         }
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_row_is_an_error_wherever_it_is_met_until_it_is_written_anew() {
+    fn every_read_of_a_corrupt_row_fails_until_it_is_rewritten() {
         let mut memory = rows(&["a", "b", "c"]);
         memory.damage(Family::Keys, "b".into());
         let mut copy = memory.clone();

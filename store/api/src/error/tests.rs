@@ -1,4 +1,4 @@
-//! The texts and codes once more, as numbers and whole strings: a slip in the table would be a break of the contract.
+//! Repeats the error texts and codes as literals, because a typo in the table would break compatibility with etcd.
 
 use super::*;
 

@@ -1,8 +1,9 @@
-//! Takes over the state of an etcd from the rows of its database. The result is the same as if the same commands had been applied here.
-//! Only the membership differs: it is that of the new cluster.
+//! Imports state from the rows of an etcd database. The result is the same as if the same commands had been applied
+//! here, except that the membership is that of the new cluster.
 //!
-//! In this order: [`Turn::adopt_compaction`], [`Turn::adopt_role`], [`Turn::adopt_user`], [`Turn::adopt_lease`],
-//! [`Turn::adopt_version`], [`Turn::adopt_auth`], [`Turn::adopt_end`], in as many turns as the caller likes, before the first entry of the log.
+//! Before the first log entry is applied, call these in order, in any number of turns: [`Turn::adopt_compaction`],
+//! [`Turn::adopt_role`], [`Turn::adopt_user`], [`Turn::adopt_lease`], [`Turn::adopt_version`], [`Turn::adopt_auth`],
+//! [`Turn::adopt_end`].
 
 use std::sync::Arc;
 
@@ -21,14 +22,14 @@ use crate::mvcc::rows::NEVER_REACHED;
 use crate::mvcc::{self, KeyRow, Position, Revision, read};
 use crate::validate::LEASE_TTL_SECONDS_MAX;
 
-/// Why a state is not taken over.
+/// Why a state cannot be imported.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error(transparent)]
     Rows(#[from] mvcc::Error),
     #[error("row {key} of bucket {bucket}: {reason}")]
     Malformed { bucket: &'static str, key: String, reason: &'static str },
-    #[error("revision {revision} is beyond what a history leads to: take a lower --bump-revision")]
+    #[error("revision {revision} is out of range: use a lower --bump-revision")]
     Revision { revision: i128 },
 }
 
@@ -36,14 +37,14 @@ fn malformed(bucket: &'static str, key: &[u8], reason: &'static str) -> Error {
     Error::Malformed { bucket, key: key.iter().map(|byte| format!("{byte:02x}")).collect(), reason }
 }
 
-/// Where the history of the adopted state ends.
+/// How the history of the imported state ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Adopted {
-    /// A compaction that etcd had begun; it counts as done here.
+    /// A compaction that etcd had started. The import treats it as complete.
     pub scheduled_compaction: i64,
-    /// Revisions to skip before the next one, so that clients that have seen newer revisions than this state get an error.
+    /// Number of revisions to skip, so that clients that have seen revisions newer than this state get an error.
     pub bump: u64,
-    /// Whether everything up to the last revision counts as compacted.
+    /// Whether to mark everything up to the last revision as compacted.
     pub mark_compacted: bool,
 }
 
@@ -60,21 +61,22 @@ fn read_row_key(key: &[u8]) -> Option<(Revision, bool)> {
     }
 }
 
-/// The name of a user or role, which stands in the key and in the value.
+/// The name of a user or role, if it is valid and the same in the row's key and value.
 fn named(key: &[u8], name: &[u8]) -> Option<String> {
     if key == name && !name.is_empty() { String::from_utf8(name.to_vec()).ok() } else { None }
 }
 
 impl Turn<'_> {
-    /// Notes that everything up to this revision was compacted and deleted. If there was a compaction, this is the first call.
+    /// Records that history up to this revision was compacted and deleted. If there was a compaction, this must be the
+    /// first call.
     ///
     /// # Errors
-    /// A revision that no history leads to.
+    /// The revision is out of range.
     pub fn adopt_compaction(&mut self, revision: i64) -> Result<(), Error> {
         assert_eq!(
             (self.machine.applied.index, self.machine.revision()),
             (0, 1),
-            "a state is adopted by an empty store"
+            "a state can only be imported into an empty store"
         );
         if !(0..NEVER_REACHED).contains(&revision) {
             return Err(Error::Revision { revision: revision.into() });
@@ -86,8 +88,8 @@ impl Turn<'_> {
         Ok(())
     }
 
-    /// Raises the revision of the state. The hash of changes begins with the first row, and must say so if that row has a later revision
-    /// than 1.
+    /// Raises the state's revision. The hash chain starts at the first row, and must record this if that row's revision
+    /// is greater than 1.
     fn adopt_revision(&mut self, revision: i64) {
         let state = &mut self.machine.core.state;
         if revision > state.revision {
@@ -96,10 +98,10 @@ impl Turn<'_> {
         }
     }
 
-    /// A row of the bucket `authRoles`.
+    /// Imports a row of the `authRoles` bucket.
     ///
     /// # Errors
-    /// A row that etcd does not write.
+    /// The row is malformed.
     pub fn adopt_role(&mut self, key: &[u8], value: Bytes) -> Result<(), Error> {
         let bad = |reason| malformed("authRoles", key, reason);
         let role = authpb::Role::decode(value).map_err(|_| bad("its value is not a role"))?;
@@ -109,10 +111,10 @@ impl Turn<'_> {
         Ok(())
     }
 
-    /// A row of the bucket `authUsers`.
+    /// Imports a row of the `authUsers` bucket.
     ///
     /// # Errors
-    /// A row that etcd does not write.
+    /// The row is malformed.
     pub fn adopt_user(&mut self, key: &[u8], value: Bytes) -> Result<(), Error> {
         let bad = |reason| malformed("authUsers", key, reason);
         let user = authpb::User::decode(value).map_err(|_| bad("its value is not a user"))?;
@@ -122,17 +124,17 @@ impl Turn<'_> {
         Ok(())
     }
 
-    /// What the bucket `auth` says: whether authentication is on, and the revision of users and roles.
+    /// Imports the `auth` bucket: whether authentication is enabled, and the auth revision.
     ///
     /// # Errors
-    /// A revision that no history leads to.
+    /// The revision is out of range.
     pub fn adopt_auth(&mut self, enabled: bool, revision: u64) -> Result<(), Error> {
         if i64::try_from(revision).is_err() {
             return Err(Error::Revision { revision: revision.into() });
         }
         Arc::make_mut(&mut self.machine.auth).adopt(enabled, revision);
         if *self.machine.auth != Auth::default() {
-            // A member of a version without users would serve everybody, so it must not join.
+            // A version without authentication would serve all clients unchecked, so such a member must not join.
             let level = &mut self.machine.core.feature_level;
             *level = feature::USERS.max(*level);
             self.store_auth(&Touched::default());
@@ -140,10 +142,10 @@ impl Turn<'_> {
         Ok(())
     }
 
-    /// A row of the bucket `lease`.
+    /// Imports a row of the `lease` bucket.
     ///
     /// # Errors
-    /// A row that etcd does not write.
+    /// The row is malformed.
     pub fn adopt_lease(&mut self, key: &[u8], value: Bytes) -> Result<(), Error> {
         let bad = |reason| malformed("lease", key, reason);
         let leasepb::Lease { id, ttl, .. } =
@@ -152,20 +154,20 @@ impl Turn<'_> {
             return Err(bad("its key is not the id of the lease"));
         }
         if !(1..=LEASE_TTL_SECONDS_MAX).contains(&ttl) {
-            return Err(bad("no lease has its time to live"));
+            return Err(bad("its TTL is out of range"));
         }
-        // No entry grants a lease at index 0, so an expiry of this one never means another.
+        // No entry grants a lease at index 0, so this lease's expiry cannot match a later lease with the same id.
         let granted = Lease { ttl_seconds: ttl, grant_index: 0 };
         self.machine.leases.insert(id, granted);
         self.rows.put(Family::Lease, lease::row_key(id), granted.encode());
         Ok(())
     }
 
-    /// A row of the bucket `key`. They come in their order: `last` is the revision of the one before, the default before the first, and
-    /// becomes that of this one.
+    /// Imports a row of the `key` bucket. Rows must arrive in order. `last` is the previous row's revision (the default
+    /// for the first row) and is updated to this row's.
     ///
     /// # Errors
-    /// A row that etcd does not write, or the store's own.
+    /// The row is malformed, or the store failed.
     pub fn adopt_version(&mut self, last: &mut Revision, key: &[u8], value: Bytes) -> Result<(), Error> {
         let bad = |reason| malformed("key", key, reason);
         let (revision, tombstone) = read_row_key(key).ok_or_else(|| bad("its key is not a revision"))?;
@@ -175,12 +177,12 @@ impl Turn<'_> {
         let kv = KeyValue::decode(value.clone()).map_err(|_| bad("its value is not a KeyValue"))?;
         self.adopt_revision(revision.main);
         if kv.key.is_empty() {
-            // `etcdutl snapshot restore --bump-revision` leaves such a row, which only says how far the revisions are.
+            // `etcdutl snapshot restore --bump-revision` writes such a row only to record the current revision.
             return if value.is_empty() { Ok(()) } else { Err(bad("it has no key")) };
         }
         let before = read::lookup(&self.rows, &kv.key)?;
         if tombstone {
-            // The version before it may be compacted already.
+            // The previous version may already be compacted.
             let gone = Revision::new(revision.main, i64::from(u32::MAX));
             let gone = KeyRow { modified: gone, create_revision: 0, version: 0, lease: 0, row_bytes: 0 };
             self.writer().delete_version(revision, &kv.key, before.as_ref().unwrap_or(&gone));
@@ -199,10 +201,10 @@ impl Turn<'_> {
         Ok(())
     }
 
-    /// Ends the state after its last row.
+    /// Completes the import after the last row.
     ///
     /// # Errors
-    /// Revisions that no history leads to, or the store's own.
+    /// A revision is out of range, or the store failed.
     pub fn adopt_end(&mut self, end: Adopted) -> Result<(), Error> {
         let Adopted { scheduled_compaction, bump, mark_compacted } = end;
         let revision = i128::from(self.machine.revision().max(scheduled_compaction)) + i128::from(bump);
@@ -216,7 +218,7 @@ impl Turn<'_> {
             Ok(_) => Ok(()),
             Err(Refusal::Fatal(error)) => Err(error.into()),
             Err(Refusal::Client(_) | Refusal::Level(_)) => {
-                unreachable!("the revision lies between the last compaction and now")
+                unreachable!("the revision is between the last compaction and the current revision")
             }
         }
     }

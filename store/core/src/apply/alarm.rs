@@ -28,7 +28,8 @@ impl Turn<'_> {
                 self.alarms_changed = true;
                 vec![pb::AlarmMember { member_id, alarm }]
             }
-            // To raise no alarm, to disarm one that is not raised, or an unknown action: etcd answers each with no alarm.
+            // etcd returns an empty list for activating NONE, for disarming an inactive alarm, and for an unknown
+            // action.
             Ok(AlarmAction::Activate | AlarmAction::Deactivate) | Err(_) => Vec::new(),
         };
         Response::Alarm(pb::AlarmResponse { header: self.header(), alarms })

@@ -1,4 +1,4 @@
-//! Users and roles in the state machine: whether a command may apply, and the commands that change them.
+//! Authentication in the state machine: checks each command's permissions, and applies changes to users and roles.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -23,14 +23,14 @@ pub enum TokenChange {
         /// Raft index of the command.
         index: Index,
     },
-    /// The tokens of a user who was deleted or got a new password are invalid.
+    /// Invalidates the tokens of a user who was deleted or whose password changed.
     Revoked {
         user: String,
     },
     RevokedAll,
 }
 
-/// The leases that a transaction attaches keys to, in whichever branch.
+/// Collects the leases that a transaction attaches keys to, in either branch.
 fn leases_of(txn: &pb::TxnRequest, leases: &mut BTreeSet<i64>) {
     for op in txn.success.iter().chain(&txn.failure) {
         match &op.request {
@@ -42,7 +42,7 @@ fn leases_of(txn: &pb::TxnRequest, leases: &mut BTreeSet<i64>) {
 }
 
 impl Turn<'_> {
-    /// Checks a command against the present users and roles. As in etcd, the error of an alarm comes first.
+    /// Checks a command against the current users and roles. As in etcd, alarm errors take precedence.
     pub(super) fn permit(&self, command: &Command) -> Result<(), Refusal> {
         let auth = &self.machine.auth;
         if !auth.is_enabled() {
@@ -60,7 +60,8 @@ impl Turn<'_> {
         leases.into_iter().filter(|lease| *lease != 0).try_for_each(|lease| self.permit_lease(&caller, lease))
     }
 
-    /// Whoever attaches a key to a lease, or revokes it, can have all keys of that lease deleted, so he needs the right to write them.
+    /// A caller that attaches a key to a lease or revokes it can cause all its keys to be deleted, so it needs write
+    /// permission on them.
     fn permit_lease(&self, caller: &Caller, lease: i64) -> Result<(), Refusal> {
         let auth = &self.machine.auth;
         if auth.permit_root(caller).is_ok() {
@@ -90,7 +91,7 @@ impl Turn<'_> {
         Ok(Response::Auth(self.header()))
     }
 
-    /// Writes the rows of what was touched.
+    /// Writes the rows of the changed users and roles.
     pub(super) fn store_auth(&mut self, touched: &Touched) {
         for (key, value) in self.machine.auth.rows(touched) {
             match value {
@@ -101,8 +102,8 @@ impl Turn<'_> {
         self.auth_changed = true;
     }
 
-    /// Gives a token. The member that proposed this has checked the password. The index tells other members whether they have to apply more
-    /// before they know the token.
+    /// Issues a token. The proposing member has already checked the password. The token contains the raft index, so
+    /// other members can tell whether they must apply more entries before they know the token.
     fn authenticate(&mut self, request: &pb::InternalAuthenticateRequest) -> Result<Response, Refusal> {
         let auth = &self.machine.auth;
         if !auth.is_enabled() {

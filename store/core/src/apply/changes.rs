@@ -12,10 +12,11 @@ use crate::backend::Family;
 use crate::changes::{LEASES, TIMELINE_KEY, encode, epoch_key, lease_row, record_key, rows_hash, touched_rows};
 use crate::feature;
 
-/// The log keeps two records for each uncompacted revision, because entries that change only leases or users need records too, and this
-/// many more, which take about 6 MB. So its size is bounded by that of the history, whatever clients do.
+/// The log keeps two records for each uncompacted revision, because entries that change only leases or users need
+/// records too, plus this many (about 6 MB). The size of the history therefore bounds the size of the log under any
+/// workload.
 pub(super) const SPARE_RECORDS: u64 = 1 << 16;
-/// Old records that are deleted for each new one. More than one, so that the log shrinks after a compaction.
+/// Maximum number of old records deleted for each new one. More than one, so that the log shrinks after a compaction.
 const DELETES_MAX: u64 = 8;
 
 /// What the current entry has changed so far.
@@ -36,7 +37,7 @@ impl Turn<'_> {
         self.entry = EntryChanges { position: self.machine.change_log.head, seed, ..EntryChanges::default() };
     }
 
-    /// The first commit time in an entry counts. It starts a timeline if none is open.
+    /// Sets the entry's commit time; only the first call for an entry has an effect. Starts a timeline if none is open.
     pub(super) fn set_commit_time(&mut self, unix_ms: i64) {
         let time_ms = *self.entry.time_ms.get_or_insert(unix_ms);
         if !self.awaits_timeline() {

@@ -1,4 +1,4 @@
-//! Checks a write against the state before it, so that it cannot fail half-way.
+//! Validates a write against the current state before it is executed, so that it cannot fail half-way.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use crate::backend::View;
 use crate::mvcc::txn::{branch, check_range, next_of};
 use crate::mvcc::{Error, Interval, State, read, walk};
 
-/// Why a command is not applied. Some reasons go to the client, others end the member.
+/// Why a command is not applied. Some reasons are returned to the client; the others are fatal to the member.
 pub(super) enum Refusal {
     Client(ApiError),
     Fatal(Error),
@@ -33,13 +33,13 @@ impl From<ApiError> for Refusal {
     }
 }
 
-/// Limit for the rows that the deletes of one command may write. It must be the same on all members and in every version, because a member
-/// with another limit would come to another state.
+/// Size limit for the rows that the deletes of one command may write. It must be the same on all members and in every
+/// version, because a member with a different limit would diverge.
 pub(super) const DELETE_BYTES_MAX: usize = 1 << 30;
 
 const TOO_MUCH_DELETED: &str = "etcdserver: one request may delete about 1 GiB of keys at most: delete smaller ranges";
 
-/// Approximate size of what deleting a key writes: three rows with their keys, and their overhead in memory.
+/// Approximate bytes written to delete a key: three rows with their keys, plus their memory overhead.
 fn deleted_bytes(key: &[u8]) -> usize {
     4 * key.len() + 256
 }
@@ -49,9 +49,9 @@ pub(super) struct Checks<'a> {
     pub view: &'a dyn View,
     pub state: State,
     pub leases: &'a BTreeMap<i64, Lease>,
-    /// Ranges that the transaction deletes before the operation at hand.
+    /// Ranges that the transaction deletes before the current operation.
     pub deleted: Vec<Interval>,
-    /// What is left of [`DELETE_BYTES_MAX`].
+    /// The unused part of [`DELETE_BYTES_MAX`].
     pub delete_bytes_left: usize,
 }
 
@@ -69,7 +69,7 @@ impl Checks<'_> {
         Ok(())
     }
 
-    /// Limits what a delete will write, because the size of the request does not show it.
+    /// Limits the bytes that a delete writes, which the request's size does not bound.
     pub fn delete(&mut self, delete: &pb::DeleteRangeRequest) -> Result<(), Refusal> {
         let interval = Interval::new(&delete.key, &delete.range_end);
         if interval.as_point().is_none() {
@@ -95,7 +95,7 @@ impl Checks<'_> {
             return Err(ApiError::LeaseNotFound.into());
         }
         if put.ignore_value || put.ignore_lease {
-            // A key that the transaction itself deletes first has nothing to keep (etcd stops there with a panic).
+            // A key that the transaction deleted earlier has no value or lease to keep (etcd panics in this case).
             let gone = self.deleted.iter().any(|interval| interval.contains(&put.key));
             if gone || read::lookup(self.view, &put.key)?.is_none() {
                 return Err(ApiError::KeyNotFound.into());

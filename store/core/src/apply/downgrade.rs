@@ -1,7 +1,9 @@
-//! A downgrade: the cluster returns to formats that the previous version can read, so that its members can take over.
+//! Downgrade: returns the cluster to formats that the previous version can read, so that members can be replaced with
+//! that version.
 //!
-//! It sets the feature level to the lowest one. The previous version knows no downgrades, but members of both versions keep the same state,
-//! because any rise of the level ends the downgrade, and every version handles that alike.
+//! A downgrade sets the lowest feature level. The previous version does not know about downgrades. Members of both
+//! versions still keep the same state, because any increase of the level ends the downgrade, and every version handles
+//! an increase the same way.
 //!
 //! Row of `meta`: `downgrade` → index ∥ target.
 
@@ -22,14 +24,14 @@ use crate::mvcc::rows::FORMAT;
 
 const KEY: &[u8] = b"downgrade";
 
-const USERS: &str = "etcdserver: no downgrade while authentication is on: the older version knows no users and would serve \
-                     everybody; turn it off first (auth disable)";
-const JOINT: &str = "etcdserver: no downgrade while several members change in one step: try again when it is done";
+const USERS: &str = "etcdserver: cannot downgrade while authentication is on: the older version does not support users and would serve \
+                     all clients unchecked; disable it first (auth disable)";
+const JOINT: &str = "etcdserver: cannot downgrade during a joint membership change: retry when it has completed";
 
-/// An enabled downgrade. A canceled one is kept until the feature level has its old value again.
+/// An enabled downgrade. A canceled one is kept until the feature level is restored.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Downgrade {
-    /// The cluster version to show.
+    /// The cluster version to report.
     pub target: String,
     /// Index of the last entry that the older version cannot read.
     pub unreadable: Index,
@@ -37,7 +39,7 @@ pub struct Downgrade {
 
 impl Downgrade {
     /// # Errors
-    /// The backend's, or a malformed row.
+    /// A backend error or a malformed row.
     pub(super) fn load(view: &dyn View) -> Result<Option<Downgrade>, Error> {
         let Some(value) = view.get(Family::Meta, KEY)? else { return Ok(None) };
         let bad = || Error::malformed(Family::Meta, KEY, "it is not a downgrade");
@@ -55,7 +57,7 @@ impl Downgrade {
     }
 }
 
-/// Which feature in use the previous version does not know; a text for whoever asks for a downgrade.
+/// If a feature in use is unknown to the previous version, returns the error message for the downgrade request.
 pub fn newer_in_use(auth: &Auth, membership: &Membership) -> Option<&'static str> {
     if auth.is_enabled() {
         Some(USERS)
@@ -82,7 +84,7 @@ impl Turn<'_> {
         Ok(Response::Done)
     }
 
-    /// Refuses newer commands that were proposed before the feature level fell.
+    /// Rejects commands that were proposed before the feature level was lowered and need a higher level.
     pub(super) fn refuse_newer(&mut self, request: &Request) -> Result<(), ApiError> {
         let Some(downgrade) = &mut self.machine.downgrade else { return Ok(()) };
         if request.feature_level() <= self.machine.core.feature_level {

@@ -1,8 +1,8 @@
-//! Finds out how much a write will read for its answer, before it is proposed. Once it is committed, it must be applied whatever the answer
-//! needs.
+//! Estimates how much a write will read for its response, before it is proposed. Once committed, it must be applied
+//! however large the response is.
 //!
-//! Ranges at the present revision are measured by the small rows of their keys. Single keys are measured separately, and only when
-//! memory may run short, because nearly every write of Kubernetes has one.
+//! Ranges at the current revision are measured from their small rows in `keys`. Single keys are measured separately,
+//! and only when memory may run short, because nearly every Kubernetes write returns one.
 
 use quorate_api::etcdserverpb::{self as pb, request_op::Request as Op};
 
@@ -11,7 +11,7 @@ use crate::command::Request;
 use crate::mvcc::txn::{self, branch, next_of};
 use crate::mvcc::{Error, Interval, State, read, walk};
 
-/// Whether a write has ranges to read for its answer.
+/// Whether a write reads ranges for its response.
 pub fn reads_ranges(request: &Request) -> bool {
     match request {
         Request::DeleteRange(delete) => reads(delete),
@@ -70,10 +70,10 @@ pub fn returned_bytes(view: &dyn View, request: &Request) -> usize {
     bytes
 }
 
-/// Counts the ranges as `View::admits` does when they are read.
+/// Charges the ranges of the response to `View::admits`, as reading them would.
 ///
 /// # Errors
-/// `NoRoom`, or the store's.
+/// `NoRoom`, or a store error.
 pub fn admit_answer(view: &dyn View, request: &Request) -> Result<(), Error> {
     match request {
         Request::DeleteRange(delete) if reads(delete) => {
@@ -107,7 +107,7 @@ fn admit_range(view: &dyn View, range: &pb::RangeRequest) -> Result<(), Error> {
         let interval = Interval::new(&range.key, &range.range_end);
         return admit(view, &interval, read::fetch_max(range), read::reads_values(range));
     }
-    // The rows of keys describe only the present revision, and do not show which keys would be picked.
+    // The rows of `keys` describe only the current revision, and do not show which keys would be selected.
     match read::range_uncounted(view, &State::load(view)?, range) {
         // The command itself will return this error.
         Err(Error::Compacted | Error::FutureRevision) => Ok(()),
@@ -138,10 +138,10 @@ mod tests {
     use crate::apply::tests::fixture::*;
     use crate::backend::{self, Cursor, Family};
 
-    /// Rows, and so many bytes to read them into.
-    struct Small<'a>(&'a dyn View, Cell<usize>);
+    /// A view with a memory budget for reads, in bytes.
+    struct Budgeted<'a>(&'a dyn View, Cell<usize>);
 
-    impl View for Small<'_> {
+    impl View for Budgeted<'_> {
         fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, backend::Error> {
             self.0.get(family, key)
         }
@@ -166,7 +166,7 @@ mod tests {
     fn only_ranges_on_the_path_that_will_be_taken_are_counted() {
         let mut store = Store::new();
         store.turn(vec![(0..100).map(|number| put(&format!("k{number}"), &"v".repeat(100))).collect()]);
-        let fits = |request: &Request, bytes| admit_answer(&Small(&store.rows, Cell::new(bytes)), request).is_ok();
+        let fits = |request: &Request, bytes| admit_answer(&Budgeted(&store.rows, Cell::new(bytes)), request).is_ok();
         let reading = |ops: Vec<pb::RequestOp>, others| Request::Txn(txn(vec![], ops, others));
         let some = |range: pb::RangeRequest| reading(vec![op(Op::RequestRange(range))], vec![]);
         let limited = pb::RangeRequest { limit: 3, ..range("k", "l") };
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_read_is_what_was_counted() {
+    fn the_estimate_matches_the_bytes_read() {
         let mut store = Store::new();
         store.turn(vec![(0..100).map(|number| put(&format!("k{number}"), &"v".repeat(100))).collect()]);
         let request =
@@ -208,9 +208,9 @@ mod tests {
             pb::RangeRequest { sort_order: SortOrder::Descend.into(), ..range("k", "l") },
             pb::RangeRequest { limit: 10, sort_order: SortOrder::Descend.into(), ..range("k", "l") },
         ] {
-            let counted = Small(&store.rows, Cell::new(1 << 20));
+            let counted = Budgeted(&store.rows, Cell::new(1 << 20));
             admit_answer(&counted, &request(&range)).unwrap();
-            let read = Small(&store.rows, Cell::new(1 << 20));
+            let read = Budgeted(&store.rows, Cell::new(1 << 20));
             crate::mvcc::range(&read, &store.state(), &range).unwrap();
             let (counted, read) = ((1 << 20) - counted.1.get(), (1 << 20) - read.1.get());
             assert!(counted >= read && counted <= read + read / 5, "{counted} for {read} bytes: {range:?}");
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn a_few_keys_of_a_long_range_need_room_for_themselves_alone_in_whatever_order() {
+    fn a_limited_range_needs_memory_only_for_the_returned_keys_in_any_sort_order() {
         let mut store = Store::new();
         // The order of revisions differs from that of the keys, and each value is used three times.
         let key = |number: usize| format!("k{:02}", (number * 37 + 50) % 100);
@@ -242,19 +242,19 @@ mod tests {
                 };
                 let expected = crate::mvcc::range(&store.rows, &state, &all).unwrap();
                 let some = pb::RangeRequest { limit, ..all };
-                let found = crate::mvcc::range(&Small(&store.rows, Cell::new(3_000)), &state, &some).unwrap();
+                let found = crate::mvcc::range(&Budgeted(&store.rows, Cell::new(3_000)), &state, &some).unwrap();
                 let limit = usize::try_from(limit).unwrap();
                 assert_eq!((found.count, found.more), (100, true), "{some:?}");
                 assert_eq!(found.kvs, expected.kvs[..limit], "{some:?}");
             }
         }
         let oldest = pb::RangeRequest { max_mod_revision: 6, ..range("k", "l") };
-        let found = crate::mvcc::range(&Small(&store.rows, Cell::new(3_000)), &state, &oldest).unwrap();
+        let found = crate::mvcc::range(&Budgeted(&store.rows, Cell::new(3_000)), &state, &oldest).unwrap();
         assert_eq!((found.kvs.len(), found.count, found.more), (5, 100, false));
     }
 
     #[test]
-    fn a_part_of_a_list_ends_at_its_size_or_where_there_is_no_room_and_the_next_one_goes_on() {
+    fn a_list_part_ends_at_its_size_or_memory_limit_and_the_next_part_resumes() {
         let mut store = Store::new();
         store.turn(vec![(0..100).map(|number| put(&format!("k{number:02}"), &"v".repeat(100))).collect()]);
         let state = store.state();
@@ -265,13 +265,13 @@ mod tests {
             let mut joined = Vec::new();
             loop {
                 let read = |total| {
-                    crate::mvcc::range_part(&Small(&store.rows, Cell::new(room)), &state, &rest, bytes_max, total)
+                    crate::mvcc::range_part(&Budgeted(&store.rows, Cell::new(room)), &state, &rest, bytes_max, total)
                         .unwrap()
                 };
                 let part = read(false);
                 assert!((1..30).contains(&part.kvs.len()), "{} keys", part.kvs.len());
                 assert_eq!(part.count, read::to_count(part.kvs.len()));
-                assert_eq!(read(true).count, all.count - read::to_count(joined.len()), "what is left from here on");
+                assert_eq!(read(true).count, all.count - read::to_count(joined.len()), "the number of remaining keys");
                 joined.extend(part.kvs);
                 if !part.more {
                     break;
@@ -280,27 +280,27 @@ mod tests {
             }
             assert_eq!(joined, all.kvs);
         }
-        let none = Small(&store.rows, Cell::new(50));
+        let none = Budgeted(&store.rows, Cell::new(50));
         let refused = crate::mvcc::range_part(&none, &state, &range("k", "l"), 4_000, false);
-        assert!(matches!(refused, Err(Error::NoRoom)), "there would be no end of parts without a key");
+        assert!(matches!(refused, Err(Error::NoRoom)), "empty parts would repeat forever");
     }
 
     #[test]
-    fn a_list_stops_where_there_is_no_room_for_more() {
+    fn a_list_fails_when_it_exceeds_the_memory_budget() {
         let mut store = Store::new();
         store.turn(vec![(0..100).map(|number| put(&format!("k{number}"), &"v".repeat(100))).collect()]);
         let state = store.state();
         for request in [range("k", "l"), pb::RangeRequest { revision: state.revision - 1, ..range("k", "l") }] {
-            let read = |bytes| crate::mvcc::range(&Small(&store.rows, Cell::new(bytes)), &state, &request);
+            let read = |bytes| crate::mvcc::range(&Budgeted(&store.rows, Cell::new(bytes)), &state, &request);
             assert!(matches!(read(4_000), Err(Error::NoRoom)));
             assert!(read(100_000).is_ok());
-            let list = |bytes| crate::mvcc::list(&Small(&store.rows, Cell::new(bytes)), &state, &request);
+            let list = |bytes| crate::mvcc::list(&Budgeted(&store.rows, Cell::new(bytes)), &state, &request);
             assert!(matches!(list(4_000), Err(Error::NoRoom)));
             assert!(list(100_000).is_ok());
         }
         let keys = pb::RangeRequest { keys_only: true, revision: state.revision - 1, ..range("k", "l") };
         assert!(
-            crate::mvcc::range(&Small(&store.rows, Cell::new(12_000)), &state, &keys).is_ok(),
+            crate::mvcc::range(&Budgeted(&store.rows, Cell::new(12_000)), &state, &keys).is_ok(),
             "values are not held"
         );
     }

@@ -8,7 +8,7 @@ use super::{Response, Turn};
 use crate::backend::View;
 use crate::mvcc::{Error, Interval, State, read};
 
-/// `read::range`, or without the total.
+/// `read::range`, or its variant that does not count the total.
 type Read = fn(&dyn View, &State, &pb::RangeRequest) -> Result<pb::RangeResponse, Error>;
 
 impl Turn<'_> {
@@ -47,9 +47,10 @@ impl Writer<'_, '_> {
     pub fn put_request(&mut self, request: pb::PutRequest) -> Result<pb::PutResponse, Error> {
         let pb::PutRequest { key, value, lease, prev_kv, ignore_value, ignore_lease } = request;
         let before = read::lookup(self.rows, &key)?;
-        let tells = prev_kv && before.as_ref().is_some_and(|row| self.answers_with(row.row_bytes as usize));
+        let returns_previous =
+            prev_kv && before.as_ref().is_some_and(|row| self.reserve_for_response(row.row_bytes as usize));
         let previous = match &before {
-            Some(row) if tells || ignore_value => Some(read::version(self.rows, &key, row)?),
+            Some(row) if returns_previous || ignore_value => Some(read::version(self.rows, &key, row)?),
             _ => None,
         };
         let value = match &previous {
@@ -65,7 +66,7 @@ impl Writer<'_, '_> {
             // The size of the entry does not bound the values that it copies.
             self.rows.relieve()?;
         }
-        Ok(pb::PutResponse { header: self.header(), prev_kv: previous.filter(|_| tells) })
+        Ok(pb::PutResponse { header: self.header(), prev_kv: previous.filter(|_| returns_previous) })
     }
 
     pub fn delete_request(&mut self, request: &pb::DeleteRangeRequest) -> Result<pb::DeleteRangeResponse, Error> {
@@ -84,8 +85,8 @@ impl Writer<'_, '_> {
         Ok(pb::DeleteRangeResponse { header: self.header(), deleted, prev_kvs })
     }
 
-    /// Whether the answer is to hold a value of so many bytes.
-    fn answers_with(&self, bytes: usize) -> bool {
+    /// Whether to include a value of this size in the response. Reserves the memory if so.
+    fn reserve_for_response(&self, bytes: usize) -> bool {
         let answers = &self.rows.answers;
         if answers.is_wanted() && !answers.admits(bytes) {
             answers.lose();
@@ -93,8 +94,8 @@ impl Writer<'_, '_> {
         answers.is_wanted()
     }
 
-    /// Reads a range for the answer of a command. Reads nothing if no client of this member waits for the answer, or if there is no memory
-    /// for it. This changes no state.
+    /// Reads a range for a command's response. Reads nothing if no client of this member is waiting for the response,
+    /// or if there is not enough memory. Changes no state.
     pub fn read(&self, range: &pb::RangeRequest, read: Read) -> Result<pb::RangeResponse, Error> {
         if !self.rows.answers.is_wanted() {
             return Ok(pb::RangeResponse::default());

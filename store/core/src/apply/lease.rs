@@ -43,7 +43,7 @@ pub(super) fn row_key(id: i64) -> Bytes {
     [&b"l"[..], &id.to_be_bytes()].concat().into()
 }
 
-/// Where the rows of attached keys begin, and what follows them.
+/// Start (inclusive) and end (exclusive) of the rows of attached keys.
 pub(super) const ATTACHED: &[u8] = b"k";
 pub(super) const AFTER_ATTACHED: &[u8] = b"l";
 
@@ -57,14 +57,14 @@ pub(super) fn attached_key(id: i64, key: &[u8]) -> Bytes {
     [&attached_prefix(id)[..], key].concat().into()
 }
 
-/// `lease` 0 is none.
+/// Does nothing for lease 0.
 pub(super) fn attach(rows: &mut Overlay<'_>, lease: i64, key: &[u8]) {
     if lease != 0 {
         rows.put(Family::Lease, attached_key(lease, key), Bytes::new());
     }
 }
 
-/// `lease` 0 is none.
+/// Does nothing for lease 0.
 pub(super) fn detach(rows: &mut Overlay<'_>, lease: i64, key: &[u8]) {
     if lease != 0 {
         rows.delete(Family::Lease, attached_key(lease, key));
@@ -74,7 +74,7 @@ pub(super) fn detach(rows: &mut Overlay<'_>, lease: i64, key: &[u8]) {
 /// The keys attached to a lease, in key order; none for a lease that does not exist.
 ///
 /// # Errors
-/// The backend's, or there is no room for them.
+/// A backend error, or the keys exceed the memory budget.
 pub fn attached_keys(view: &dyn View, id: i64) -> Result<Vec<Bytes>, Error> {
     let mut keys = Vec::new();
     each_attached(view, id, &[], |key| {
@@ -87,10 +87,10 @@ pub fn attached_keys(view: &dyn View, id: i64) -> Result<Vec<Bytes>, Error> {
     Ok(keys)
 }
 
-/// Visits the keys attached to a lease, in key order from the first one at or behind `from` on, until `visit` says false.
+/// Visits the keys attached to a lease in key order, starting at or after `from`, until `visit` returns false.
 ///
 /// # Errors
-/// Those of `visit`, or the backend's.
+/// An error from `visit` or the backend.
 pub fn each_attached(
     view: &dyn View,
     id: i64,
@@ -107,7 +107,7 @@ pub fn each_attached(
     Ok(())
 }
 
-/// First place after all keys attached to a lease, whose id may be all ones.
+/// The exclusive upper bound of a lease's attached keys. Handles an id with all bits set.
 fn attached_after(id: i64) -> Vec<u8> {
     match u64::from_be_bytes(id.to_be_bytes()).checked_add(1) {
         Some(next) => [&b"k"[..], &next.to_be_bytes()].concat(),
@@ -127,7 +127,7 @@ pub(super) fn load(view: &dyn View) -> Result<BTreeMap<i64, Lease>, Error> {
 /// Visits the leases in the order of their ids as unsigned numbers.
 ///
 /// # Errors
-/// Those of `visit`, a malformed row, or the backend's.
+/// An error from `visit` or the backend, or a malformed row.
 pub fn each_lease<E: From<Error>>(
     view: &dyn View,
     mut visit: impl FnMut(i64, Lease) -> Result<(), E>,
@@ -164,8 +164,8 @@ impl Turn<'_> {
         self.answer(over, Response::LeaseGrant(response))
     }
 
-    /// Revokes a lease. If the leader proposed this because the lease had expired, it has an effect only on that same lease, and only in
-    /// that leader's term.
+    /// Revokes a lease. A revocation that the leader proposed on expiry takes effect only for the same grant, and only
+    /// in that leader's term.
     pub(super) fn lease_revoke(&mut self, id: i64, expiry: Option<Expiry>) -> Result<Response, Refusal> {
         let lease = self.machine.leases.get(&id).copied();
         if let Some(Expiry { grant_index, term }) = expiry {
@@ -189,7 +189,7 @@ impl Turn<'_> {
                 let row = read::lookup(writer.rows, key)?;
                 let row = row.filter(|row| row.lease == id);
                 let row = row.ok_or_else(|| {
-                    Error::malformed(Family::Lease, &attached_key(id, key), "it names a key that is not attached")
+                    Error::malformed(Family::Lease, &attached_key(id, key), "it refers to a key that is not attached")
                 })?;
                 writer.delete(key, &row);
                 writer.rows.relieve().map_err(Error::from)?;

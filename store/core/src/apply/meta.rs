@@ -1,4 +1,5 @@
-//! The rows that every turn writes: the applied index and term in each family, revisions and sizes in `meta`.
+//! The rows that every turn writes: the applied index and term in each column family, and revisions and sizes in
+//! `meta`.
 
 use bytes::{Buf, BufMut, Bytes};
 
@@ -9,7 +10,7 @@ use crate::log::{Index, Term};
 use crate::mvcc::rows::{Core, FORMAT, body};
 use crate::mvcc::{self, APPLIED_KEY};
 
-/// The raft index and term up to which the rows of a family are applied.
+/// The raft index and term up to which a column family is applied.
 ///
 /// Invariant: the same in all column families. They are flushed together, and [`Machine::open`] checks it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -39,10 +40,10 @@ impl AppliedIndex {
         value.into()
     }
 
-    /// Reads it of every family; the default for an empty store.
+    /// Reads the applied index from every column family. Returns the default for an empty store.
     ///
     /// # Errors
-    /// The backend's, a malformed row, or families that differ.
+    /// A backend error, a malformed row, or the column families disagree.
     pub fn load(view: &dyn View) -> Result<AppliedIndex, Error> {
         let of = |family| -> Result<AppliedIndex, Error> {
             let value = view.get(family, APPLIED_KEY)?;
@@ -60,7 +61,7 @@ impl AppliedIndex {
     }
 }
 
-/// Writes the machine's own rows as they are after a turn.
+/// Writes the state machine's metadata rows at the end of a turn.
 pub(super) fn store(machine: &mut Machine, rows: &mut Overlay<'_>) {
     let value = machine.applied.encode();
     for family in Family::ALL {

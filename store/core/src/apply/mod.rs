@@ -1,8 +1,9 @@
-//! Applies committed commands. Nothing else writes the replicated state.
+//! The state machine, which applies committed commands. Nothing else writes the replicated state.
 //!
-//! [`Machine`] is the part of the state in memory. A [`Turn`] applies committed entries; each command sees the effects of those before it.
-//! A turn ends as one write batch, with the answers and changes of all its commands. The same entries give the same rows on every member:
-//! nothing here depends on time, on random numbers or on the member's settings (`Limits` change only answers).
+//! [`Machine`] is the in-memory part of the state. A [`Turn`] applies a batch of committed entries; each command sees
+//! the effects of earlier ones. A turn produces one write batch, plus the responses and changes of all its commands.
+//! The same entries produce the same rows on every member: nothing here depends on time, random numbers or the member's
+//! settings (`Limits` affect only responses).
 
 mod adopt;
 mod alarm;
@@ -53,9 +54,9 @@ use crate::mvcc::{self, Event, LeftOut, State};
 use changes::EntryChanges;
 use checks::Refusal;
 use overlay::Overlay;
-use parts::{Answers, Told};
+use parts::{Answers, EventBuffer};
 
-/// Why a member cannot apply entries any more. The batch of this turn must not be written.
+/// Why a member cannot continue to apply entries. The turn's batch must not be written.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error(transparent)]
@@ -66,17 +67,19 @@ pub enum Error {
     Command { index: Index, source: command::Error },
     #[error("entry {index}, a membership change: {reason}")]
     Change { index: Index, reason: String },
-    #[error("the cluster is at feature level {level}, this version knows up to {known}: upgrade this member")]
+    #[error(
+        "the cluster is at feature level {level}, but this version supports only up to {known}: upgrade this member"
+    )]
     FeatureLevel { level: u32, known: u32 },
     #[error(
-        "families stand at different points of the raft log ({family} at {found:?}, {first} at {expected:?}): \
-         the data directory is damaged, rebuild this member from the others"
+        "column families have different applied indexes ({family} at {found:?}, {first} at {expected:?}): the \
+         data directory is corrupt; rebuild this member from the others"
     )]
     Torn { family: &'static str, found: AppliedIndex, first: &'static str, expected: AppliedIndex },
 }
 
 impl Error {
-    /// The failure of the store behind this error; `None` when the rows were read and are not what they should be.
+    /// The underlying store failure. `None` if the rows were read successfully but are invalid.
     pub fn store_failure(&self) -> Option<&backend::Error> {
         match self {
             Error::Rows(mvcc::Error::Backend(error)) | Error::Members(RowError::Backend(error)) => Some(error),
@@ -91,9 +94,9 @@ impl From<backend::Error> for Error {
     }
 }
 
-/// The replicated state that is held in memory; everything else is read from rows when it is needed.
+/// The replicated state that is held in memory. Everything else is read from rows on demand.
 ///
-/// Invariant: outside of a turn it equals what [`Machine::open`] makes of the rows, once the turn's batch is written.
+/// Invariant: between turns, once the last batch is written, it equals what [`Machine::open`] loads from the rows.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Machine {
     applied: AppliedIndex,
@@ -109,18 +112,20 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// Reads the state out of a view: an empty one is the state before the first entry.
+    /// Loads the state from a view. An empty view gives the state before the first entry.
     ///
     /// # Errors
-    /// The backend's, a malformed row, families that stand at different points of the raft log, or a feature level of a later version.
+    /// A backend error, a malformed row, column families with different applied indexes, or a feature level of a newer
+    /// version.
     pub fn open(view: &dyn View) -> Result<Machine, Error> {
         Machine::open_hashed_every(view, integrity::INTERVAL)
     }
 
-    /// As `open`, with another interval of the hashes that members compare, the same on all of them: the simulator's histories are short.
+    /// Like `open`, with a custom interval for the integrity hashes, for the simulator's short histories. All members
+    /// must use the same interval.
     ///
     /// # Errors
-    /// As `open`.
+    /// Same as `open`.
     pub fn open_hashed_every(view: &dyn View, revisions: i64) -> Result<Machine, Error> {
         let core = Core::load(view)?;
         if core.feature_level > feature::KNOWN {
@@ -140,10 +145,10 @@ impl Machine {
         })
     }
 
-    /// Reads the state anew after a turn that did not end. What only saves work is kept.
+    /// Reloads the state after an aborted turn. Cached data is kept.
     ///
     /// # Errors
-    /// As `open`.
+    /// Same as `open`.
     pub fn reopen(&mut self, view: &dyn View) -> Result<(), Error> {
         let mut opened = Machine::open(view)?;
         let revision = opened.revision();
@@ -170,7 +175,7 @@ impl Machine {
         self.core.state.compact_revision
     }
 
-    /// The feature level of the cluster; 0 before founding.
+    /// The feature level of the cluster; 0 before bootstrap.
     pub fn feature_level(&self) -> u32 {
         self.core.feature_level
     }
@@ -212,7 +217,7 @@ impl Machine {
         self.membership.conf_state()
     }
 
-    /// Begins a turn. `view` must show everything that earlier turns wrote.
+    /// Starts a turn. `view` must include everything that earlier turns wrote.
     pub fn turn<'a>(&'a mut self, view: &'a dyn View, limits: Limits) -> Turn<'a> {
         Turn {
             size_peak_bytes: self.size_in_use_bytes(),
@@ -220,7 +225,7 @@ impl Machine {
             rows: Overlay::new(view, Answers::new(limits.answer_bytes.unwrap_or(usize::MAX))),
             limits,
             outcomes: Vec::new(),
-            told: Told::default(),
+            event_buffer: EventBuffer::default(),
             leases: Vec::new(),
             change: None,
             alarms_changed: false,
@@ -236,26 +241,27 @@ impl Machine {
     }
 }
 
-/// This member's settings. They change answers, but never the state.
+/// This member's settings. They affect responses, but never the state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Limits {
-    /// Size in bytes from which on writes are answered with NoSpace; `None` = no quota.
+    /// Size in bytes at which writes start to return NoSpace; `None` = no quota.
     pub quota_bytes: Option<u64>,
-    /// Memory for data that commands read for their answers, in bytes for the whole turn. A command that finds none is carried out, but
-    /// answered with an error. `None` = no limit.
+    /// Memory for data that commands read for their responses, in bytes for the whole turn. A command that exceeds it
+    /// is still applied, but returns an error. `None` = no limit.
     pub answer_bytes: Option<usize>,
-    /// Member and boot whose commands read data for their answers; no client of this member waits for the others. `None` = all commands.
+    /// The member and boot whose commands read data for their responses. No client of this member waits for other
+    /// commands. `None` = all commands.
     pub answers_to: Option<(MemberId, u64)>,
 }
 
-/// Entries that are being applied. After dropping it without [`Turn::finish`], the machine in memory is ahead of the rows and must be
-/// opened anew.
+/// A batch of entries that is being applied. If it is dropped without [`Turn::finish`], the in-memory machine is ahead
+/// of the rows and must be reopened.
 pub struct Turn<'a> {
     machine: &'a mut Machine,
     rows: Overlay<'a>,
     limits: Limits,
     outcomes: Vec<Outcome>,
-    told: Told,
+    event_buffer: EventBuffer,
     leases: Vec<LeaseChange>,
     change: Option<ChangeOutcome>,
     alarms_changed: bool,
@@ -271,7 +277,7 @@ pub struct Turn<'a> {
     entry: EntryChanges,
 }
 
-/// The answer to one command.
+/// The result of one command.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Outcome {
     pub id: CommandId,
@@ -280,7 +286,7 @@ pub struct Outcome {
     pub result: Result<Response, ApiError>,
 }
 
-/// The answer of a command. Of the header only the revision is set.
+/// The response to a command. Only the revision is set in the header.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Response {
     Put(pb::PutResponse),
@@ -290,14 +296,14 @@ pub enum Response {
     LeaseGrant(pb::LeaseGrantResponse),
     LeaseRevoke(pb::LeaseRevokeResponse),
     Alarm(pb::AlarmResponse),
-    /// The answer to a change of users and roles, which has only a header.
+    /// The response to a change of users or roles, which has only a header.
     Auth(Option<pb::ResponseHeader>),
     Authenticate(pb::AuthenticateResponse),
-    /// The command was applied and has no answer. Also used for an expiry that came too late to have an effect.
+    /// The command was applied and has no response. Also used for a stale lease expiry, which has no effect.
     Done,
 }
 
-/// The answer to a membership change.
+/// The result of a membership change.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ChangeOutcome {
     pub id: CommandId,
@@ -318,10 +324,10 @@ pub enum LeaseChange {
     },
 }
 
-/// A compaction that was carried out.
+/// A compaction that was applied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Compaction {
-    /// The watermark before it; -1 = none.
+    /// The previous watermark; -1 = none.
     pub previous: i64,
     pub revision: i64,
 }
@@ -329,19 +335,20 @@ pub struct Compaction {
 /// The results of a turn.
 #[derive(Debug)]
 pub struct Applied {
-    /// The changes, which must be written atomically. They contain the applied index and term for every family.
+    /// The changes, which must be written atomically. They include the applied index and term for every column family.
     pub batch: WriteBatch,
     /// One outcome for each command, in order.
     pub outcomes: Vec<Outcome>,
     /// Ascending by revision.
     pub events: Vec<Event>,
-    /// Revisions with more events than a turn may hold (`Holds`), in order. `events` has none of theirs, and watchers read them from the log.
+    /// Revisions whose events exceed the turn's memory limit (`Holds`), in order. They are omitted from `events`;
+    /// watchers read them from the log.
     pub left_out: Vec<LeftOut>,
-    /// Keys and values that were put.
+    /// Total size of the keys and values that were put.
     pub put_bytes: u64,
     /// Changes of leases, in order. A lease may be granted and revoked in the same turn.
     pub leases: Vec<LeaseChange>,
-    /// The outcome of a membership change, which has a turn of its own.
+    /// The outcome of a membership change, which is always applied in a separate turn.
     pub change: Option<ChangeOutcome>,
     /// The last entry.
     pub at: AppliedIndex,
@@ -359,19 +366,19 @@ pub struct Applied {
     pub compactions: Vec<Compaction>,
     /// The highest size in use during this turn. A compaction in the same turn may have lowered it afterwards.
     pub size_peak_bytes: u64,
-    /// The change of the number of existing keys.
+    /// The net change in the number of live keys.
     pub keys_change: i64,
-    /// A write exceeded the quota, so the caller proposes a NOSPACE alarm for its member unless it has done so.
+    /// A write exceeded the quota. The caller must propose a NOSPACE alarm for its member, unless it already has.
     pub no_space: bool,
 }
 
 impl<'a> Turn<'a> {
-    /// Limits the memory of the turn, however much a command changes. What exceeds the limit is written through `parts`. The turn's view
-    /// must then show written parts.
+    /// Bounds the turn's memory, however much a command changes. Rows beyond the limit are written through `parts`, and
+    /// the turn's view must then include them.
     #[must_use]
     pub fn in_parts(mut self, holds: Holds, parts: &'a mut dyn Parts) -> Turn<'a> {
         self.rows.in_parts(holds.rows_bytes, parts);
-        self.told.bytes_max = holds.events_bytes;
+        self.event_buffer.bytes_max = holds.events_bytes;
         self
     }
 }
@@ -380,7 +387,7 @@ impl Turn<'_> {
     /// Applies a normal entry.
     ///
     /// # Errors
-    /// The store's, or an entry that this version cannot read.
+    /// A store error, or an entry that this version cannot decode.
     pub fn entry(&mut self, index: Index, term: Term, data: Bytes) -> Result<(), Error> {
         self.advance(index, term);
         self.begin_changes(&data);
@@ -388,7 +395,7 @@ impl Turn<'_> {
             let (id, kind, is_stamp) = (command.id, command.request.etcds_name(), command.is_stamp());
             self.rows.answers.begin(self.limits.answers_to.is_none_or(|to| to == (id.member, id.boot)));
             let result = match self.command(command) {
-                Ok(_) if self.rows.answers.is_lost() => Err(self.lost_answer()),
+                Ok(_) if self.rows.answers.is_lost() => Err(self.response_too_large()),
                 Ok(response) => Ok(response),
                 Err(Refusal::Client(error)) => Err(error),
                 Err(Refusal::Fatal(error)) => return Err(error.into()),
@@ -405,9 +412,12 @@ impl Turn<'_> {
     /// Applies a membership change, the only entry of its turn.
     ///
     /// # Errors
-    /// A change that this version cannot read.
+    /// A change that this version cannot decode.
     pub fn change(&mut self, index: Index, term: Term, payload: Bytes) -> Result<(), Error> {
-        assert!(self.outcomes.is_empty() && self.change.is_none(), "a membership change has a turn of its own");
+        assert!(
+            self.outcomes.is_empty() && self.change.is_none(),
+            "a membership change must be applied in a separate turn"
+        );
         self.advance(index, term);
         let proposed = Proposed::decode(payload).map_err(|error| Error::Change { index, reason: error.to_string() })?;
         let membership = &mut self.machine.membership;
@@ -427,7 +437,7 @@ impl Turn<'_> {
     fn advance(&mut self, index: Index, term: Term) {
         let applied = &mut self.machine.applied;
         assert_eq!(index, applied.index + 1, "entries are applied in order, each once");
-        assert!(term >= applied.term, "terms never fall: {term} after {}", applied.term);
+        assert!(term >= applied.term, "terms must not decrease: {term} after {}", applied.term);
         *applied = AppliedIndex { index, term };
     }
 
@@ -473,10 +483,10 @@ impl Turn<'_> {
         }
     }
 
-    fn lost_answer(&self) -> ApiError {
+    fn response_too_large(&self) -> ApiError {
         ApiError::Unmapped(format!(
-            "etcdserver: the request was carried out, but its answer does not fit into the {} bytes that this member may hold for \
-             answers now (--memory-budget-bytes)",
+            "etcdserver: the request was applied, but its response exceeds the {} bytes that this member has available for \
+             responses (--memory-budget-bytes)",
             self.limits.answer_bytes.unwrap_or(usize::MAX)
         ))
     }
@@ -485,14 +495,14 @@ impl Turn<'_> {
         Some(pb::ResponseHeader { revision: self.machine.revision(), ..Default::default() })
     }
 
-    /// Ends the turn. The caller writes the batch before it publishes anything else of the result.
+    /// Finishes the turn. The caller must write the batch before it publishes any other part of the result.
     pub fn finish(self) -> Applied {
         let Turn {
             machine,
             mut rows,
             limits: _,
             outcomes,
-            told,
+            event_buffer,
             leases,
             change,
             alarms_changed,
@@ -506,7 +516,7 @@ impl Turn<'_> {
             compactions,
             entry: _,
         } = self;
-        let Told { events, put_bytes, left_out, .. } = told;
+        let EventBuffer { events, put_bytes, left_out, .. } = event_buffer;
         assert!(events.is_sorted_by(|a, b| a.revision < b.revision), "revisions ascend");
         meta::store(machine, &mut rows);
         let mut batch = rows.into_batch();

@@ -1,5 +1,5 @@
-//! The rows that a turn has written so far, on top of the view that it began with. Later commands of the turn see them. In the end they
-//! become one batch that holds each row once.
+//! Buffers a turn's writes on top of the view it started with, so that later commands in the turn see them. At the end
+//! they become one batch that contains each row once.
 
 use std::cell::RefCell;
 use std::cmp::Ordering;
@@ -13,7 +13,7 @@ use crate::backend::{Cursor, Error, Family, Row, View, WriteBatch};
 use crate::membership::IN_PARTS;
 use crate::mvcc::rows::FORMAT;
 
-/// The memory of row keys and values comes from blocks of this size. So dozens of rows need one allocation.
+/// Row keys and values are allocated from blocks of this size, so dozens of rows share one allocation.
 const BLOCK_BYTES: usize = 16 * 1024;
 
 /// `None` = deleted.
@@ -23,7 +23,7 @@ pub(super) struct Overlay<'v> {
     base: &'v dyn View,
     families: [Rows; Family::ALL.len()],
     block: BytesMut,
-    /// The row of `keys` that was last read from the view, because a transaction often compares a key and then puts it.
+    /// Caches the last row of `keys` read from the view, because a transaction often compares a key and then puts it.
     read_last: RefCell<Option<(Vec<u8>, Option<Bytes>)>>,
     /// Approximate size of the rows in memory. A row that was written twice counts twice.
     bytes: usize,
@@ -47,7 +47,8 @@ impl<'v> Overlay<'v> {
         }
     }
 
-    /// Limits the rows in memory to `bytes_max`; `relieve` writes the others as parts. The view must show written parts.
+    /// Limits the rows in memory to `bytes_max`; `relieve` writes the rest as parts. The view must include written
+    /// parts.
     pub fn in_parts(&mut self, bytes_max: usize, parts: &'v mut dyn Parts) {
         (self.bytes_max, self.parts) = (bytes_max, Some(parts));
     }
@@ -62,8 +63,8 @@ impl<'v> Overlay<'v> {
         self.families[family as usize].insert(key, None);
     }
 
-    /// Writes the rows of keys as a part if they exceed the limit. To be called between two changes of keys. Other rows stay in memory,
-    /// because `Unfinished` could not undo them.
+    /// Writes the rows of keys as a part if they exceed the limit. Call it only between two key changes. Other rows
+    /// stay in memory, because `Unfinished` could not undo them.
     pub fn relieve(&mut self) -> Result<(), Error> {
         if self.bytes <= self.bytes_max {
             return Ok(());
@@ -85,7 +86,7 @@ impl<'v> Overlay<'v> {
         parts.write(part)
     }
 
-    /// Makes bytes of at most `bytes_max` for a row.
+    /// Allocates a buffer of at most `bytes_max` bytes for a row and fills it with `write`.
     pub fn make(&mut self, bytes_max: usize, write: impl FnOnce(&mut BytesMut)) -> Bytes {
         if bytes_max > BLOCK_BYTES / 4 {
             let mut alone = BytesMut::with_capacity(bytes_max);
@@ -162,7 +163,8 @@ impl View for Overlay<'_> {
         }))
     }
 
-    /// Invariant: only reads for an answer ask this (`Writer::read`). The result differs between members, so it must not change the state.
+    /// Invariant: only reads for a response call this (`Writer::read`). The result differs between members, so it must
+    /// not affect the state.
     fn admits(&self, bytes: usize) -> bool {
         self.answers.admits(bytes)
     }
@@ -179,15 +181,15 @@ fn is_backwards(lower: Bound<&[u8]>, upper: Bound<&[u8]>) -> bool {
     }
 }
 
-/// Merges the written rows with those of the view. It copies the latter, so it is used only where a turn reads a range in which it has
-/// written.
+/// A cursor that merges the buffered rows with those of the view. It copies the view's rows, so it is used only when a
+/// turn reads a range that it has written to.
 struct Merged<'a> {
     base: Box<dyn Cursor + 'a>,
     rows: &'a Rows,
     lower: Bound<Vec<u8>>,
     upper: Bound<Vec<u8>>,
     at: At,
-    /// The key of the current row, or the place of the last search.
+    /// The key of the current row, or the target of the last seek.
     key: Vec<u8>,
     value: Vec<u8>,
     head: Head,
@@ -211,8 +213,9 @@ enum Head {
 }
 
 impl Merged<'_> {
-    /// Moves the view's cursor in the given direction to its first row from `self.key` on. With `past`, that key itself is skipped.
-    fn move_below(&mut self, forward: bool, past: bool) -> Result<(), Error> {
+    /// Moves the view's cursor in the given direction to the first row at or beyond `self.key`. With `past`, skips that
+    /// key itself.
+    fn move_base(&mut self, forward: bool, past: bool) -> Result<(), Error> {
         let order = match &self.head {
             Head::At { forward: moved, row } if *moved == forward => match row {
                 Some((key, _)) if forward => key.cmp(&self.key),
@@ -241,16 +244,16 @@ impl Merged<'_> {
         Ok(())
     }
 
-    /// Finds the first visible row from `self.key` on in the given direction. With `past`, that key itself is skipped.
+    /// Finds the first visible row at or beyond `self.key` in the given direction. With `past`, skips that key itself.
     fn find(&mut self, forward: bool, mut past: bool) -> Result<Option<Row<'_>>, Error> {
         loop {
-            self.move_below(forward, past)?;
+            self.move_base(forward, past)?;
             let below = match &self.head {
                 Head::At { row: Some((key, value)), .. } => Some((key, value)),
                 _ => None,
             };
             let written = self.written(forward, past);
-            let from_below = match (&below, &written) {
+            let from_base = match (&below, &written) {
                 (None, None) => {
                     self.at = At::Out;
                     return Ok(None);
@@ -261,7 +264,7 @@ impl Merged<'_> {
             };
             self.at = At::Row;
             match (below, written) {
-                (Some((key, value)), _) if from_below => {
+                (Some((key, value)), _) if from_base => {
                     self.key.clone_from(key);
                     self.value.clone_from(value);
                     return Ok(Some(Row { key: &self.key, value: &self.value }));
@@ -272,7 +275,7 @@ impl Merged<'_> {
                     return Ok(Some(Row { key: &self.key, value: &self.value }));
                 }
                 (_, Some((key, None))) => self.key = key.to_vec(),
-                (_, None) => unreachable!("then the row is from below"),
+                (_, None) => unreachable!("without a buffered row, the row comes from the base view"),
             }
             past = true;
         }

@@ -1,8 +1,10 @@
-//! Commands that change more rows than fit into memory: the turn writes them to the database in parts, before it ends.
+//! Supports commands that change more rows than fit in memory: the turn writes them to the database in parts before it
+//! finishes.
 //!
-//! The parts contain only rows of keys, at revisions above the current revision of the database. So they do not belong to the state until
-//! the last batch of the turn is written. If a crash ends the turn early, its rows of `log` tell what to undo (`Unfinished`), and the
-//! entries are applied again. The final rows are the same as without parts, so members need not write the same parts.
+//! Parts contain only rows of keys, at revisions above the database's current revision, so they are not part of the
+//! state until the turn's last batch is written. If a crash interrupts the turn, its rows in `log` identify what to
+//! undo (`Unfinished`), and the entries are applied again. The final rows are the same as without parts, so members
+//! need not write the same parts.
 
 use std::cell::Cell;
 
@@ -16,26 +18,27 @@ use crate::mvcc::{Error, Event, EventKind, KeyRow, LeftOut, Revision, keys};
 
 /// Number of keys that a command looks up at a time, and deletes before it looks up more.
 pub(super) const KEYS_AT_ONCE: usize = 1_024;
-/// Memory overhead of a row, beside its bytes: its place in the overlay and in the batches.
+/// Memory overhead of a row in the overlay and the batches, in addition to its key and value.
 const ROW_BYTES: usize = 256;
 /// The memory overhead of an event.
 const EVENT_BYTES: usize = 256;
 
-/// The memory that a turn may use before it ends.
+/// The memory limits of a turn.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Holds {
     /// Bytes of written rows.
     pub rows_bytes: usize,
-    /// Events for watchers. Those of a revision that exceeds this are read from the log.
+    /// Bytes of events for watchers. The events of a revision that exceeds this are read from the log.
     pub events_bytes: usize,
 }
 
 /// Writes the parts of a turn.
 pub trait Parts {
-    /// Writes a part. From then on the turn's own view must show it, and no other reader may see it before the turn ends.
+    /// Writes a part. Afterwards the turn's view must include it, and no other reader may see it before the turn
+    /// finishes.
     ///
     /// # Errors
-    /// The store's error, or the turn must be given up: then nothing more of it is written.
+    /// A store error, or the turn must be aborted. Nothing more of the turn is written after an error.
     fn write(&mut self, part: WriteBatch) -> Result<(), backend::Error>;
 }
 
@@ -44,11 +47,11 @@ pub(super) fn row_bytes(key: &[u8], value: &[u8]) -> usize {
     ROW_BYTES + key.len() + value.len()
 }
 
-/// The events for watchers, as far as they fit into memory.
+/// Buffers events for watchers, up to a memory limit.
 #[derive(Debug)]
-pub(super) struct Told {
+pub(super) struct EventBuffer {
     pub events: Vec<Event>,
-    /// Bytes of all keys and values that were put, also of those without an event here.
+    /// Bytes of all keys and values that were put, including those whose events were dropped.
     pub put_bytes: u64,
     /// The revisions whose events do not fit.
     pub left_out: Vec<LeftOut>,
@@ -56,13 +59,13 @@ pub(super) struct Told {
     pub bytes_max: usize,
 }
 
-impl Default for Told {
-    fn default() -> Told {
-        Told { events: Vec::new(), put_bytes: 0, left_out: Vec::new(), bytes: 0, bytes_max: usize::MAX }
+impl Default for EventBuffer {
+    fn default() -> EventBuffer {
+        EventBuffer { events: Vec::new(), put_bytes: 0, left_out: Vec::new(), bytes: 0, bytes_max: usize::MAX }
     }
 }
 
-impl Told {
+impl EventBuffer {
     pub fn push(&mut self, event: Event) {
         let revision = event.revision.main;
         if event.kind == EventKind::Put {
@@ -79,13 +82,13 @@ impl Told {
         }
     }
 
-    /// Drops the events of the newest revision: watchers get it as a whole, and from one place.
+    /// Drops all events of the newest revision, because watchers must get a revision whole and from one source.
     fn leave_out(&mut self, revision: i64) {
         let first = self.events.partition_point(|event| event.revision.main < revision);
         let dropped = self.events.split_off(first);
         self.bytes -= dropped.iter().map(event_bytes).sum::<usize>();
         let mut keys = dropped.into_iter().map(|event| event.key);
-        let first = keys.next().expect("an event of it was just added");
+        let first = keys.next().expect("an event of this revision was just added");
         let mut left_out = LeftOut { revision, last: first.clone(), first };
         keys.for_each(|key| left_out.add(key));
         self.left_out.push(left_out);
@@ -97,11 +100,11 @@ fn event_bytes(event: &Event) -> usize {
     EVENT_BYTES + event.key.len() + event.kv.value.len()
 }
 
-/// The memory for data that commands read for their answers.
+/// The memory budget for data that commands read for their responses.
 #[derive(Debug)]
 pub(super) struct Answers {
     left: Cell<usize>,
-    /// The memory that was left when the present command began.
+    /// The budget that remained when the current command started.
     before: Cell<usize>,
     state: Cell<Answer>,
 }
@@ -109,9 +112,9 @@ pub(super) struct Answers {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Answer {
     Wanted,
-    /// No client of this member waits for the answer.
+    /// No client of this member is waiting for the response.
     Unwanted,
-    /// There was no memory for the answer.
+    /// The response exceeded the budget.
     Lost,
 }
 
@@ -120,7 +123,7 @@ impl Answers {
         Answers { left: Cell::new(bytes_max), before: Cell::new(bytes_max), state: Cell::new(Answer::Wanted) }
     }
 
-    /// Begins the answer of the next command.
+    /// Starts the response of the next command.
     pub fn begin(&self, is_wanted: bool) {
         self.state.set(if is_wanted { Answer::Wanted } else { Answer::Unwanted });
         self.before.set(self.left.get());
@@ -130,14 +133,14 @@ impl Answers {
         self.state.get() == Answer::Wanted
     }
 
-    /// Reserves memory for the present answer. Returns false if there is not enough.
+    /// Reserves memory for the current response. Returns false if there is not enough.
     pub fn admits(&self, bytes: usize) -> bool {
         let left = self.left.get().checked_sub(bytes);
         self.left.set(left.unwrap_or(self.left.get()));
         left.is_some()
     }
 
-    /// Gives the present answer up, because there is no memory for it. Nothing more is read for it.
+    /// Abandons the current response for lack of memory. Nothing more is read for it.
     pub fn lose(&self) {
         self.state.set(Answer::Lost);
         self.left.set(self.before.get());
@@ -148,19 +151,20 @@ impl Answers {
     }
 }
 
-/// Undoes the parts of a turn that did not end, the newest first.
+/// Undoes the parts of an interrupted turn, newest first.
 #[derive(Debug, Default)]
 pub struct Unfinished {
-    /// The rows of `log` from this one on are undone already. The next search ends before it, because passing over deleted rows is slow.
+    /// The rows of `log` from this key onwards are already undone. The next scan ends before it, because skipping
+    /// tombstones is slow.
     end: Option<Bytes>,
 }
 
 impl Unfinished {
-    /// Undoes up to `changes_max` changes of keys; returns `None` when nothing is left to undo. Write the returned batch and call this
-    /// again until then, before anything is read or applied.
+    /// Undoes up to `changes_max` key changes, or returns `None` if nothing is left to undo. Write the returned batch
+    /// and repeat until `None`, before anything is read or applied.
     ///
     /// # Errors
-    /// The store's, or malformed rows.
+    /// A store error or malformed rows.
     pub fn take_back(&mut self, view: &dyn View, changes_max: usize) -> Result<Option<WriteBatch>, Error> {
         let Some(mark) = view.get(Family::Members, IN_PARTS)? else { return Ok(None) };
         rows::body(Family::Members, IN_PARTS, &mark, 0)?;
@@ -188,7 +192,7 @@ impl Unfinished {
 fn undo(view: &dyn View, revision: Revision, log: &LogRow<'_>, batch: &mut WriteBatch) -> Result<(), Error> {
     let version = |revision: Revision| {
         let row_key = keys::values_key(log.key, revision);
-        let missing = || Error::malformed(Family::Values, &row_key, "it is missing although the log names it");
+        let missing = || Error::malformed(Family::Values, &row_key, "it is missing although the log refers to it");
         decode_value(&row_key, view.get(Family::Values, &row_key)?.ok_or_else(missing)?)
     };
     let key = Bytes::copy_from_slice(log.key);
@@ -219,7 +223,8 @@ fn undo(view: &dyn View, revision: Revision, log: &LogRow<'_>, batch: &mut Write
     if lease != 0 {
         batch.delete(Family::Lease, lease::attached_key(lease, &key));
     }
-    // A key from an etcd may refer to a lease that no longer exists (`adopt`). A later lease with the same id must not delete it.
+    // A key imported from etcd may refer to a lease that no longer exists (`adopt`). A later lease with the same id
+    // must not delete it.
     if lease_before != 0 && view.get(Family::Lease, &lease::row_key(lease_before))?.is_some() {
         batch.put(Family::Lease, lease::attached_key(lease_before, &key), Bytes::new());
     }

@@ -1,8 +1,9 @@
-//! The space quota: when writes are refused, when they are applied but answered with NoSpace, and when the NOSPACE alarm is proposed.
+//! The space quota: when writes are rejected, when they are applied but return NoSpace, and when the NOSPACE alarm is
+//! proposed.
 //!
-//! Only the replicated alarms decide whether a write is applied. This member's own quota changes just its answer, so members with different
-//! quotas still keep the same state. The quota is compared with the size in use, which shrinks as soon as keys are deleted and compacted.
-//! Costs are etcd's estimates, in bytes.
+//! Only the replicated alarms decide whether a write is applied. A member's own quota affects only its response, so
+//! members with different quotas keep the same state. The quota is compared with the size in use, which shrinks as soon
+//! as keys are deleted and compacted. Costs are etcd's estimates, in bytes.
 
 use quorate_api::Error as ApiError;
 use quorate_api::etcdserverpb::{self as pb, request_op::Request as Op};
@@ -13,8 +14,8 @@ use crate::alarms::{self, Alarms};
 use crate::command::Request;
 use crate::log::MemberId;
 
-/// A NOSPACE alarm is proposed again after so many milliseconds if it is still not raised.
-const AGAIN_AFTER_MS: u64 = 5_000;
+/// A NOSPACE alarm is proposed again after this many milliseconds if it is still not raised.
+const RETRY_AFTER_MS: u64 = 5_000;
 const KEY_OVERHEAD_BYTES: u64 = 256;
 /// Estimated cost of a lease.
 pub const LEASE_COST_BYTES: u64 = 64;
@@ -39,7 +40,7 @@ pub fn txn_cost(request: &pb::TxnRequest) -> u64 {
 }
 
 impl Turn<'_> {
-    /// Refuses a write because of an alarm. The error of CORRUPT comes before that of NOSPACE.
+    /// Rejects a write if an alarm forbids it. CORRUPT takes precedence over NOSPACE.
     pub(super) fn refuse_by_alarm(&self, request: &Request) -> Result<(), ApiError> {
         let alarms = &self.machine.alarms;
         if alarms.is_empty() {
@@ -66,13 +67,13 @@ impl Turn<'_> {
         Ok(())
     }
 
-    /// Whether a write of this cost goes over the quota; asked before it is applied.
+    /// Whether a write of this cost exceeds the quota. Call it before applying the write.
     pub(super) fn is_over_quota(&self, cost_bytes: u64) -> bool {
         let size = self.machine.size_in_use_bytes();
         cost_bytes > 0 && self.limits.quota_bytes.is_some_and(|quota| size + cost_bytes >= quota)
     }
 
-    /// The answer to a write that was applied.
+    /// The response to an applied write: NoSpace if it exceeded the quota.
     pub(super) fn answer(&mut self, over_quota: bool, response: Response) -> Result<Response, Refusal> {
         if over_quota {
             self.no_space = true;
@@ -90,9 +91,10 @@ pub struct NoSpace {
 }
 
 impl NoSpace {
-    /// A write has exceeded the quota of `member` at `now_ms` (on a clock that never goes back). Returns the alarm to propose, if any.
+    /// Handles a write that exceeded the quota of `member` at `now_ms` (monotonic clock). Returns the alarm to propose,
+    /// if any.
     pub fn alarm(&mut self, now_ms: u64, member: MemberId, alarms: &Alarms) -> Option<pb::AlarmRequest> {
-        let recently = self.proposed_ms.is_some_and(|at| now_ms < at + AGAIN_AFTER_MS);
+        let recently = self.proposed_ms.is_some_and(|at| now_ms < at + RETRY_AFTER_MS);
         if alarms.lacks_space(member) || recently {
             return None;
         }
@@ -106,12 +108,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_alarm_is_proposed_once_and_again_when_nothing_came_of_it() {
+    fn the_alarm_is_proposed_once_and_retried_if_it_is_not_raised() {
         let mut no_space = NoSpace::default();
         let none = Alarms::default();
         assert!(no_space.alarm(1_000, 3, &none).is_some_and(|alarm| alarm.member_id == 3));
-        assert_eq!(no_space.alarm(1_000 + AGAIN_AFTER_MS - 1, 3, &none), None);
-        assert!(no_space.alarm(1_000 + AGAIN_AFTER_MS, 3, &none).is_some());
+        assert_eq!(no_space.alarm(1_000 + RETRY_AFTER_MS - 1, 3, &none), None);
+        assert!(no_space.alarm(1_000 + RETRY_AFTER_MS, 3, &none).is_some());
     }
 
     #[test]

@@ -1,4 +1,5 @@
-//! Transactions that write. Their conditions and checks use the state before the transaction; then all changes happen at one revision.
+//! Applies transactions that write. Compares and checks use the state before the transaction; all changes then happen
+//! at one revision.
 
 use quorate_api::etcdserverpb::{self as pb, request_op::Request, response_op::Response as OpResponse};
 
@@ -24,7 +25,8 @@ impl Turn<'_> {
 }
 
 impl Writer<'_, '_> {
-    /// Carries out the chosen branch. All checks have passed, so only the store can fail; then the member stops, and nothing is undone.
+    /// Executes the chosen branch. All checks have passed, so only the store can fail. In that case the member exits
+    /// without a rollback.
     fn txn(
         &mut self,
         request: pb::TxnRequest,
@@ -45,7 +47,7 @@ impl Writer<'_, '_> {
             };
             responses.push(pb::ResponseOp { response });
         }
-        // The header of a nested answer is present but empty. The caller fills that of the outer one.
+        // A nested response has an empty header. The caller fills in the header of the outermost response.
         Ok(pb::TxnResponse { header: Some(pb::ResponseHeader::default()), succeeded, responses })
     }
 }

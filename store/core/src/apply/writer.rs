@@ -1,4 +1,4 @@
-//! Writes the changes of keys for one main revision: the rows of each change, the lease attachments, the sizes and the events.
+//! Writes the key changes of one main revision: their rows, lease attachments, sizes and events.
 
 use bytes::{BufMut, Bytes};
 use prost::Message;
@@ -7,7 +7,7 @@ use quorate_api::etcdserverpb as pb;
 use quorate_api::mvccpb::KeyValue;
 
 use super::overlay::Overlay;
-use super::parts::{KEYS_AT_ONCE, Told};
+use super::parts::{EventBuffer, KEYS_AT_ONCE};
 use super::{Turn, lease};
 use crate::backend::Family;
 use crate::integrity::Chain;
@@ -16,20 +16,20 @@ use crate::mvcc::runs::Freed;
 use crate::mvcc::size::Superseded;
 use crate::mvcc::{Error, Event, EventKind, Interval, KeyRow, LogKind, LogRow, Revision, State, keys, walk};
 
-/// Writes at the next revision. Sub-revisions have the order of the changes.
+/// Writes at the next revision. Sub-revisions follow the order of the changes.
 ///
-/// Invariant: until [`Writer::finish`] the machine keeps the revision from before.
+/// Invariant: the machine's revision does not change until [`Writer::finish`].
 pub(super) struct Writer<'t, 'a> {
     pub rows: &'t mut Overlay<'a>,
     core: &'t mut Core,
     superseded: &'t mut Superseded,
     integrity: &'t mut Chain,
     position: &'t mut Position,
-    told: &'t mut Told,
+    event_buffer: &'t mut EventBuffer,
     /// Keys that were created, minus those that were deleted.
     keys_change: &'t mut i64,
     changes: i64,
-    /// What compactions free of these changes.
+    /// The bytes that compactions will free as a result of these changes.
     freed: Freed,
 }
 
@@ -42,7 +42,7 @@ impl<'a> Turn<'a> {
             superseded: &mut machine.superseded,
             integrity: &mut machine.integrity,
             position: &mut self.entry.position,
-            told: &mut self.told,
+            event_buffer: &mut self.event_buffer,
             keys_change: &mut self.keys_change,
             changes: 0,
             freed: Freed::default(),
@@ -61,7 +61,7 @@ impl Writer<'_, '_> {
         Some(pb::ResponseHeader { revision: self.state().revision, ..Default::default() })
     }
 
-    /// Raises the revision when something changed.
+    /// Advances the revision if anything changed.
     pub fn finish(self) {
         self.core.state = self.state();
         if self.changes > 0 {
@@ -75,7 +75,7 @@ impl Writer<'_, '_> {
         revision
     }
 
-    /// Puts a key. `before` is its present row.
+    /// Puts a key. `before` is its current row.
     pub fn put(&mut self, key: &Bytes, value: &Bytes, lease: i64, before: Option<&KeyRow>) {
         let revision = self.next();
         let kv = KeyValue {
@@ -108,7 +108,7 @@ impl Writer<'_, '_> {
             lease::attach(self.rows, lease, key);
         }
         let replaced = before.map(KeyRow::superseded);
-        self.told.push(Event { revision, kind: EventKind::Put, key: key.clone(), kv, replaced });
+        self.event_buffer.push(Event { revision, kind: EventKind::Put, key: key.clone(), kv, replaced });
     }
 
     /// Deletes an existing key.
@@ -131,7 +131,7 @@ impl Writer<'_, '_> {
         // A key that was already deleted has version 0.
         *self.keys_change -= i64::from(before.version > 0);
         lease::detach(self.rows, before.lease, key);
-        self.told.push(Event::delete(key.clone(), revision, Some(before.superseded())));
+        self.event_buffer.push(Event::delete(key.clone(), revision, Some(before.superseded())));
     }
 
     /// Deletes all existing keys of an interval, in key order. Returns their number.
@@ -156,7 +156,8 @@ impl Writer<'_, '_> {
         }
     }
 
-    /// Writes the rows of `values` and `log`, counts them, and returns the bytes of etcd's row.
+    /// Writes the rows of `values` and `log`, updates hashes and sizes, and returns the size of the equivalent etcd
+    /// row.
     fn write(
         &mut self,
         revision: Revision,
@@ -175,7 +176,7 @@ impl Writer<'_, '_> {
         let log = LogRow { kind, key, superseded, row_bytes, row_crc };
         let value_key = self.rows.make(keys::values_key_bytes_max(key), |out| {
             keys::put_values_prefix(key, out);
-            keys::put_turned(revision, out);
+            keys::put_inverted(revision, out);
         });
         let log_row = self.rows.make(log.bytes(), |out| log.encode(out));
         let log_key = self.rows.make(keys::REVISION_BYTES, |out| out.put_slice(&keys::log_key(revision)));

@@ -1,5 +1,5 @@
-//! A replicated change of users and roles. Passwords were hashed and tokens drawn before it was proposed; a password itself is never in
-//! the log.
+//! A replicated change to users and roles. Passwords are hashed and tokens generated before it is proposed, so the log
+//! never contains a plaintext password.
 //!
 //! Encoded as one byte for the kind, followed by etcd's message.
 
@@ -9,7 +9,7 @@ use quorate_api::etcdserverpb as pb;
 
 macro_rules! changes {
     ($($(#[$doc:meta])* $number:literal $name:ident($message:ty),)*) => {
-        /// See the module.
+        /// A replicated auth request.
         #[derive(Debug, Clone, PartialEq)]
         pub enum Change {
             $($(#[$doc])* $name($message),)*
@@ -31,7 +31,7 @@ macro_rules! changes {
                 }
             }
 
-            /// Decodes a change. The error is a text for people.
+            /// Decodes a change. The error is a human-readable message.
             pub(crate) fn decode(mut payload: Bytes) -> Result<Change, String> {
                 if payload.is_empty() {
                     return Err("it is empty".to_owned());
@@ -40,7 +40,7 @@ macro_rules! changes {
                     $($number => {
                         <$message>::decode(payload).map(Change::$name).map_err(|error| error.to_string())
                     })*
-                    number => Err(format!("this version does not know change {number}: upgrade this member")),
+                    number => Err(format!("auth change {number} is unknown to this version: upgrade this member")),
                 }
             }
 
@@ -55,7 +55,7 @@ macro_rules! changes {
 }
 
 impl Change {
-    /// The user or role that is changed; empty when authentication is switched on or off.
+    /// The user or role that is changed; empty when authentication is enabled or disabled.
     pub fn subject(&self) -> &str {
         match self {
             Change::AuthEnable(_) | Change::AuthDisable(_) => "",
@@ -76,12 +76,12 @@ impl Change {
 changes! {
     1 AuthEnable(pb::AuthEnableRequest),
     2 AuthDisable(pb::AuthDisableRequest),
-    /// The password was checked; `simple_token` is the random part of the token to be.
+    /// The password is already checked. `simple_token` is the random part of the new token.
     3 Authenticate(pb::InternalAuthenticateRequest),
-    /// `hashed_password` is bcrypt's text.
+    /// `hashed_password` is a bcrypt hash.
     4 AuthUserAdd(pb::AuthUserAddRequest),
     5 AuthUserDelete(pb::AuthUserDeleteRequest),
-    /// `hashed_password` is bcrypt's text.
+    /// `hashed_password` is a bcrypt hash.
     6 AuthUserChangePassword(pb::AuthUserChangePasswordRequest),
     7 AuthUserGrantRole(pb::AuthUserGrantRoleRequest),
     8 AuthUserRevokeRole(pb::AuthUserRevokeRoleRequest),

@@ -1,5 +1,5 @@
-//! Checks what a caller may do. A request is checked when it arrives and again when it is applied, because users and roles may have changed
-//! in between.
+//! Permission checks. A request is checked when it arrives and again when it is applied, because users and roles may
+//! have changed in between.
 
 use quorate_api::Error;
 use quorate_api::etcdserverpb::{self as pb, alarm_request::AlarmAction, request_op::Request as Op};
@@ -7,10 +7,10 @@ use quorate_api::etcdserverpb::{self as pb, alarm_request::AlarmAction, request_
 use super::{Auth, Ranges, User};
 use crate::command::{Command, Request};
 
-/// The caller of a request, as far as it is known.
+/// The identity of a request's caller.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Caller {
-    /// Empty if the caller has no name.
+    /// Empty for an anonymous caller.
     pub user: String,
     /// The auth revision at which the caller was authenticated; 0 if it was not.
     pub auth_revision: u64,
@@ -26,14 +26,14 @@ impl Caller {
 }
 
 /// The keys that a caller may use.
-enum Rights<'a> {
+enum KeyAccess<'a> {
     Everything,
     Of(&'a User),
     /// No keys, for this reason.
     None(Error),
 }
 
-impl Rights<'_> {
+impl KeyAccess<'_> {
     fn read(&self, key: &[u8], range_end: &[u8]) -> Result<(), Error> {
         self.covers(|user| &user.read, key, range_end)
     }
@@ -44,10 +44,10 @@ impl Rights<'_> {
 
     fn covers(&self, ranges: impl Fn(&User) -> &Ranges, key: &[u8], range_end: &[u8]) -> Result<(), Error> {
         match self {
-            Rights::Everything => Ok(()),
-            Rights::Of(user) if ranges(user).cover(key, range_end) => Ok(()),
-            Rights::Of(_) => Err(Error::PermissionDenied),
-            Rights::None(reason) => Err(reason.clone()),
+            KeyAccess::Everything => Ok(()),
+            KeyAccess::Of(user) if ranges(user).cover(key, range_end) => Ok(()),
+            KeyAccess::Of(_) => Err(Error::PermissionDenied),
+            KeyAccess::None(reason) => Err(reason.clone()),
         }
     }
 
@@ -61,10 +61,10 @@ impl Rights<'_> {
         if delete.prev_kv { self.read(&delete.key, &delete.range_end) } else { Ok(()) }
     }
 
-    /// Checks both branches and all nested transactions, whichever of them will run.
+    /// Checks both branches and all nested transactions, regardless of which will run.
     fn txn(&self, txn: &pb::TxnRequest) -> Result<(), Error> {
-        // A transaction without keys is checked, too, because its answer shows the store's revision.
-        if let Rights::None(reason) = self {
+        // A transaction without keys is checked too, because its response reveals the store's revision.
+        if let KeyAccess::None(reason) = self {
             return Err(reason.clone());
         }
         for compare in &txn.compare {
@@ -84,19 +84,19 @@ impl Rights<'_> {
 }
 
 impl Auth {
-    /// The rights of a caller. A caller that uses keys must have been authenticated after the last change of users and roles.
-    fn rights(&self, caller: &Caller) -> Rights<'_> {
+    /// A caller's key permissions. To access keys, it must have authenticated after the last change to users and roles.
+    fn key_access(&self, caller: &Caller) -> KeyAccess<'_> {
         if !self.enabled || caller.is_member() {
-            Rights::Everything
+            KeyAccess::Everything
         } else if caller.auth_revision == 0 {
-            Rights::None(Error::UserEmpty)
+            KeyAccess::None(Error::UserEmpty)
         } else if caller.auth_revision < self.revision {
-            Rights::None(Error::AuthOldRevision)
+            KeyAccess::None(Error::AuthOldRevision)
         } else {
             match self.users.get(&caller.user) {
-                Some(user) if user.is_root() => Rights::Everything,
-                Some(user) => Rights::Of(user),
-                None => Rights::None(Error::PermissionDenied),
+                Some(user) if user.is_root() => KeyAccess::Everything,
+                Some(user) => KeyAccess::Of(user),
+                None => KeyAccess::None(Error::PermissionDenied),
             }
         }
     }
@@ -104,10 +104,10 @@ impl Auth {
     /// # Errors
     /// UserEmpty, AuthOldRevision, PermissionDenied.
     pub fn permit_read(&self, caller: &Caller, key: &[u8], range_end: &[u8]) -> Result<(), Error> {
-        self.rights(caller).read(key, range_end)
+        self.key_access(caller).read(key, range_end)
     }
 
-    /// Whether there is such a user, or authentication is off.
+    /// Whether the user exists, or authentication is disabled.
     pub fn knows(&self, user: &str) -> bool {
         !self.enabled || self.users.contains_key(user)
     }
@@ -119,15 +119,15 @@ impl Auth {
     }
 
     /// # Errors
-    /// As [`Auth::permit_read`].
+    /// Same as [`Auth::permit_read`].
     pub fn permit_write(&self, caller: &Caller, key: &[u8], range_end: &[u8]) -> Result<(), Error> {
-        self.rights(caller).write(key, range_end)
+        self.key_access(caller).write(key, range_end)
     }
 
     /// # Errors
-    /// As [`Auth::permit_read`].
+    /// Same as [`Auth::permit_read`].
     pub fn permit_txn(&self, caller: &Caller, txn: &pb::TxnRequest) -> Result<(), Error> {
-        self.rights(caller).txn(txn)
+        self.key_access(caller).txn(txn)
     }
 
     /// Whether the caller may administer the cluster. It does not matter when the caller was authenticated.
@@ -157,12 +157,12 @@ impl Auth {
     /// that are attached to its leases.
     ///
     /// # Errors
-    /// As the checks above.
+    /// Same as the checks above.
     pub fn permit(&self, caller: &Caller, request: &Request) -> Result<(), Error> {
         match request {
-            Request::Put(put) => self.rights(caller).put(put),
-            Request::DeleteRange(delete) => self.rights(caller).delete(delete),
-            Request::Txn(txn) => self.rights(caller).txn(txn),
+            Request::Put(put) => self.key_access(caller).put(put),
+            Request::DeleteRange(delete) => self.key_access(caller).delete(delete),
+            Request::Txn(txn) => self.key_access(caller).txn(txn),
             Request::LeaseGrant(_) | Request::LeaseRevoke { expiry: None, .. } => self.permit_user(caller),
             Request::Alarm(alarm) if alarm.action == i32::from(AlarmAction::Get) => self.permit_user(caller),
             Request::Alarm(_) | Request::Compact(_) => self.permit_root(caller),

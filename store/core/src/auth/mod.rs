@@ -1,10 +1,11 @@
 //! Users, roles and permissions, as in etcd. The state machine changes this value, and every member reads it.
 //!
-//! [`Auth`] is the state, [`Change`] a replicated change of it, `check` what a [`Caller`] may, [`Ranges`] the keys of a user's roles.
-//! Rows of the family `auth`: `s` → the switch and the revision; `r` ∥ name → a role; `u` ∥ name → a user, both as etcd writes them.
+//! [`Auth`] is the state and [`Change`] a replicated change to it. `check` decides what a [`Caller`] may do, and
+//! [`Ranges`] holds the keys that a user's roles allow. Rows of the `auth` column family: `s` → the enabled flag and
+//! the revision; `r` ∥ name → a role; `u` ∥ name → a user, both in etcd's encoding.
 //!
-//! The revision counts changes of users and roles. A client whose token is older than the last change must authenticate again before it can
-//! use keys.
+//! The revision counts changes to users and roles. A client whose token predates the last change must authenticate
+//! again before it can access keys.
 
 mod change;
 mod check;
@@ -24,17 +25,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use quorate_api::{Error, authpb};
 
-/// The user without whom authentication cannot be switched on, and the role that may do everything.
+/// The user that must exist before authentication is enabled, and the role that has all permissions.
 pub const ROOT: &str = "root";
 
-/// The longest name of a user or a role, in bytes: etcd's database takes no longer key.
+/// Maximum length of a user or role name, in bytes: the key size limit of etcd's database.
 pub const NAME_BYTES_MAX: usize = 32_768;
 
-/// See the module.
+/// The auth state: users, roles, and whether authentication is enabled.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Auth {
     enabled: bool,
-    /// From 1 on.
+    /// Starts at 1.
     revision: u64,
     users: BTreeMap<String, User>,
     roles: BTreeMap<String, Role>,
@@ -43,7 +44,7 @@ pub struct Auth {
 /// A user.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct User {
-    /// As bcrypt writes it; empty for one without a password.
+    /// The bcrypt hash; empty for a user without a password.
     password: Bytes,
     /// The user has no password and can only authenticate by a certificate or a token.
     no_password: bool,
@@ -53,7 +54,7 @@ pub struct User {
     write: Ranges,
 }
 
-/// The permissions of a role, ascending by key, and for equal keys in the order of their grants. No two are for exactly the same keys.
+/// A role's permissions, sorted by key and then in grant order. No two cover exactly the same range.
 type Role = Vec<authpb::Permission>;
 
 impl Default for Auth {
@@ -62,12 +63,12 @@ impl Default for Auth {
     }
 }
 
-/// How a user proves who they are.
+/// How a user authenticates.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Proof {
-    /// By the password with this hash.
+    /// With the password that has this hash.
     Password(Bytes),
-    /// By no password at all.
+    /// Without a password.
     NoPassword,
 }
 
@@ -76,7 +77,7 @@ impl Auth {
         self.enabled
     }
 
-    /// Rises with every change of users and roles.
+    /// Increases with every change to users and roles.
     pub fn revision(&self) -> u64 {
         self.revision
     }
@@ -106,7 +107,7 @@ impl Auth {
         Some(if user.no_password { Proof::NoPassword } else { Proof::Password(user.password.clone()) })
     }
 
-    /// Whether a user may do everything.
+    /// Whether a user has the root role.
     pub fn is_root(&self, user: &str) -> bool {
         self.users.get(user).is_some_and(User::is_root)
     }

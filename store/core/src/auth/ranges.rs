@@ -1,9 +1,10 @@
-//! The keys that a user's roles allow. Adjacent ranges are joined, so that a request which needs two permissions together is allowed.
+//! The key ranges that a user's roles allow. Adjacent ranges are merged, so that a request that spans two permissions
+//! is allowed.
 
 use bytes::Bytes;
 use quorate_api::authpb::Permission;
 
-/// Disjoint ranges in ascending order. No range touches the next one. Each is `[start, end)`, or everything from `start` on.
+/// Disjoint, non-adjacent ranges in ascending order. Each is `[start, end)`, or unbounded from `start`.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Ranges(Vec<(Bytes, Option<Bytes>)>);
 
@@ -73,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn neighbours_cover_a_request_together() {
+    fn adjacent_ranges_cover_a_request_together() {
         let ranges = ranges(&[("f", "\0"), ("a", "c"), ("c", "d"), ("e", ""), ("b", "bb")]);
         for (key, end, covered) in [
             ("a", "d", true),
@@ -93,7 +94,7 @@ mod tests {
         }
     }
 
-    /// Keys of one byte from 1 to 9, alone, as an interval or open.
+    /// One-byte keys from 1 to 9: a single key, an interval or an open range.
     fn named() -> impl Strategy<Value = (u8, u8)> {
         (1u8..9, prop_oneof![Just(0), 1u8..10, Just(255)])
     }
@@ -123,7 +124,7 @@ mod tests {
         ) {
             let permissions: Vec<_> = permissions.into_iter().map(request).collect();
             let asked = request(asked);
-            // Between two single bytes lie longer keys, for which that with one zero byte more stands.
+            // Longer keys lie between two single bytes. The key with a zero byte appended represents them.
             let candidates = (1u8..=12).flat_map(|byte| [vec![byte], vec![byte, 0], vec![byte, 7]]);
             let covered = candidates
                 .filter(|candidate| holds(&asked, candidate))

@@ -1,4 +1,4 @@
-//! Changes of roles and their permissions by etcd's rules. Also computes the keys that all roles of a user allow.
+//! Applies changes to roles and their permissions by etcd's rules, and computes the keys that a user's roles allow.
 
 use bytes::Bytes;
 use quorate_api::Error;
@@ -8,19 +8,19 @@ use quorate_api::etcdserverpb as pb;
 use super::users::check_length;
 use super::{Auth, ROOT, Ranges, Role, Touched, User};
 
-/// Whether a permission contains any key: a single one, a non-empty interval, or all keys from one on.
-fn names_keys(permission: &authpb::Permission) -> bool {
+/// Whether a permission covers any key: a single key, a non-empty interval, or an open range.
+fn covers_any_key(permission: &authpb::Permission) -> bool {
     let authpb::Permission { key, range_end, .. } = permission;
     !key.is_empty() && (range_end.is_empty() || range_end == &[0][..] || key < range_end)
 }
 
-/// Whether a permission is the one for exactly these keys.
+/// Whether a permission is for exactly this range.
 fn names(permission: &authpb::Permission, key: &Bytes, range_end: &Bytes) -> bool {
     permission.key == key && permission.range_end == range_end
 }
 
 impl Auth {
-    /// Computes the keys that the user may use from the present roles.
+    /// Computes the keys that the user may access from the current roles.
     pub(super) fn compiled(&self, user: User) -> User {
         let ranges = |allows: [Type; 2]| -> Ranges {
             let granted = user.roles.iter().filter_map(|role| self.roles.get(role)).flatten();
@@ -30,7 +30,7 @@ impl Auth {
         User { read, write, ..user }
     }
 
-    /// The permissions of a role. That of root permits everything, whatever it was granted.
+    /// The permissions of a role. The root role permits everything, regardless of its grants.
     ///
     /// # Errors
     /// RoleNotFound.
@@ -102,7 +102,7 @@ impl Auth {
     pub(super) fn grant_permission(&mut self, request: pb::AuthRoleGrantPermissionRequest) -> Result<Touched, Error> {
         let pb::AuthRoleGrantPermissionRequest { name, perm } = request;
         let permission = perm.ok_or(Error::PermissionNotGiven)?;
-        if !names_keys(&permission) {
+        if !covers_any_key(&permission) {
             return Err(Error::InvalidAuthMgmt);
         }
         let mut role = self.role(&name)?;

@@ -1,4 +1,4 @@
-//! The rows of the family `auth`, and which of them a change writes again.
+//! Loads and encodes the rows of the `auth` column family.
 
 use bytes::{Buf, BufMut, Bytes};
 use prost::Message;
@@ -13,8 +13,8 @@ const STATE_KEY: &[u8] = b"s";
 const USER: u8 = b'u';
 const ROLE: u8 = b'r';
 
-/// The users and roles that a change affects. Their rows are written with the present state, or deleted if the user or role does not exist
-/// any more.
+/// The users and roles that a change affects. Their rows are rewritten from the current state, or deleted if the user
+/// or role no longer exists.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Touched {
     pub users: Vec<String>,
@@ -42,7 +42,7 @@ fn load_all<M: Message + Default>(view: &dyn View, kind: u8) -> Result<Vec<(Stri
         let Some((&FORMAT, message)) = row.value.split_first() else {
             return Err(bad("its format is unknown to this version"));
         };
-        found.push((name, M::decode(message).map_err(|_| bad("it is no user or role"))?));
+        found.push((name, M::decode(message).map_err(|_| bad("it is not a valid user or role"))?));
     }
     Ok(found)
 }
@@ -51,7 +51,7 @@ impl Auth {
     /// Reads the users and roles from a view. An empty view has none.
     ///
     /// # Errors
-    /// The backend's, or a malformed row.
+    /// A backend error or a malformed row.
     pub fn load(view: &dyn View) -> Result<Auth, Error> {
         let mut auth = Auth::default();
         if let Some(value) = view.get(Family::Auth, STATE_KEY)? {
@@ -68,14 +68,14 @@ impl Auth {
         Ok(auth)
     }
 
-    /// Adds a role as etcd stores it, before the users.
+    /// Adds a role in etcd's format. Roles must be added before users.
     fn take_role(&mut self, name: String, role: authpb::Role) {
         let mut permissions = role.key_permission;
         permissions.sort_by(|one, other| one.key.cmp(&other.key));
         self.roles.insert(name, permissions);
     }
 
-    /// Adds a user as etcd stores it, after all roles.
+    /// Adds a user in etcd's format, after all roles.
     fn take_user(&mut self, name: String, user: authpb::User) {
         let authpb::User { name: _, password, roles, options } = user;
         let no_password = options.is_some_and(|options| options.no_password);
@@ -83,20 +83,20 @@ impl Auth {
         self.users.insert(name, self.compiled(user));
     }
 
-    /// Adopts a role of an etcd. All roles come before the first user.
+    /// Imports a role from etcd. All roles must be imported before the first user.
     pub(crate) fn adopt_role(&mut self, name: String, role: authpb::Role) -> Touched {
-        assert!(self.users.is_empty(), "what the roles of a user come to is computed when the user comes");
+        assert!(self.users.is_empty(), "roles must be imported before users, whose permissions are computed from them");
         self.take_role(name.clone(), role);
         Touched { users: Vec::new(), roles: vec![name] }
     }
 
-    /// Adopts a user of an etcd.
+    /// Imports a user from etcd.
     pub(crate) fn adopt_user(&mut self, name: String, user: authpb::User) -> Touched {
         self.take_user(name.clone(), user);
         Touched { users: vec![name], roles: Vec::new() }
     }
 
-    /// Adopts whether authentication is on, and the revision. 0 means the first revision.
+    /// Imports the enabled flag and the revision. Revision 0 means the first revision.
     pub(crate) fn adopt(&mut self, enabled: bool, revision: u64) {
         (self.enabled, self.revision) = (enabled, revision.max(Auth::default().revision));
     }

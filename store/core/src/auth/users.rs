@@ -1,4 +1,4 @@
-//! Changes of users, and switching authentication on and off, by etcd's rules. A refused change has no effect.
+//! Applies changes to users, and enables and disables authentication, by etcd's rules. A rejected change has no effect.
 
 use bytes::Bytes;
 use quorate_api::Error;
@@ -6,16 +6,16 @@ use quorate_api::etcdserverpb as pb;
 
 use super::{Auth, Change, NAME_BYTES_MAX, ROOT, Touched, User};
 
-/// Refuses a name that is too long for a row.
+/// Rejects a name that is too long for a row key.
 pub(super) fn check_length(name: &str) -> Result<(), Error> {
     if name.len() > NAME_BYTES_MAX { Err(Error::RequestTooLarge) } else { Ok(()) }
 }
 
 impl Auth {
-    /// Carries out a change. `Authenticate` changes nothing here.
+    /// Applies a change. `Authenticate` changes nothing here.
     ///
     /// # Errors
-    /// etcd's.
+    /// The same errors as in etcd.
     pub(crate) fn apply(&mut self, change: Change) -> Result<Touched, Error> {
         match change {
             Change::AuthEnable(_) => self.enable(),
@@ -79,7 +79,7 @@ impl Auth {
         Ok(self.changed_user(name, User { password, no_password, ..User::default() }))
     }
 
-    /// While authentication is on, root cannot be deleted, because nobody else could switch it off.
+    /// Root cannot be deleted while authentication is enabled, because no other user might be able to disable it.
     fn delete_user(&mut self, name: &str) -> Result<Touched, Error> {
         if self.enabled && name == ROOT {
             return Err(Error::InvalidAuthMgmt);
@@ -96,7 +96,7 @@ impl Auth {
         Ok(self.changed_user(name, User { password, ..user }))
     }
 
-    /// Grants a role. The role root need not exist for this.
+    /// Grants a role. The root role can be granted even if it does not exist.
     fn grant_role(&mut self, request: pb::AuthUserGrantRoleRequest) -> Result<Touched, Error> {
         let pb::AuthUserGrantRoleRequest { user: name, role } = request;
         let mut user = self.user(&name)?;

@@ -32,7 +32,7 @@ const RECORD: [u8; 2] = *b"zc";
 const EPOCH: [u8; 2] = *b"ze";
 pub(crate) const TIMELINE_KEY: &[u8] = b"zt";
 
-/// The end of the change log.
+/// The in-memory state of the change log: its timeline and bounds.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct ChangeLog {
     pub(crate) timeline: Timeline,
@@ -44,7 +44,7 @@ pub struct ChangeLog {
 
 impl ChangeLog {
     /// # Errors
-    /// The backend's, or a malformed row.
+    /// A backend error or a malformed row.
     pub fn load(view: &dyn View) -> Result<ChangeLog, Error> {
         let Some(value) = view.get(Family::Meta, TIMELINE_KEY)? else { return Ok(ChangeLog::default()) };
         let timeline = decode(TIMELINE_KEY, &value)?;

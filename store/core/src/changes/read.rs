@@ -126,7 +126,7 @@ fn current(view: &dyn View, timeline: u64) -> Result<ChangeLog, ReadError> {
     }
 }
 
-/// The next key change as a row of etcd's, verified by its checksum.
+/// The next key change as an etcd row, verified by its checksum.
 fn next_key(view: &dyn View, history: &mut dyn Cursor) -> Result<Option<(Revision, StateRow)>, Error> {
     let Some(row) = history.next()? else { return Ok(None) };
     let (at, log) = (keys::read_log_key(row.key)?, LogRow::decode(row.key, row.value)?);
@@ -146,7 +146,7 @@ fn next_key(view: &dyn View, history: &mut dyn Cursor) -> Result<Option<(Revisio
 /// compaction. With them, a backup can be rewound to any revision that it contains.
 ///
 /// # Errors
-/// Those of `visit`, the backend's, or a malformed row.
+/// An error from `visit` or the backend, or a malformed row.
 pub fn uncompacted_records<E: From<Error>>(
     view: &dyn View,
     mut visit: impl FnMut(u64, &ChangeRecord) -> Result<(), E>,
@@ -176,7 +176,7 @@ pub fn uncompacted_records<E: From<Error>>(
 /// Compares a restored state with what its cluster has reported, and names the part that differs.
 ///
 /// # Errors
-/// The backend's, or a malformed row.
+/// A backend error or a malformed row.
 pub fn mismatch(view: &dyn View, machine: &Machine, check: &StateCheck) -> Result<Option<&'static str>, Error> {
     if machine.revision() != check.revision {
         return Ok(Some("revision"));

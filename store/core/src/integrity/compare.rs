@@ -1,4 +1,4 @@
-//! Compares what members report, at equal revisions.
+//! Compares the members' integrity hashes at equal revisions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,34 +8,35 @@ use crate::log::MemberId;
 /// The result of a comparison.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Verdict {
-    /// All members are equal at the revisions that they share. `by_majority`: more than half of the voters share one.
+    /// All members agree at the revisions that they share. `by_majority`: a majority of the voters share a revision.
     Equal { by_majority: bool },
-    /// These members differ from what more than half of all voters agree on; ascending.
+    /// These members, in ascending order, differ from the hash that a majority of all voters agree on.
     Diverged { revision: i64, members: Vec<MemberId> },
-    /// Members differ, and no majority of voters shows who is right.
+    /// Members differ, and no hash has a majority of the voters.
     Undecided { revision: i64 },
 }
 
 /// The members with each hash at one revision.
 type Hashes = BTreeMap<u64, Vec<MemberId>>;
 
-/// Compares the hashes at every shared revision, those with the most members first, then the newest. A hash is right if more than half of
-/// all voters have it. Voters that did not answer count, too: of five members, the two that agree may be the two that are wrong.
+/// Compares the hashes at every shared revision, preferring the revision with the most members and then the newest. A
+/// hash is correct if a majority of all voters have it. Voters that did not respond count too: of five members, the two
+/// that agree may be the two corrupt ones.
 pub fn compare(reports: &BTreeMap<MemberId, Report>, voters: &BTreeSet<MemberId>) -> Verdict {
-    let mut places: BTreeMap<(i64, i64), Hashes> = BTreeMap::new();
+    let mut points_seen: BTreeMap<(i64, i64), Hashes> = BTreeMap::new();
     for (id, report) in reports {
         for point in &report.points {
-            let hashes = places.entry((report.since, point.revision)).or_default();
+            let hashes = points_seen.entry((report.since, point.revision)).or_default();
             hashes.entry(point.hash).or_default().push(*id);
         }
     }
     let is_right = |ids: &[MemberId]| 2 * ids.iter().filter(|id| voters.contains(id)).count() > voters.len();
     let right = |hashes: &Hashes| hashes.iter().find(|(_, ids)| is_right(ids)).map(|(hash, _)| *hash);
     let count = |hashes: &Hashes| hashes.values().map(Vec::len).sum::<usize>();
-    let differing = places.iter().filter(|(_, hashes)| hashes.len() > 1);
-    let place = differing.max_by_key(|((_, revision), hashes)| (count(hashes), *revision));
-    let Some(((_, revision), hashes)) = place else {
-        return Verdict::Equal { by_majority: places.values().any(|hashes| right(hashes).is_some()) };
+    let differing = points_seen.iter().filter(|(_, hashes)| hashes.len() > 1);
+    let disputed = differing.max_by_key(|((_, revision), hashes)| (count(hashes), *revision));
+    let Some(((_, revision), hashes)) = disputed else {
+        return Verdict::Equal { by_majority: points_seen.values().any(|hashes| right(hashes).is_some()) };
     };
     let revision = *revision;
     let Some(right) = right(hashes) else { return Verdict::Undecided { revision } };
@@ -51,10 +52,10 @@ mod tests {
     use crate::integrity::Point;
 
     /// A member, the first revision of its hash, and its points.
-    type Told<'a> = (MemberId, i64, &'a [(i64, u64)]);
+    type Reported<'a> = (MemberId, i64, &'a [(i64, u64)]);
 
     /// The verdict if members 1 to `voters` are the voters.
-    fn verdict(voters: u64, of: &[Told<'_>]) -> Verdict {
+    fn verdict(voters: u64, of: &[Reported<'_>]) -> Verdict {
         let report = |since, points: &[(i64, u64)]| Report {
             since,
             points: points.iter().map(|(revision, hash)| Point { revision: *revision, hash: *hash }).collect(),
@@ -64,7 +65,7 @@ mod tests {
     }
 
     #[test]
-    fn the_minority_is_named() {
+    fn the_minority_is_reported() {
         let equal = [(1, 2, &[(1000, 7), (2000, 8)][..]), (2, 2, &[(1000, 7)]), (3, 2, &[])];
         assert_eq!(verdict(3, &equal), Verdict::Equal { by_majority: true });
         let one = [(1, 2, &[(1000, 7)][..]), (2, 2, &[(1000, 9)]), (3, 2, &[(1000, 7)])];
@@ -75,13 +76,13 @@ mod tests {
     }
 
     #[test]
-    fn without_a_majority_of_all_voters_nobody_is_named() {
+    fn without_a_majority_of_all_voters_no_member_is_reported() {
         let two = [(1, 2, &[(1000, 7)][..]), (2, 2, &[(1000, 9)])];
         assert_eq!(verdict(2, &two), Verdict::Undecided { revision: 1000 });
         assert_eq!(verdict(3, &two), Verdict::Undecided { revision: 1000 }, "the third may side with either");
         let three = [(1, 2, &[(1000, 7)][..]), (2, 2, &[(1000, 9)]), (3, 2, &[(1000, 7)])];
-        assert_eq!(verdict(5, &three), Verdict::Undecided { revision: 1000 }, "two of five are no majority");
-        // A learner can be found wrong like any other member, but its own hash does not count for a majority.
+        assert_eq!(verdict(5, &three), Verdict::Undecided { revision: 1000 }, "two of five are not a majority");
+        // A learner can be reported as diverged like any other member, but its hash does not count towards a majority.
         let learner = [(1, 2, &[(1000, 7)][..]), (9, 2, &[(1000, 9)])];
         assert_eq!(verdict(1, &learner), Verdict::Diverged { revision: 1000, members: vec![9] });
         let learners = [(1, 2, &[(1000, 7)][..]), (2, 2, &[(1000, 7)]), (8, 2, &[(1000, 9)]), (9, 2, &[(1000, 9)])];
@@ -90,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn hashes_of_different_beginnings_are_not_compared() {
+    fn hashes_with_different_start_revisions_are_not_compared() {
         let upgraded = [(1, 2001, &[(3000, 7)][..]), (2, 3001, &[(3000, 9)])];
         assert_eq!(verdict(2, &upgraded), Verdict::Equal { by_majority: false });
     }

@@ -1,19 +1,22 @@
-//! When a member that has found damage in its own database proposes its CORRUPT alarm: repeatedly, until the alarm is raised.
+//! Schedules the CORRUPT alarm of a member that has detected corruption in its own database: it is proposed until it is
+//! raised.
 
-/// Milliseconds between the first two tries. The pause doubles after each one, up to the maximum below.
-const AGAIN_MS: u64 = 2_000;
-/// The maximum matters for a member that cannot apply entries any more: it never sees its own alarm.
-const AGAIN_MS_MAX: u64 = 60_000;
+/// Initial delay of the exponential backoff between attempts, in milliseconds.
+const RETRY_MS: u64 = 2_000;
+/// Maximum delay. It matters for a member that can no longer apply entries, because that member never sees its own
+/// alarm.
+const RETRY_MS_MAX: u64 = 60_000;
 
-/// See the module.
+/// The retry state for proposing this member's CORRUPT alarm.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Confession {
-    /// When it was tried last, and how long the pause after that is.
+    /// The time of the last attempt, and the delay after it.
     tried: Option<(u64, u64)>,
 }
 
 impl Confession {
-    /// Whether the alarm has to be proposed now: `damaged` = damage was found and not repaired yet, `corrupt` = the alarm is raised.
+    /// Whether to propose the alarm now. `damaged`: corruption was detected and is not yet repaired. `corrupt`: the
+    /// alarm is raised.
     pub fn is_due(&mut self, now_ms: u64, damaged: bool, corrupt: bool) -> bool {
         if !damaged || corrupt {
             self.tried = None;
@@ -21,8 +24,8 @@ impl Confession {
         }
         let pause_ms = match self.tried {
             Some((at, pause_ms)) if now_ms < at + pause_ms => return false,
-            Some((_, pause_ms)) => (2 * pause_ms).min(AGAIN_MS_MAX),
-            None => AGAIN_MS,
+            Some((_, pause_ms)) => (2 * pause_ms).min(RETRY_MS_MAX),
+            None => RETRY_MS,
         };
         self.tried = Some((now_ms, pause_ms));
         true
@@ -34,12 +37,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_is_tried_again_more_and_more_slowly_until_the_alarm_is_raised() {
+    fn the_alarm_is_proposed_with_exponential_backoff_until_it_is_raised() {
         let mut confession = Confession::default();
         assert!(!confession.is_due(0, false, false));
         let due: Vec<u64> = (0..300).filter(|second| confession.is_due(second * 1_000, true, false)).collect();
         assert_eq!(due, [0, 2, 6, 14, 30, 62, 122, 182, 242]);
-        assert!(!confession.is_due(301_000, true, true), "the cluster knows");
-        assert!(confession.is_due(302_000, true, false), "somebody lowered it, and nothing was repaired");
+        assert!(!confession.is_due(301_000, true, true), "the alarm is raised");
+        assert!(confession.is_due(302_000, true, false), "the alarm was disarmed without a repair");
     }
 }

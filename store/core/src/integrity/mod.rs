@@ -1,8 +1,9 @@
-//! A running hash over every change of a key, which must be the same on all members. Comparing it finds a member whose state differs within
-//! a thousand revisions.
+//! A running hash over every key change, which must be the same on all members. Comparing it detects a diverged member
+//! within a thousand revisions.
 //!
-//! It is computed from the rows of `log`, whose checksums cover keys and values, and stored in a row of `meta`, so that it survives
-//! restarts and travels with snapshots. A put costs one CRC-32C over its log row (about 60 bytes), and a turn one row of up to 161 bytes.
+//! The hash is computed from the rows of `log`, whose checksums cover keys and values. It is stored in a row of `meta`,
+//! so it survives restarts and is included in snapshots. A put costs one CRC-32C over its log row (about 60 bytes), and
+//! a turn writes one row of up to 161 bytes.
 
 mod compare;
 mod confession;
@@ -23,7 +24,7 @@ use crate::mvcc::{Error, Revision};
 
 /// The hash is kept at every multiple of this many revisions; the same on all members.
 pub const INTERVAL: i64 = 1_000;
-/// Kept hashes; a member that lags by more is compared when it has caught up.
+/// Number of retained hashes. A member that lags further is compared once it has caught up.
 pub const POINTS_MAX: usize = 8;
 
 const KEY: &[u8] = b"integrity";
@@ -38,18 +39,18 @@ pub struct Point {
     pub hash: u64,
 }
 
-/// What members compare.
+/// The hashes that a member reports for comparison.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Report {
-    /// First revision that is hashed; hashes of different beginnings cannot be compared.
+    /// The first revision that is hashed. Hashes with different start revisions cannot be compared.
     pub since: i64,
     /// Ascending by revision.
     pub points: Vec<Point>,
 }
 
-/// See the module.
+/// The running hash and its recent checkpoints.
 ///
-/// Invariant: outside of a turn it equals what [`Chain::load`] makes of its row.
+/// Invariant: between turns it equals what [`Chain::load`] reads from its row.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Chain {
     interval: i64,
@@ -63,8 +64,8 @@ pub struct Chain {
 }
 
 impl Chain {
-    /// Reads the hash. `revision` is that of the store. If the store is from a version without this hash, it begins at the next multiple of
-    /// `interval`.
+    /// Loads the hash; `revision` is the store's current revision. For a store from a version without this hash,
+    /// hashing starts at the next multiple of `interval`.
     pub(crate) fn load(view: &dyn View, revision: i64, interval: i64) -> Result<Chain, Error> {
         match view.get(Family::Meta, KEY)? {
             Some(row) => Chain::decode(&row, revision, interval),
@@ -102,9 +103,9 @@ impl Chain {
         self.changed = true;
     }
 
-    /// Adds a change, by its row of `log`. Changes come in the order of their revisions.
+    /// Adds a change, given as its row of `log`. Changes must arrive in revision order.
     pub(crate) fn add(&mut self, revision: Revision, log_key: &[u8], log_row: &[u8]) {
-        assert!(revision.main >= self.at, "revision {} after {}: revisions never fall", revision.main, self.at);
+        assert!(revision.main >= self.at, "revision {} after {}: revisions must not decrease", revision.main, self.at);
         self.changed = true;
         if revision.main > self.at {
             self.close();
@@ -117,7 +118,7 @@ impl Chain {
         }
     }
 
-    /// The last revision is complete.
+    /// Completes the last revision, and saves its hash if it is a multiple of the interval.
     fn close(&mut self) {
         if self.at < self.since || self.at % self.interval != 0 {
             return;
@@ -189,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn one_other_row_shows_in_every_later_hash() {
+    fn one_differing_row_changes_every_later_hash() {
         let hashes = |odd| {
             let mut chain = Chain::load(&Memory::default(), 1, INTERVAL).unwrap();
             run(&mut chain, 2..=5_001, odd);
@@ -201,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn a_store_from_before_begins_at_the_next_multiple_and_a_foreign_row_is_refused() {
+    fn an_older_store_starts_hashing_at_the_next_multiple_and_an_invalid_row_is_rejected() {
         let mut chain = Chain::load(&Memory::default(), 1_500, INTERVAL).unwrap();
         run(&mut chain, 1_501..=3_001, None);
         assert_eq!(chain.report().since, 2_001);
@@ -212,7 +213,7 @@ mod tests {
         let (_, row) = chain.take_change().unwrap();
         assert!(
             Chain::decode(&row, 3_001, INTERVAL).is_ok() && Chain::decode(&row, 3_000, INTERVAL).is_err(),
-            "it counts changes to come"
+            "the row is ahead of the store"
         );
     }
 }

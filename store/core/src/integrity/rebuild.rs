@@ -1,33 +1,33 @@
-//! Replaces the data of a damaged member by its leader's: the member requests a snapshot although its log has no gap, and installs it as
-//! any other. It keeps its id, term, vote and log position, so it forgets none of its votes. With an empty disk under the id of a voter, a
-//! second leader could be elected.
+//! Replaces a corrupt member's data with the leader's. The member requests a snapshot although its log has no gap, and
+//! installs it normally. It keeps its id, term, vote and log position, so it forgets no vote. Restarting a voter with
+//! an empty data directory instead could allow a second leader to be elected.
 
 use crate::alarms::Alarms;
 use crate::node::Status;
 use crate::replica::Role;
 
-/// Time between two attempts to hand leadership over or to disarm the alarm, in milliseconds.
-const AGAIN_MS: u64 = 2_000;
+/// Interval between attempts to transfer leadership or to disarm the alarm, in milliseconds.
+const RETRY_MS: u64 = 2_000;
 
-/// The next thing that the member has to do.
+/// The member's next action.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Step {
     /// Request a snapshot from the leader. This step is repeated until one is installed.
     AskForSnapshot,
-    /// Hand leadership to another voter, if one has caught up.
+    /// Transfer leadership to another voter, if one has caught up.
     HandOver,
-    /// Propose to disarm its CORRUPT alarm.
+    /// Propose to disarm this member's CORRUPT alarm.
     TakeAlarmBack,
 }
 
 /// The member that would send the new data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Leader {
-    /// This member leads itself.
+    /// This member is the leader.
     This,
-    /// Another member, which is not known to be damaged.
+    /// Another member that is not known to be corrupt.
     Other,
-    /// Another member, whose CORRUPT alarm is raised, too.
+    /// Another member whose CORRUPT alarm is also raised.
     Wrong,
 }
 
@@ -47,11 +47,11 @@ enum Phase {
     #[default]
     Idle,
     Asked,
-    /// The data were replaced; this member's CORRUPT alarm must still be disarmed.
+    /// The data has been replaced, but this member's CORRUPT alarm is not yet disarmed.
     Healed,
 }
 
-/// See the module.
+/// The progress of this member's rebuild.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Rebuild {
     phase: Phase,
@@ -64,12 +64,12 @@ impl Rebuild {
         *self = Rebuild { phase: Phase::Asked, tried_ms: None };
     }
 
-    /// No rebuild is requested, or it has ended.
+    /// Whether no rebuild is in progress.
     pub fn is_idle(&self) -> bool {
         self.phase == Phase::Idle
     }
 
-    /// Notes that a snapshot was installed. Returns whether it completes a requested rebuild.
+    /// Records that a snapshot was installed. Returns whether it completes a requested rebuild.
     pub fn installed(&mut self) -> bool {
         let asked = self.phase == Phase::Asked;
         if asked {
@@ -78,9 +78,9 @@ impl Rebuild {
         asked
     }
 
-    /// Returns the next step of a member that has found damage (`damaged`) or whose CORRUPT alarm is raised (`corrupt`). A damaged leader
-    /// hands leadership over without being asked, because it would send its damaged data to others as a snapshot. Until then it cannot be
-    /// rebuilt.
+    /// Returns the next step for a member that has detected corruption (`damaged`) or whose CORRUPT alarm is raised
+    /// (`corrupt`). A corrupt leader transfers leadership automatically, because it would otherwise send its corrupt
+    /// data to others in snapshots. It cannot be rebuilt while it is the leader.
     pub fn step(&mut self, now_ms: u64, leader: Leader, damaged: bool, corrupt: bool) -> Option<Step> {
         if self.phase == Phase::Healed && (damaged || !corrupt) {
             *self = Rebuild::default();
@@ -92,7 +92,7 @@ impl Rebuild {
             (Phase::Healed, _) => Step::TakeAlarmBack,
             (Phase::Idle, _) | (Phase::Asked, Leader::Wrong) => return None,
         };
-        let due = self.tried_ms.is_none_or(|at| now_ms >= at + AGAIN_MS);
+        let due = self.tried_ms.is_none_or(|at| now_ms >= at + RETRY_MS);
         if due {
             self.tried_ms = Some(now_ms);
         }
@@ -105,12 +105,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_follower_asks_until_a_snapshot_is_installed_and_then_lowers_its_alarm() {
+    fn a_follower_requests_a_snapshot_until_one_is_installed_and_then_disarms_its_alarm() {
         let mut rebuild = Rebuild::default();
-        assert_eq!(rebuild.step(0, Leader::Other, true, true), None, "nobody has asked");
-        assert!(!rebuild.installed(), "a snapshot of a member that lags");
+        assert_eq!(rebuild.step(0, Leader::Other, true, true), None, "no rebuild was requested");
+        assert!(!rebuild.installed(), "an ordinary snapshot for a lagging member");
         rebuild.ask();
-        assert_eq!(rebuild.step(0, Leader::Wrong, true, true), None, "what it would get is wrong too");
+        assert_eq!(rebuild.step(0, Leader::Wrong, true, true), None, "the leader's data is corrupt too");
         assert_eq!([1, 2].map(|at| rebuild.step(at, Leader::Other, true, true)), [Some(Step::AskForSnapshot); 2]);
         assert!(rebuild.installed() && !rebuild.is_idle());
         let steps = [10, 2_009, 2_010].map(|at| rebuild.step(at, Leader::Other, false, true));
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn damage_after_a_rebuild_keeps_the_alarm() {
+    fn corruption_after_a_rebuild_keeps_the_alarm() {
         let mut rebuild = Rebuild::default();
         rebuild.ask();
         assert!(rebuild.installed());
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_hands_over_first_when_it_is_asked_or_when_it_is_known_to_be_wrong() {
+    fn a_leader_transfers_leadership_when_a_rebuild_is_requested_or_it_is_corrupt() {
         let mut rebuild = Rebuild::default();
         assert_eq!(rebuild.step(0, Leader::This, false, false), None);
         let steps = [0, 1_999, 2_000].map(|at| rebuild.step(at, Leader::This, false, true));

@@ -1,21 +1,22 @@
-//! Operations on leases that need a confirmed leadership, in the same term in which this member measures their times.
+//! Lease operations that require confirmed leadership, in the same term in which this member tracks the expiry times.
 //!
-//! A leader that was paused must not promise anything that its successor does not know. So each question first waits for a confirmation of
-//! leadership that begins after it, and is answered only if the confirmed term is the present one. It also waits until everything committed
-//! by then is applied. Another member may apply faster, and its clients may already know of a grant or a revocation that this leader has
-//! not applied. A lease must not live on for a client that knows it as revoked. Only `keep_alive_early` does not wait for that.
+//! A leader that was paused must not promise anything that its successor does not know. Each request therefore waits
+//! for a leadership confirmation that starts after the request arrived, and is served only if the confirmed term is the
+//! current one. It also waits until everything committed by then is applied: another member may apply faster, so its
+//! clients may already know of a grant or revocation that this leader has not applied. A lease must not appear alive to
+//! a client that knows it was revoked. Only `keep_alive_early` skips the second wait.
 
 use super::{Due, Leases, Remaining, Renewal};
 
-/// This member does not measure the times of leases in the confirmed term: ask the leader.
+/// This member does not track lease expiry in the confirmed term. The request must be retried on the leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("leadership of term {confirmed} was confirmed, the leases are kept for {kept:?}: ask the leader again")]
+#[error("leadership was confirmed for term {confirmed}, but leases are tracked for term {kept:?}: retry on the leader")]
 pub struct OtherTerm {
     pub confirmed: u64,
     pub kept: Option<u64>,
 }
 
-/// What the memory says about a lease.
+/// The in-memory state of a lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Found<T> {
     Known(T),
@@ -30,7 +31,8 @@ impl Leases {
         if kept == Some(term) { Ok(()) } else { Err(OtherTerm { confirmed: term, kept }) }
     }
 
-    /// Renews a lease for a request that arrived at `arrived_ms`, after leadership of `term` was confirmed; its TTL in seconds.
+    /// Renews a lease for a request that arrived at `arrived_ms`, after leadership of `term` was confirmed. Returns its
+    /// TTL in seconds.
     ///
     /// # Errors
     /// [`OtherTerm`].
@@ -43,11 +45,13 @@ impl Leases {
         })
     }
 
-    /// As `keep_alive`, while entries that were committed by then are not applied yet. `None` if only they can tell.
+    /// Like `keep_alive`, but before all committed entries are applied. Returns `None` if the result depends on those
+    /// entries.
     ///
-    /// A lease that was renewed in this leadership has not expired since: its expiry would be this leader's, which marks it. So at most a client
-    /// has revoked it, and the owner learns of that by a later renewal. If one was granted again under the same id, it keeps its whole time, but the
-    /// answer has the TTL of the one before.
+    /// A lease that was renewed in this leadership cannot have expired unnoticed, because only this leader could expire
+    /// it, and it marks such leases. At most a client has revoked it, which the owner learns from a later renewal. If a
+    /// lease was granted again with the same id, it keeps its full TTL, but the response carries the TTL of the
+    /// previous lease.
     pub fn keep_alive_early(&mut self, now_ms: u64, arrived_ms: u64, term: u64, id: i64) -> Option<i64> {
         if !self.was_renewed(id) {
             return None;
@@ -58,7 +62,7 @@ impl Leases {
         }
     }
 
-    /// The time that a lease has left, after leadership of `term` was confirmed.
+    /// The remaining time of a lease, after leadership of `term` was confirmed.
     ///
     /// # Errors
     /// [`OtherTerm`].
@@ -67,8 +71,8 @@ impl Leases {
         Ok(self.remaining(now_ms, id).map_or(Found::Missing, Found::Known))
     }
 
-    /// Returns those leases of `due` that are still expired after leadership of `term` was confirmed, and marks them; their expiry must be
-    /// proposed. Returns none if the times belong to another term.
+    /// Marks and returns the leases in `due` that are still expired after leadership of `term` was confirmed; the
+    /// caller must propose their expiry. Returns none if the expiry times belong to another term.
     pub fn begin_expiry(&mut self, now_ms: u64, term: u64, due: Vec<Due>) -> Vec<Due> {
         if self.confirmed_in(term).is_err() {
             return Vec::new();
@@ -76,8 +80,8 @@ impl Leases {
         due.into_iter().filter(|due| self.expire(now_ms, *due)).collect()
     }
 
-    /// Whether an expiry that was begun in `term` has no outcome yet, so that it is proposed again. That is harmless: it names
-    /// the lease by its grant, and the term in which alone it has effect.
+    /// Whether an expiry started in `term` has no outcome yet and should be proposed again. Repeating it is harmless:
+    /// it identifies the lease by its grant, and takes effect only in that term.
     pub fn awaits_outcome(&self, term: u64, due: Due) -> bool {
         self.term() == Some(term) && self.is_expiring(due)
     }
@@ -88,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_is_promised_under_a_term_that_is_not_the_one_whose_times_these_are() {
+    fn requests_confirmed_in_another_term_are_rejected() {
         let mut leases = Leases::default();
         leases.grant(0, 7, 2, 5);
         let other = |kept| OtherTerm { confirmed: 4, kept };
@@ -105,11 +109,11 @@ mod tests {
     }
 
     #[test]
-    fn before_all_is_applied_only_a_lease_is_renewed_that_nobody_but_this_leader_can_let_expire() {
+    fn an_early_renewal_succeeds_only_for_a_lease_already_renewed_by_this_leader() {
         let mut leases = Leases::default();
         leases.grant(0, 7, 2, 5);
         leases.promote(0, 3, 0);
-        assert_eq!(leases.keep_alive_early(0, 0, 3, 7), None, "the leader before may have proposed its expiry");
+        assert_eq!(leases.keep_alive_early(0, 0, 3, 7), None, "the previous leader may have proposed its expiry");
         assert_eq!(leases.keep_alive(1_000, 1_000, 3, 7), Ok(Found::Known(2)));
         assert_eq!(leases.keep_alive_early(2_000, 2_000, 3, 7), Some(2));
         assert_eq!([(4, 7), (3, 8)].map(|(term, id)| leases.keep_alive_early(2_000, 2_000, term, id)), [None; 2]);

@@ -1,4 +1,4 @@
-//! When a member starts and stops measuring the times of leases: while it leads and knows the commit index.
+//! Decides when a member tracks lease expiry: while it is the leader and knows the commit index.
 
 use crate::node::Status;
 use crate::replica::Role;
@@ -6,7 +6,7 @@ use crate::replica::Role;
 /// What to do with leases after a change of the node's state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Duty {
-    /// Every lease gets its whole time anew.
+    /// Every lease gets its full TTL again.
     Promote {
         term: u64,
     },
@@ -15,7 +15,7 @@ pub enum Duty {
 }
 
 impl Duty {
-    /// `before` is what was last looked at; `None` = nothing yet.
+    /// `before` is the previously observed status; `None` = there is none yet.
     pub fn after(before: Option<&Status>, now: &Status) -> Duty {
         let leads = |status: &Status| status.role == Role::Leader && status.leads_with_commit;
         let led = before.is_some_and(leads);
@@ -46,7 +46,7 @@ mod tests {
     }
 
     #[test]
-    fn each_leadership_is_a_promotion_of_its_own() {
+    fn each_term_as_leader_is_a_separate_promotion() {
         let (follows, leads, leads_again) = (status(false, 3), status(true, 3), status(true, 5));
         assert_eq!(Duty::after(None, &follows), Duty::Unchanged);
         assert_eq!(Duty::after(None, &leads), Duty::Promote { term: 3 });

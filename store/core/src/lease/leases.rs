@@ -1,15 +1,15 @@
-//! All leases and, on a leader, when each expires.
+//! The in-memory set of leases and, on the leader, their expiry times.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use super::queues::{Entry, Queues};
 
-/// An expired lease, as it is named in the proposal of its expiry.
+/// Identifies an expired lease in the proposal of its expiry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Due {
     pub id: i64,
-    /// Raft index of its grant. A later lease with the same id has another one.
+    /// Raft index of its grant. A later lease with the same id has a different index.
     pub grant_index: u64,
 }
 
@@ -47,7 +47,7 @@ struct Leader {
     term: u64,
     /// A lease that was not renewed since this member became leader expires one TTL after this time.
     base_ms: u64,
-    /// Queues with a shorter TTL have no such lease any more.
+    /// Queues with a shorter TTL contain no such unrenewed leases.
     unrenewed_from_s: i64,
 }
 
@@ -63,10 +63,10 @@ pub struct Leases {
     /// (expiry of the first lease, TTL) of each queue whose first lease was renewed or granted since this member became leader.
     first_expiries: BTreeSet<(u64, i64)>,
     expiring: BTreeSet<u32>,
-    /// The latest time that a caller passed in, minus `stood_still_ms`. It never goes back.
+    /// The latest time that a caller passed in, minus `paused_ms`. Never decreases.
     now_ms: u64,
-    /// The total time that did not count for leases (`stand_still`). All times that are stored here are without it.
-    stood_still_ms: u64,
+    /// The total time during which lease clocks were paused (`stand_still`). All times stored here exclude it.
+    paused_ms: u64,
 }
 
 impl Leases {
@@ -78,7 +78,7 @@ impl Leases {
         self.by_id.is_empty()
     }
 
-    /// The term in which this member measures expiries; `None` on a follower.
+    /// The term in which this member tracks expiry; `None` on a follower.
     pub fn term(&self) -> Option<u64> {
         self.leader.map(|leader| leader.term)
     }
@@ -91,7 +91,7 @@ impl Leases {
 
     /// Adds a lease whose grant was applied. It replaces an existing lease with the same id.
     pub fn grant(&mut self, now_ms: u64, id: i64, ttl_s: i64, grant_index: u64) {
-        assert!(ttl_s > 0, "lease {id}: a TTL of {ttl_s} s is raised before it is proposed");
+        assert!(ttl_s > 0, "lease {id}: a TTL of {ttl_s} s must be raised to the minimum before it is proposed");
         self.revoke(id);
         let slot = self.queues.insert(Entry::new(id, ttl_s, grant_index));
         self.by_id.insert(id, slot);
@@ -108,8 +108,9 @@ impl Leases {
         true
     }
 
-    /// This member leads in `term` and has applied everything of earlier terms. Every lease gets its full TTL again. It counts from
-    /// `extend_ms` (an election timeout) after now, because the former leader may have promised clients their leases until then.
+    /// Called when this member is the leader in `term` and has applied all earlier terms. Every lease gets its full TTL
+    /// again, counted from `extend_ms` (an election timeout) after now, because the previous leader may have renewed
+    /// leases until then.
     pub fn promote(&mut self, now_ms: u64, term: u64, extend_ms: u64) {
         self.demote();
         self.leadership += 1;
@@ -117,7 +118,8 @@ impl Leases {
         self.leader = Some(Leader { term, base_ms, unrenewed_from_s: i64::MIN });
     }
 
-    /// This member does not lead any more. It expires no leases now, and another member will learn the outcome of the proposed expiries.
+    /// Called when this member loses leadership. It stops expiring leases; the outcome of proposed expiries is left to
+    /// the next leader.
     pub fn demote(&mut self) {
         self.leader = None;
         self.first_expiries.clear();
@@ -127,9 +129,10 @@ impl Leases {
         }
     }
 
-    /// In the last `ms` milliseconds no renewal could be answered. This time does not count for any lease.
+    /// Excludes the last `ms` milliseconds from every lease's lifetime, because no renewal could be served in that
+    /// time.
     pub fn stand_still(&mut self, ms: u64) {
-        self.stood_still_ms += ms;
+        self.paused_ms += ms;
         self.now_ms = self.now_ms.saturating_sub(ms);
     }
 
@@ -138,7 +141,7 @@ impl Leases {
         let Some(slot) = self.by_id.get(&id).copied() else { return Renewal::Missing };
         let entry = self.queues.entry(slot);
         let ttl_s = entry.ttl_s;
-        let (promised_ms, arrived_ms) = (self.expires_ms(slot), arrived_ms.saturating_sub(self.stood_still_ms));
+        let (promised_ms, arrived_ms) = (self.expires_ms(slot), arrived_ms.saturating_sub(self.paused_ms));
         if entry.expiring || promised_ms.is_some_and(|expires_ms| expires_ms <= arrived_ms) {
             return Renewal::Expiring;
         }
@@ -199,8 +202,9 @@ impl Leases {
         }
     }
 
-    /// Marks a lease whose expiry is about to be proposed. Returns `false` if it was renewed or revoked in the meantime. Afterwards this
-    /// leader does not renew it any more. The mark ends when the outcome is applied or leadership is lost.
+    /// Marks a lease whose expiry is about to be proposed, so that this leader no longer renews it. Returns `false` if
+    /// it was renewed or revoked since it became due. The mark is cleared when the outcome is applied or leadership is
+    /// lost.
     pub fn expire(&mut self, now_ms: u64, due: Due) -> bool {
         let now_ms = self.clock(now_ms);
         let Some(slot) = self.by_id.get(&due.id).copied() else { return false };
@@ -230,7 +234,7 @@ impl Leases {
         let leader = self.leader?;
         let renewed = self.first_expiries.first().map(|(expires_ms, _)| *expires_ms);
         let unrenewed = self.queues.shortest_ttl_s(leader.unrenewed_from_s).map(|ttl_s| leader.unrenewed_ms(ttl_s));
-        renewed.into_iter().chain(unrenewed).min().map(|due_ms| due_ms + self.stood_still_ms)
+        renewed.into_iter().chain(unrenewed).min().map(|due_ms| due_ms + self.paused_ms)
     }
 
     /// The granted TTL and the remaining time of a lease. `None` if the lease does not exist, or on a follower.
@@ -238,16 +242,17 @@ impl Leases {
         let slot = *self.by_id.get(&id)?;
         let expires_ms = self.expires_ms(slot)?;
         let granted_s = self.queues.entry(slot).ttl_s;
-        let now_ms = now_ms.saturating_sub(self.stood_still_ms);
+        let now_ms = now_ms.saturating_sub(self.paused_ms);
         Some(Remaining { granted_s, remaining_ms: expires_ms.saturating_sub(now_ms) })
     }
 
-    /// All leases, not sorted. The caller sorts them, so that others need not wait for that.
+    /// All leases, unsorted. The caller sorts them, so that sorting does not block other users of this structure.
     pub fn list(&self) -> Vec<Listed> {
         self.list_after(None, usize::MAX)
     }
 
-    /// Up to `max` leases with higher ids than this one. With many leases the caller gets them piece by piece, and others take their turn in between.
+    /// Up to `max` leases with ids above `id`. Lets the caller page through many leases without blocking other
+    /// operations.
     pub fn list_after(&self, id: Option<i64>, max: usize) -> Vec<Listed> {
         let row = |(id, slot): (&i64, &u32)| {
             let Entry { ttl_s, grant_index, .. } = *self.queues.entry(*slot);
@@ -264,13 +269,13 @@ impl Leases {
     }
 
     fn clock(&mut self, now_ms: u64) -> u64 {
-        self.now_ms = self.now_ms.max(now_ms.saturating_sub(self.stood_still_ms));
+        self.now_ms = self.now_ms.max(now_ms.saturating_sub(self.paused_ms));
         self.now_ms
     }
 
-    /// Puts a lease at the end of its queue, with its whole TTL left. It never expires before the leases in front of it, nor before the
-    /// time that a client was promised (`promised_ms`). After a change of leader it can therefore live longer by up to the extension that
-    /// it, or a lease in its queue, was given.
+    /// Puts a lease at the end of its queue with its full TTL. It never expires before the leases ahead of it, or
+    /// before the time promised to a client (`promised_ms`). After a leader change it can therefore live longer, by up
+    /// to the extension given to it or to a lease in its queue.
     fn enqueue(&mut self, now_ms: u64, slot: u32, promised_ms: u64) {
         let now_ms = self.clock(now_ms);
         let ttl_s = self.queues.entry(slot).ttl_s;

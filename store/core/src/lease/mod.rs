@@ -1,16 +1,17 @@
-//! Decides when leases expire. Only the leader measures this, in memory; the caller passes in the time.
+//! Decides when leases expire. Only the leader tracks expiry, in memory; the caller passes in the time.
 //!
-//! Leases with the same TTL expire in the order of their last renewals. So there is one queue for each TTL, and a renewal moves a lease to
-//! the end of its queue. This takes constant time and is exact to the millisecond. A new leader gives every lease its full TTL again. Then
-//! all leases in one queue expire together, so becoming leader changes a single number and not each lease.
+//! Leases with the same TTL expire in the order of their last renewals, so there is one queue per TTL, and a renewal
+//! moves a lease to the end of its queue. This takes constant time and is exact to the millisecond. A new leader gives
+//! every lease its full TTL again. All leases in a queue then expire together, so becoming leader updates a single
+//! number rather than each lease.
 //!
-//! Reading order: `leases` with `queues`, `confirmed` (operations that need a confirmed leadership), `duty` (when a member starts and stops
-//! measuring the times), `ttl`.
+//! Reading order: `leases` with `queues`, `confirmed` (operations that require confirmed leadership), `duty` (when a
+//! member starts and stops tracking expiry), `ttl`.
 //!
-//! While a leader applies one large request, no time passes for leases, because renewals may have to wait until it is done.
+//! Lease clocks are paused while the leader applies one large request, because renewals may have to wait for it.
 //!
-//! Every member knows which leases exist; only the leader knows their times. The keys of a lease are not kept here but in the lease rows of
-//! the store.
+//! Every member knows which leases exist; only the leader knows their expiry times. The keys attached to a lease are
+//! stored in the store's lease rows, not here.
 
 mod confirmed;
 mod duty;

@@ -1,10 +1,11 @@
-//! Leases in doubly linked queues, one for each TTL, in a common vector. Removing a lease from any place in its queue takes constant time.
+//! Doubly linked queues of leases, one per TTL, in a shared vector. Removing a lease from any position takes constant
+//! time.
 
 use std::collections::BTreeMap;
 
 const NIL: u32 = u32::MAX;
 
-/// A lease and its place in a queue.
+/// A lease and its queue links.
 #[derive(Debug, Clone)]
 pub(super) struct Entry {
     pub id: i64,
@@ -15,7 +16,7 @@ pub(super) struct Entry {
     pub expires_ms: u64,
     /// The value of `Leases::leadership` when it was renewed last; 0 = never.
     pub renewed: u64,
-    /// It is in no queue, because its expiry was proposed.
+    /// The lease's expiry was proposed, so it is not in a queue.
     pub expiring: bool,
     before: u32,
     after: u32,
@@ -66,7 +67,7 @@ impl Queues {
             self.entries[slot as usize] = entry;
             return slot;
         }
-        let slot = u32::try_from(self.entries.len()).expect("memory ends long before 2^32 leases");
+        let slot = u32::try_from(self.entries.len()).expect("memory runs out long before 2^32 leases");
         self.entries.push(entry);
         slot
     }
@@ -104,7 +105,7 @@ impl Queues {
         if after != NIL {
             self.entry_mut(after).before = before;
         }
-        let ends = self.by_ttl.get_mut(&ttl_s).expect("a linked lease stands in the queue of its TTL");
+        let ends = self.by_ttl.get_mut(&ttl_s).expect("a linked lease is in the queue for its TTL");
         if ends.first == slot {
             ends.first = after;
         }

@@ -1,4 +1,4 @@
-//! Compares the queues with a simple model that checks all leases for every answer.
+//! Compares the lease queues with a simple model that scans all leases for every result.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ enum Step {
     Renew(i64),
     /// This many milliseconds pass without any call: a short time, or a pause of the whole process.
     Pass(u64),
-    /// The same, but nobody could renew a lease in this time.
+    /// Like `Pass`, but no lease could be renewed during this time.
     StandStill(u64),
     Promote {
         extend_ms: u64,
@@ -58,7 +58,7 @@ struct Model {
 }
 
 impl Model {
-    /// When a lease expires that gets its TTL now. It is not before another lease with the same TTL.
+    /// The expiry time of a lease that gets its full TTL now: never before another lease with the same TTL.
     fn expiry(&self, now_ms: u64, id: i64, ttl_s: i64) -> u64 {
         let queue =
             self.leases.iter().filter(|(other, lease)| **other != id && lease.ttl_s == ttl_s && !lease.expiring);
@@ -171,7 +171,7 @@ fn a_renewal_counts_from_its_arrival_however_long_the_confirmation_took() {
     leases.promote(0, 1, 0);
     leases.grant(0, 7, 2, 1);
     assert_eq!(leases.renew(2500, 1999, 7), Renewal::Renewed { ttl_s: 2 });
-    assert_eq!(leases.renew(4500, 4500, 7), Renewal::Expiring, "over when it arrived");
+    assert_eq!(leases.renew(4500, 4500, 7), Renewal::Expiring, "already expired on arrival");
     assert_eq!(leases.renew(4500, 4499, 8), Renewal::Missing);
 }
 
@@ -200,25 +200,25 @@ fn a_promotion_gives_every_lease_its_whole_ttl_after_the_extension() {
 }
 
 #[test]
-fn a_lease_of_the_first_second_of_a_leadership_lives_for_its_ttl_unless_older_ones_stand_before_it() {
+fn a_lease_granted_just_after_promotion_lives_for_its_ttl_unless_older_leases_are_ahead_of_it() {
     let mut leases = Leases::default();
     leases.grant(0, 1, 5, 1);
     leases.promote(0, 1, 1000);
     leases.grant(100, 2, 7, 2);
     leases.grant(100, 3, 5, 3);
     let left = |id| leases.remaining(200, id).map(|remaining| remaining.remaining_ms);
-    assert_eq!(left(2), Some(6900), "nobody was promised more");
+    assert_eq!(left(2), Some(6900), "no client was promised more");
     assert_eq!((left(1), left(3)), (Some(5800), Some(5800)), "in the order of their queue");
     assert_eq!(leases.next_due_ms(), Some(6000));
 }
 
 #[test]
-fn a_renewal_never_takes_back_what_a_promotion_gave() {
+fn a_renewal_never_shortens_the_extension_from_a_promotion() {
     let mut leases = Leases::default();
     leases.grant(0, 1, 5, 1);
     leases.promote(0, 1, 1000);
     let left = |leases: &Leases| leases.remaining(100, 1).map(|remaining| remaining.remaining_ms);
-    assert_eq!(left(&leases), Some(5900), "so a client may have been told");
+    assert_eq!(left(&leases), Some(5900), "a client may have seen this value");
     assert_eq!(leases.renew(100, 100, 1), Renewal::Renewed { ttl_s: 5 });
     assert_eq!(left(&leases), Some(5900));
     assert_eq!(leases.due(5999, 10), []);
@@ -238,5 +238,5 @@ fn leases_are_listed_by_the_time_they_have_left() {
     assert_eq!(sorted(&leases), [2, -3, 4, 1], "on a follower by TTL");
     leases.promote(0, 1, 0);
     assert_eq!(leases.renew(4500, 4500, 2), Renewal::Renewed { ttl_s: 5 });
-    assert_eq!(sorted(&leases), [-3, 4, 1, 2], "by when they are over: after 5, 7, 9 and 9.5 s");
+    assert_eq!(sorted(&leases), [-3, 4, 1, 2], "by expiry: after 5, 7, 9 and 9.5 s");
 }

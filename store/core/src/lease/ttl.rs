@@ -1,12 +1,12 @@
-//! The TTLs that clients may request, and those that they get. This is decided before a grant is proposed, because members with different
-//! election timeouts must apply the same TTL.
+//! The limits on lease TTLs. The TTL is fixed before a grant is proposed, because members with different election
+//! timeouts must apply the same value.
 
 /// The largest TTL that may be requested, as in etcd: about 285 years.
 pub const TTL_MAX_S: i64 = 9_000_000_000;
 
 /// The requested TTL is above [`TTL_MAX_S`]. Clients get etcd's "etcdserver: too large lease TTL".
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("a TTL of {asked_s} s is above the limit of {TTL_MAX_S} s: ask for less")]
+#[error("a TTL of {asked_s} s exceeds the limit of {TTL_MAX_S} s: request a shorter TTL")]
 pub struct TtlTooLarge {
     pub asked_s: i64,
 }
@@ -37,7 +37,7 @@ mod tests {
     }
 
     #[test]
-    fn a_small_ttl_is_raised_and_a_huge_one_refused() {
+    fn a_small_ttl_is_raised_and_a_huge_one_rejected() {
         for (asked_s, granted) in [(-5, Ok(2)), (0, Ok(2)), (1, Ok(2)), (3, Ok(3)), (TTL_MAX_S, Ok(TTL_MAX_S))] {
             assert_eq!(effective_ttl_s(asked_s, 2), granted, "{asked_s} s");
         }

@@ -1,4 +1,4 @@
-//! One change of the configuration: what it is, the checks that bind when it is applied, and its effect.
+//! A membership change: its kinds, the checks that run when it is applied, and its effect.
 
 use quorate_api::error::Error as ApiError;
 
@@ -9,7 +9,7 @@ use crate::log::{Index, MemberId};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Change {
-    /// Only founding and etcd's MemberAdd add voters at once; the operator adds learners.
+    /// Only bootstrap and etcd's MemberAdd add voters directly; the operator adds learners.
     AddVoter(Member),
     AddLearner(Member),
     Promote(MemberId),
@@ -20,7 +20,7 @@ pub enum Change {
     },
     /// Several of the first four kinds in one step, by joint consensus (`joint`).
     Joint(Vec<Change>),
-    /// Ends the present joint configuration. Every leader proposes this while there is one.
+    /// Leaves the current joint configuration. Every leader proposes this while one is in effect.
     Leave,
 }
 
@@ -29,10 +29,10 @@ pub enum Change {
 pub struct Proposed {
     pub id: CommandId,
     pub change: Change,
-    /// The configuration index that the proposer has seen. The change fails if it is another one now. `None` = no such condition, as in
-    /// etcd's own calls.
+    /// The configuration index that the proposer saw. The change fails if the index has changed. `None` =
+    /// unconditional, as in etcd's API.
     pub expected_index: Option<Index>,
-    /// How many learners may exist at once; 0 = not limited by this change.
+    /// Maximum number of learners; 0 = this change sets no limit.
     pub learners_max: u32,
 }
 
@@ -41,16 +41,17 @@ pub struct Proposed {
 pub enum Refused {
     #[error("{0}")]
     Api(ApiError),
-    #[error("the configuration moved: expected index {expected}, it is {actual}; read it again and decide anew")]
+    #[error("the configuration has changed: expected index {expected}, found {actual}; read it again and retry")]
     Moved { expected: Index, actual: Index },
     #[error("another membership change is in flight; try again when it is done")]
     InFlight,
     #[error("the cluster is not in a joint configuration: there is nothing to leave")]
     NotJoint,
-    #[error("a joint change adds, promotes and removes from 1 to {max} members, each once: {reason}")]
+    #[error("a joint change must add, promote or remove 1 to {max} members, each at most once: {reason}")]
     Malformed { max: usize, reason: String },
     #[error(
-        "this change needs feature level {required}, the cluster is at {actual}: raise it when all members run a version that knows it"
+        "this change needs feature level {required}, but the cluster is at {actual}: raise it when all members \
+         run a version that supports it"
     )]
     FeatureLevel { required: u32, actual: u32 },
 }
@@ -62,7 +63,7 @@ impl From<ApiError> for Refused {
 }
 
 impl Change {
-    /// The members that are changed, in order; none for `Leave`, which the configuration itself names.
+    /// The affected members, in order. Empty for `Leave`, whose members are recorded in the configuration.
     pub fn members(&self) -> Vec<MemberId> {
         match self {
             Change::AddVoter(member) | Change::AddLearner(member) => vec![member.id],
@@ -84,10 +85,10 @@ impl Change {
 impl Membership {
     /// Checks whether the change may take effect. The result is the same on every member at the same index.
     ///
-    /// `feature_level` is the cluster's; 0 while it is being founded.
+    /// `feature_level` is the cluster's level; 0 during bootstrap.
     ///
     /// # Errors
-    /// etcd's errors of the Cluster service, the guard of `expected_index`, or those of joint changes.
+    /// The errors of etcd's Cluster service, a mismatch of `expected_index`, or an invalid joint change.
     pub fn check(&self, proposed: &Proposed, feature_level: u32) -> Result<(), Refused> {
         if let Some(expected) = proposed.expected_index
             && expected != self.index
@@ -124,7 +125,7 @@ impl Membership {
             },
             Change::Remove(id) => match self.members.get(id) {
                 None => Err(ApiError::MemberNotFound.into()),
-                // The last voter cannot leave: nobody could commit anything any more.
+                // The last voter cannot be removed, because nothing could be committed afterwards.
                 Some(member) if !member.learner && self.voters() == 1 => Err(ApiError::MemberNotEnoughStarted.into()),
                 Some(_) => Ok(()),
             },
@@ -134,7 +135,7 @@ impl Membership {
                 }
                 self.check_urls_free(peer_urls, Some(*id))
             }
-            Change::Joint(_) | Change::Leave => Err(super::joint::malformed("it holds another joint change")),
+            Change::Joint(_) | Change::Leave => Err(super::joint::malformed("it contains another joint change")),
         }
     }
 
@@ -161,7 +162,7 @@ impl Membership {
         if taken { Err(ApiError::PeerURLExist.into()) } else { Ok(()) }
     }
 
-    /// Carries out a change that `check` allowed; returns the members whose rows it changed.
+    /// Applies a change that passed `check`. Returns the members whose rows changed.
     pub fn apply(&mut self, index: Index, change: Change) -> Vec<MemberId> {
         assert!(index > self.index, "change at {index} after one at {}", self.index);
         let changed = match &change {
@@ -199,7 +200,7 @@ impl Membership {
                     member.peer_urls = peer_urls;
                 }
             }
-            Change::Joint(_) | Change::Leave => unreachable!("these are carried out by `apply`"),
+            Change::Joint(_) | Change::Leave => unreachable!("joint changes are handled by `apply`"),
         }
     }
 }
@@ -221,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_are_etcds() {
+    fn invalid_changes_return_etcds_errors() {
         let mut membership = three();
         membership.apply(4, Change::AddLearner(member(4)));
         membership.apply(5, Change::Remove(3));
@@ -254,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn a_guarded_change_is_refused_when_the_configuration_moved() {
+    fn a_guarded_change_is_rejected_when_the_configuration_has_changed() {
         let membership = three();
         let guarded = |index| Proposed { expected_index: Some(index), ..proposed(Change::Remove(3)) };
         assert_eq!(membership.check(&guarded(3), feature::FOUNDING), Ok(()));

@@ -7,14 +7,14 @@ use quorate_api::admin;
 use super::{Change, Member, Proposed};
 use crate::command::CommandId;
 
-/// Why a change cannot be read. It was committed, so the member stops.
+/// Why a change cannot be decoded. It is committed, so the member exits.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
     #[error("membership change has format {found}, this version reads up to {FORMAT}: upgrade this member")]
     Format { found: u8 },
     #[error("membership change of kind {kind} is unknown: upgrade this member")]
     Kind { kind: u8 },
-    #[error("membership change does not decode: {0}")]
+    #[error("cannot decode membership change: {0}")]
     Payload(String),
 }
 
@@ -24,9 +24,9 @@ const KIND_ADD_LEARNER: u8 = 2;
 const KIND_PROMOTE: u8 = 3;
 const KIND_REMOVE: u8 = 4;
 const KIND_UPDATE: u8 = 5;
-/// From feature level 2 on: changes one after the other, each as kind, length (4) and row.
+/// Since feature level 2: a sequence of changes, each as kind, length (4) and row.
 const KIND_JOINT: u8 = 6;
-/// From feature level 2 on; nothing follows.
+/// Since feature level 2; has no payload.
 const KIND_LEAVE: u8 = 7;
 /// Format, id (24), has expected index, expected index, learners max, kind.
 const HEAD_BYTES: usize = 1 + 24 + 1 + 8 + 4 + 1;
@@ -49,10 +49,10 @@ impl Proposed {
     }
 
     /// # Errors
-    /// A format or kind of a later version, or a payload that is cut.
+    /// A format or kind of a newer version, or a truncated payload.
     pub fn decode(mut data: Bytes) -> Result<Proposed, DecodeError> {
         if data.len() < HEAD_BYTES {
-            return Err(DecodeError::Payload(format!("{} bytes, the head alone has {HEAD_BYTES}", data.len())));
+            return Err(DecodeError::Payload(format!("{} bytes, but the header alone needs {HEAD_BYTES}", data.len())));
         }
         let format = data.get_u8();
         if format != FORMAT {
@@ -97,7 +97,7 @@ fn encode_all(changes: &[Change]) -> Vec<u8> {
     data
 }
 
-/// A change without others inside.
+/// Decodes a single, non-joint change.
 fn decode(kind: u8, data: Bytes) -> Result<Change, DecodeError> {
     if !(KIND_ADD_VOTER..=KIND_LEAVE).contains(&kind) || kind == KIND_JOINT {
         return Err(DecodeError::Kind { kind });
@@ -116,7 +116,8 @@ fn decode(kind: u8, data: Bytes) -> Result<Change, DecodeError> {
 fn decode_all(mut data: Bytes) -> Result<Vec<Change>, DecodeError> {
     let mut changes = Vec::new();
     while !data.is_empty() {
-        let cut = |missing: usize| DecodeError::Payload(format!("a joint change ends {missing} bytes early"));
+        let cut =
+            |missing: usize| DecodeError::Payload(format!("a joint change is truncated: {missing} bytes are missing"));
         if data.len() < 5 {
             return Err(cut(5 - data.len()));
         }
@@ -126,7 +127,7 @@ fn decode_all(mut data: Bytes) -> Result<Vec<Change>, DecodeError> {
             return Err(cut(length - data.len()));
         }
         if !(KIND_ADD_VOTER..=KIND_REMOVE).contains(&kind) {
-            return Err(DecodeError::Payload(format!("a joint change holds a change of kind {kind}")));
+            return Err(DecodeError::Payload(format!("a joint change contains a change of kind {kind}")));
         }
         changes.push(decode(kind, data.split_to(length))?);
     }
@@ -184,11 +185,11 @@ mod tests {
     }
 
     #[test]
-    fn a_joint_change_that_is_cut_or_nested_is_refused() {
+    fn a_truncated_or_nested_joint_change_is_rejected() {
         let whole = proposed(Change::Joint(vec![Change::Promote(6), Change::Remove(7)])).encode();
-        // Of two rows of 7 bytes each, the second begins after 7.
+        // There are two rows of 7 bytes each. A cut after 7 bytes would leave a valid change.
         for length in HEAD_BYTES + 8..whole.len() {
-            assert!(Proposed::decode(whole.slice(..length)).is_err(), "the first {length} bytes were taken");
+            assert!(Proposed::decode(whole.slice(..length)).is_err(), "the first {length} bytes were accepted");
         }
         for inside in [Change::Joint(vec![Change::Promote(6)]), Change::Leave] {
             let nested = proposed(Change::Joint(vec![inside])).encode();

@@ -1,4 +1,4 @@
-//! Cluster and member ids, made exactly as etcd makes them: the same flags give the same ids.
+//! Cluster and member ids, computed exactly as in etcd: the same flags give the same ids.
 
 use sha1::{Digest, Sha1};
 
@@ -6,7 +6,7 @@ use super::{Change, Member, Proposed};
 use crate::command::CommandId;
 use crate::log::MemberId;
 
-/// The ids of a cluster that is founded, and the changes that its first log entries hold.
+/// The ids of a newly bootstrapped cluster, and the changes in its first log entries.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Founding {
     pub cluster_id: u64,
@@ -15,7 +15,7 @@ pub struct Founding {
 }
 
 impl Founding {
-    /// The changes of entries 1..=n (term 1, committed by decree).
+    /// The changes of entries 1..=n (term 1, committed without a vote).
     pub fn changes(&self) -> Vec<Proposed> {
         self.members
             .iter()
@@ -33,8 +33,8 @@ impl Founding {
     }
 }
 
-/// Founds a cluster of `(name, peer URLs, disk id)` under a token. Member id = first 8 bytes of sha1(sorted peer URLs joined ∥ token);
-/// cluster id = the same of the ascending ids as 8-byte big-endian.
+/// Computes the ids for bootstrapping a cluster of `(name, peer URLs, disk id)` with a token. Member id = first 8 bytes
+/// of sha1(sorted peer URLs joined ∥ token); cluster id = the same hash of the ascending ids as 8-byte big-endian.
 pub fn founding(members: &[(String, Vec<String>, String)], token: &str) -> Founding {
     let mut made: Vec<Member> = members
         .iter()
@@ -57,12 +57,13 @@ pub fn added_member_id(peer_urls: &[String], unix_seconds: u64) -> MemberId {
     first_8_bytes(&[peer_urls.concat().as_bytes(), unix_seconds.to_string().as_bytes()])
 }
 
-/// The id of the cluster that a survivor makes of one that lost its quorum for ever: sha1(old id ∥ survivor's id, 8 bytes big-endian each ∥
-/// incident). Neither the old id nor 0: the old cluster's members must never take the survivor for one of theirs.
+/// The id of the cluster that is recovered from one survivor after permanent quorum loss: sha1(old id ∥ survivor's id,
+/// 8 bytes big-endian each ∥ incident). It is never the old id or 0, because the old cluster's members must not accept
+/// the survivor as a peer.
 pub fn recovered_cluster_id(cluster_id: u64, survivor: MemberId, incident: &str) -> u64 {
     let made = first_8_bytes(&[&cluster_id.to_be_bytes(), &survivor.to_be_bytes(), incident.as_bytes()]);
     let mut candidates = (0..3).map(|more| made.wrapping_add(more));
-    candidates.find(|id| *id != 0 && *id != cluster_id).expect("of three ids in a row two are free at least")
+    candidates.find(|id| *id != 0 && *id != cluster_id).expect("at most two of three consecutive ids are excluded")
 }
 
 fn first_8_bytes(parts: &[&[u8]]) -> u64 {
@@ -98,9 +99,13 @@ mod tests {
     }
 
     #[test]
-    fn a_recovered_cluster_has_an_id_of_its_own_that_names_cluster_survivor_and_incident() {
+    fn a_recovered_cluster_id_depends_on_the_cluster_the_survivor_and_the_incident() {
         let id = recovered_cluster_id(7, 1, "lost-1");
-        assert_eq!(format!("{id:016x}"), "ef977669fdd0c33b", "the same on every version, so that a repeat is the same");
+        assert_eq!(
+            format!("{id:016x}"),
+            "ef977669fdd0c33b",
+            "stable across versions, so that a repeated recovery gives the same id"
+        );
         for other in [(8, 1, "lost-1"), (7, 2, "lost-1"), (7, 1, "lost-2"), (id, 1, "lost-1")] {
             let (cluster, survivor, incident) = other;
             let made = recovered_cluster_id(cluster, survivor, incident);

@@ -1,9 +1,9 @@
-//! Joint changes (Raft thesis, 4.3): several members change in one step. Until the joint configuration ends, every decision needs a
-//! majority of the old voters and a majority of the new ones. So the cluster never passes through an even number of voters, and it
-//! tolerates as many failures as before while a member is replaced.
+//! Joint consensus (Raft thesis, 4.3): changes several members in one step. Until the joint configuration ends, every
+//! decision needs a majority of the old voters and a majority of the new ones. The cluster therefore never passes
+//! through an even number of voters, and keeps its fault tolerance while a member is replaced.
 //!
-//! Nobody loses his vote at the beginning. A member that is being removed stays a member, also in etcd's MemberList, until the joint
-//! configuration ends.
+//! No voter loses its vote on entering the joint configuration. A member that is being removed stays a member,
+//! including in etcd's MemberList, until the joint configuration ends.
 
 use std::collections::BTreeSet;
 
@@ -12,13 +12,13 @@ use quorate_api::error::Error as ApiError;
 use super::{Change, Membership, Refused};
 use crate::log::MemberId;
 
-/// Changes of one step: all of seven members replaced.
+/// Maximum number of changes in one step: enough to replace all of seven members.
 const CHANGES_MAX: usize = 14;
 
-/// What a joint configuration holds beside its members. Invariant: each leaving member is a voter of the old configuration.
+/// The additional state of a joint configuration. Invariant: each leaving member is a voter of the old configuration.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Joint {
-    /// The old voters, who decide together with the new ones.
+    /// The voters of the old configuration, whose majority is also required.
     pub outgoing: BTreeSet<MemberId>,
     /// The members that are removed when it ends.
     pub leaving: BTreeSet<MemberId>,
@@ -33,12 +33,12 @@ impl Membership {
         self.joint.is_some()
     }
 
-    /// The members that are removed when the present joint configuration ends; ascending.
+    /// The members that are removed when the current joint configuration ends, in ascending order.
     pub fn leaving(&self) -> impl Iterator<Item = MemberId> {
         self.joint.iter().flat_map(|joint| joint.leaving.iter().copied())
     }
 
-    /// Whether this member will vote once no joint configuration is in force.
+    /// Whether this member is a voter and remains one after any joint configuration ends.
     pub fn is_lasting_voter(&self, id: MemberId) -> bool {
         let leaves = self.joint.as_ref().is_some_and(|joint| joint.leaving.contains(&id));
         self.members.get(&id).is_some_and(|member| !member.learner && !leaves)
@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn a_voter_is_replaced_in_one_step_and_goes_when_it_is_left() {
+    fn a_voter_is_replaced_in_one_step_and_removed_when_the_joint_configuration_ends() {
         let mut membership = cluster();
         let changed = membership.apply(6, Change::Joint(vec![Change::Promote(4), Change::Remove(2)]));
         assert_eq!(changed, [4, 2]);
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn a_learner_that_is_removed_goes_at_once() {
+    fn a_learner_is_removed_immediately() {
         let mut membership = cluster();
         membership.apply(6, Change::Joint(vec![Change::Remove(4), Change::Promote(5)]));
         assert!(membership.is_removed(4));
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_joint_change_may_be_is_checked_as_a_whole() {
+    fn a_joint_change_is_validated_as_a_whole() {
         let membership = cluster();
         let malformed = |result: Result<(), Refused>| matches!(result, Err(Refused::Malformed { .. }));
         let check = |changes| membership.check(&proposed(Change::Joint(changes)), feature::JOINT_CHANGES);
@@ -151,7 +151,7 @@ mod tests {
         assert_eq!(check(vec![Change::Remove(9)]), Err(ApiError::MemberNotFound.into()));
         let all = (1..=3).map(Change::Remove).collect();
         assert_eq!(check(all), Err(ApiError::MemberNotEnoughStarted.into()));
-        // The URLs of a member that leaves are its own until it is gone.
+        // A leaving member's URLs stay reserved until it is removed.
         let same_urls = Change::AddVoter(Member { id: 6, ..member(1) });
         assert_eq!(check(vec![Change::Remove(1), same_urls]), Err(ApiError::PeerURLExist.into()));
         assert!(malformed(check(Vec::new())));
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn below_its_feature_level_a_joint_change_is_refused() {
+    fn a_joint_change_is_rejected_below_its_feature_level() {
         let change = proposed(Change::Joint(vec![Change::Promote(4)]));
         let refused = Refused::FeatureLevel { required: 2, actual: 1 };
         assert_eq!(cluster().check(&change, 1), Err(refused));

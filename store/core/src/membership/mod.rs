@@ -35,13 +35,13 @@ pub struct Member {
     /// Empty until the member published them.
     pub client_urls: Vec<String>,
     pub learner: bool,
-    /// Random id (hex) of the data directory that this member runs on. The operator adds a member with it; other members register it
-    /// themselves, and it is empty until then. Invariant: once known it never changes, so an empty disk can never take the place of a
-    /// voter.
+    /// Random id (hex) of this member's data directory. The operator sets it when it adds a member; other members
+    /// register it themselves, and it is empty until then. Invariant: once known it never changes, so an empty data
+    /// directory can never stand in for a voter.
     pub disk_id: String,
 }
 
-/// The configuration. Invariant: no id is both a member and removed; removed ids never come back.
+/// The configuration. Invariant: no id is both a member and removed; removed ids are never reused.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Membership {
     members: BTreeMap<MemberId, Member>,
@@ -50,12 +50,13 @@ pub struct Membership {
     index: Index,
     /// The state of a joint configuration, until it ends.
     joint: Option<joint::Joint>,
-    /// Disk ids that are known from elsewhere (`see_disk`). Always empty in the replicated state.
+    /// Disk ids learned outside the applied configuration (`see_disk`). Always empty in the replicated state.
     seen_disks: BTreeMap<MemberId, String>,
 }
 
 impl Membership {
-    /// The configuration that a member was founded or admitted with. It is used until the member has applied an entry.
+    /// The configuration that a member was bootstrapped or admitted with. It is used until the member has applied an
+    /// entry.
     pub fn seeded(members: impl IntoIterator<Item = Member>) -> Membership {
         let mut membership = Membership::default();
         for (index, member) in (1..).zip(members) {
@@ -73,7 +74,7 @@ impl Membership {
         self.members.get(&id)
     }
 
-    /// Members that were removed for ever, ascending by id.
+    /// The permanently removed members, ascending by id.
     pub fn removed(&self) -> impl Iterator<Item = MemberId> + '_ {
         self.removed.iter().copied()
     }
@@ -86,12 +87,12 @@ impl Membership {
         self.index
     }
 
-    /// Ascending.
+    /// The ids of the voters, in ascending order.
     pub fn voter_ids(&self) -> impl Iterator<Item = MemberId> + '_ {
         self.members.values().filter(|member| !member.learner).map(|member| member.id)
     }
 
-    /// Number of voters, also those that leave when the joint configuration ends.
+    /// Number of voters, including those that leave when the joint configuration ends.
     pub fn voters(&self) -> usize {
         self.voter_ids().count()
     }
@@ -104,7 +105,8 @@ impl Membership {
         ConfState { voters, learners, outgoing, ..Default::default() }
     }
 
-    /// Sets what a member published about itself. Unknown and removed members are ignored: the command may come late.
+    /// Sets the attributes that a member published. Unknown and removed members are ignored, because the command may be
+    /// applied late.
     pub fn set_attributes(&mut self, id: MemberId, name: String, client_urls: Vec<String>) {
         if let Some(member) = self.members.get_mut(&id) {
             member.name = name;
@@ -112,8 +114,9 @@ impl Membership {
         }
     }
 
-    /// Registers the disk of a member; returns whether anything changed. The first disk stays, because another one lacks what the member
-    /// has acknowledged. Unknown and removed members are ignored, since the command may come late.
+    /// Registers a member's disk id and returns whether anything changed. The first id is permanent, because another
+    /// data directory would lack what the member has acknowledged. Unknown and removed members are ignored, because the
+    /// command may be applied late.
     pub fn register_disk(&mut self, id: MemberId, disk_id: String) -> bool {
         match self.members.get_mut(&id) {
             Some(member) if member.disk_id.is_empty() && !disk_id.is_empty() => {
@@ -124,13 +127,15 @@ impl Membership {
         }
     }
 
-    /// Notes a disk id from an entry that is not applied yet, so that this member is already refused with another disk. The entry may still
-    /// be replaced, but it is true in any case, because a member registers only its own disk.
+    /// Records a disk id from an entry that is not yet applied, so that the member is already rejected if it appears
+    /// with a different id. The entry may still be overwritten, but the id is valid regardless, because a member
+    /// registers only its own.
     pub fn see_disk(&mut self, id: MemberId, disk_id: String) {
         self.seen_disks.entry(id).or_insert(disk_id);
     }
 
-    /// Takes over the disk ids that an earlier configuration knew, also those of members that this one does not have yet.
+    /// Copies the disk ids known to an earlier configuration, including those of members that this one does not have
+    /// yet.
     pub fn remember_disks(&mut self, earlier: &Membership) {
         let known = earlier.members.values().map(|member| (member.id, &member.disk_id));
         let seen = earlier.seen_disks.iter().map(|(id, disk_id)| (*id, disk_id));
@@ -151,7 +156,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_disk_of_a_member_stays_whatever_comes_later() {
+    fn the_first_registered_disk_of_a_member_is_permanent() {
         let added = Member { id: 2, disk_id: "added with".into(), ..Default::default() };
         let mut membership = Membership::seeded([Member { id: 1, ..Default::default() }, added]);
         let registered = |membership: &mut Membership, id, disk: &str| membership.register_disk(id, disk.to_owned());
@@ -164,17 +169,17 @@ mod tests {
         assert_eq!(disks, ["first", "added with"]);
     }
     #[test]
-    fn a_disk_that_was_seen_counts_while_the_configuration_has_none() {
+    fn a_disk_from_an_unapplied_entry_is_used_until_the_configuration_has_one() {
         let member = |id, disk: &str| Member { id, disk_id: disk.to_owned(), ..Default::default() };
         let mut before = Membership::seeded([member(1, "d1"), member(2, "")]);
         before.see_disk(2, "d2".into());
         before.see_disk(3, "d3".into());
-        // A log that is replayed begins with a configuration of one.
+        // Replaying a log starts with a single-member configuration.
         let mut replayed = Membership::seeded([member(1, "")]);
         replayed.remember_disks(&before);
         assert_eq!([1, 2, 3, 4].map(|id| replayed.disk_id(id)), ["d1", "d2", "d3", ""]);
         let mut applied = Membership::seeded([member(1, "d1"), member(2, "another")]);
         applied.remember_disks(&replayed);
-        assert_eq!(applied.disk_id(2), "another", "what is committed decides");
+        assert_eq!(applied.disk_id(2), "another", "the committed id takes precedence");
     }
 }

@@ -1,27 +1,29 @@
-//! Whom a member can send to, and over which connection.
+//! Decides which peers a member can send to, and over which connection.
 //!
-//! Whom: the members of the applied configuration, and callers with a newer one. A member that joins, or returns after a while, first
-//! applies old configurations, in which the present leader may be missing or have another address. It must answer that leader all the same,
-//! or the leader stops sending when its window is full, and the member never gets further. So each caller sends its own URLs. They are used
-//! while its connection lasts and this member has applied no newer configuration. (etcd has `X-PeerURLs` for this.)
+//! Which peers: the members of the applied configuration, and callers with a newer configuration. A member that joins
+//! or returns after an outage first applies old configurations, in which the current leader may be missing or have a
+//! different address. It must still respond to that leader, or the leader stops sending when its inflight window is
+//! full and the member never catches up. Each caller therefore sends its own URLs. They are used while its connection
+//! is open and this member has applied no newer configuration. (etcd uses `X-PeerURLs` for this.)
 //!
-//! Over which connection: the one that this member opened, to the URLs of the configuration or of the caller; without one, the connection
-//! that the other member opened. So one working direction is enough: a member at a new address, behind a wrong URL, or with TLS that the
-//! others do not have yet, gets answers as soon as it calls.
+//! Which connection: the outbound one, to the URLs from the configuration or from the caller; failing that, the inbound
+//! one that the peer opened. One working direction is therefore enough: a member with a new address, a wrong URL, or
+//! TLS that the others do not have yet gets responses as soon as it connects.
 //!
-//! The server's peers and the simulator's network both ask here. To send to `id`, in this order:
-//! 1. `Reach::ids` has `id`, or nothing is sent to it;
-//! 2. `Lines::path` of the two members' connections says which of them takes the message; `None` = it comes back as unreachable;
-//! 3. `Reach::urls` is where the member goes on dialling while its own connection does not stand. A change of them ends no connection.
+//! Both the server's peer transport and the simulator's network use this module. To send to `id`:
+//! 1. `Reach::ids` must contain `id`, or nothing is sent;
+//! 2. `Lines::path` selects the connection; with `None`, the peer is reported as unreachable;
+//! 3. `Reach::urls` gives the URLs to keep dialling while there is no outbound connection. A change of URLs closes no
+//!    connection.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Membership;
 use crate::log::{Index, MemberId};
 
-/// Limit of callers that are remembered: many times the size of a cluster.
-const VISITORS_MAX: usize = 64;
-/// Limit of URLs of one caller. A member has one or two. If there are more, or if they are too long, they are not remembered.
+/// Maximum number of remembered callers: many times the size of a cluster.
+const CALLERS_MAX: usize = 64;
+/// Maximum number of URLs per caller; a member normally has one or two. Too many or too long URLs are not remembered.
 const URLS_MAX: usize = 64;
 const URL_BYTES_MAX: usize = 4096;
 
@@ -34,28 +36,29 @@ pub struct Word {
 }
 
 impl Word {
-    /// What member `this` sends to a member that was last `told` the configuration with this index. `None` if there is nothing new, or if
-    /// `this` is not in its own configuration: a joining member connects before that.
-    pub fn new(this: MemberId, membership: &Membership, told: Option<Index>) -> Option<Word> {
+    /// The announcement that member `this` sends to a peer that last received the configuration with index `last_sent`.
+    /// `None` if nothing has changed, or if `this` is not yet in its own configuration, as when a joining member first
+    /// connects.
+    pub fn new(this: MemberId, membership: &Membership, last_sent: Option<Index>) -> Option<Word> {
         let index = membership.index();
-        let member = membership.get(this).filter(|_| told != Some(index))?;
+        let member = membership.get(this).filter(|_| last_sent != Some(index))?;
         Some(Word { index, urls: member.peer_urls.clone() })
     }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Visitor {
-    /// Identifies its connection, so that the end of an older connection does not remove this entry.
+struct Caller {
+    /// Identifies the connection, so that closing an older connection does not remove this entry.
     visit: u64,
     word: Word,
 }
 
-/// The present connections between this member and another one.
+/// The open connections between this member and a peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Lines {
-    /// This member opened it.
+    /// There is an outbound connection.
     pub dialled: bool,
-    /// The other one opened it, and takes frames on it: both speak peer protocol 4 or later.
+    /// There is an inbound connection on which the peer accepts frames: both sides use peer protocol 4 or later.
     pub accepted: bool,
 }
 
@@ -67,8 +70,8 @@ pub enum Path {
 }
 
 impl Lines {
-    /// The connection for all messages to the other member. It is only one, so that they arrive in order. The one that this member opened
-    /// is preferred: then the configuration decides who the partner is, and not a caller that uses its name.
+    /// The single connection for all messages to the peer, so that they arrive in order. The outbound connection is
+    /// preferred, because then the configuration determines the peer, rather than a caller that claims its id.
     pub fn path(self) -> Option<Path> {
         match self {
             Lines { dialled: true, .. } => Some(Path::Dialled),
@@ -78,40 +81,40 @@ impl Lines {
     }
 }
 
-/// See the module. The configuration is handed in each time.
+/// The URLs that connected peers have announced. The configuration is passed in with each query.
 #[derive(Debug, Default)]
 pub struct Reach {
     visits: u64,
-    visitors: BTreeMap<MemberId, Visitor>,
+    callers: BTreeMap<MemberId, Caller>,
 }
 
 impl Reach {
-    /// Notes the URLs of a caller, replacing earlier ones. Returns a number for this visit. `None` if there are too many callers or URLs;
-    /// then the caller is heard but not answered.
+    /// Records a caller's URLs, replacing earlier ones, and returns an id for this connection. Returns `None` if there
+    /// are too many callers or URLs; the caller's messages are then received but get no response.
     pub fn arrived(&mut self, id: MemberId, word: Word) -> Option<u64> {
-        let is_one_too_many = self.visitors.len() >= VISITORS_MAX && !self.visitors.contains_key(&id);
+        let is_one_too_many = self.callers.len() >= CALLERS_MAX && !self.callers.contains_key(&id);
         let bytes: usize = word.urls.iter().map(String::len).sum();
         if is_one_too_many || word.urls.len() > URLS_MAX || bytes > URL_BYTES_MAX {
             return None;
         }
         self.visits += 1;
-        self.visitors.insert(id, Visitor { visit: self.visits, word });
+        self.callers.insert(id, Caller { visit: self.visits, word });
         Some(self.visits)
     }
 
-    /// The connection of this visit has ended.
+    /// Records that the connection with this id has closed.
     pub fn left(&mut self, id: MemberId, visit: u64) {
-        if self.visitors.get(&id).is_some_and(|visitor| visitor.visit == visit) {
-            self.visitors.remove(&id);
+        if self.callers.get(&id).is_some_and(|caller| caller.visit == visit) {
+            self.callers.remove(&id);
         }
     }
 
-    /// The URLs at which member `this` connects to another one; empty if it does not.
+    /// The URLs at which member `this` connects to a peer; empty if it does not connect to it.
     pub fn urls<'a>(&'a self, this: MemberId, membership: &'a Membership, id: MemberId) -> &'a [String] {
         if id == this {
             return &[];
         }
-        let word = self.visitors.get(&id).map(|visitor| &visitor.word).filter(|word| word.index > membership.index());
+        let word = self.callers.get(&id).map(|caller| &caller.word).filter(|word| word.index > membership.index());
         match (word, membership.get(id)) {
             (Some(word), _) if !word.urls.is_empty() => &word.urls,
             (_, Some(member)) => &member.peer_urls,
@@ -121,7 +124,7 @@ impl Reach {
 
     /// All members that member `this` can send to.
     pub fn ids(&self, this: MemberId, membership: &Membership) -> BTreeSet<MemberId> {
-        let known = membership.members().map(|member| member.id).chain(self.visitors.keys().copied());
+        let known = membership.members().map(|member| member.id).chain(self.callers.keys().copied());
         known.filter(|id| !self.urls(this, membership, *id).is_empty()).collect()
     }
 }
@@ -147,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn a_caller_from_a_newer_configuration_is_believed_until_that_one_is_applied() {
+    fn a_caller_with_a_newer_configuration_is_trusted_until_that_configuration_is_applied() {
         let mut reach = Reach::default();
         let old = membership(&[(1, "a"), (2, "b")]);
         reach.arrived(3, word(3, "c")).unwrap();
@@ -158,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn a_caller_without_a_place_is_reached_where_the_configuration_has_it() {
+    fn a_caller_without_urls_is_reached_at_its_configured_urls() {
         let mut reach = Reach::default();
         reach.arrived(2, Word { index: 9, urls: Vec::new() }).unwrap();
         reach.arrived(3, Word { index: 9, urls: Vec::new() }).unwrap();
@@ -166,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn the_end_of_an_older_connection_forgets_nobody() {
+    fn closing_an_older_connection_keeps_the_caller() {
         let mut reach = Reach::default();
         let first = reach.arrived(3, word(2, "c")).unwrap();
         let second = reach.arrived(3, word(3, "d")).unwrap();
@@ -177,14 +180,14 @@ mod tests {
     }
 
     #[test]
-    fn the_connection_of_the_other_serves_while_there_is_none_of_ones_own() {
+    fn the_inbound_connection_is_used_while_there_is_no_outbound_one() {
         let path = |dialled, accepted| Lines { dialled, accepted }.path();
         assert_eq!([path(true, true), path(true, false)], [Some(Path::Dialled); 2]);
         assert_eq!([path(false, true), path(false, false)], [Some(Path::Accepted), None]);
     }
 
     #[test]
-    fn a_member_says_where_it_is_once_by_each_configuration_that_has_it() {
+    fn a_member_announces_its_urls_once_per_configuration_that_contains_it() {
         let both = membership(&[(1, "a"), (2, "b")]);
         assert_eq!(Word::new(2, &both, None), Some(word(2, "b")));
         assert_eq!(Word::new(2, &both, Some(1)), Some(word(2, "b")));
@@ -193,14 +196,14 @@ mod tests {
     }
 
     #[test]
-    fn no_more_than_so_many_callers_and_urls_are_remembered() {
+    fn the_number_of_remembered_callers_and_urls_is_limited() {
         let mut reach = Reach::default();
         let urls = |count| Word { index: 3, urls: vec![String::new(); count] };
-        for id in 0..VISITORS_MAX as u64 {
+        for id in 0..CALLERS_MAX as u64 {
             assert!(reach.arrived(id, urls(0)).is_some());
         }
         assert_eq!(reach.arrived(1_000, urls(0)), None);
-        assert!(reach.arrived(3, urls(URLS_MAX)).is_some(), "one that is known may come again");
+        assert!(reach.arrived(3, urls(URLS_MAX)).is_some(), "a known caller may reconnect");
         assert_eq!(reach.arrived(3, urls(URLS_MAX + 1)), None);
         assert_eq!(reach.arrived(3, word(3, &"u".repeat(URL_BYTES_MAX + 1))), None);
     }

@@ -1,11 +1,12 @@
-//! The configuration after a recovery: one survivor goes on alone, because its cluster has lost its quorum for ever.
+//! The configuration after disaster recovery: one survivor continues alone after its cluster has permanently lost
+//! quorum.
 
 use super::{Member, Membership};
 use crate::log::{Index, MemberId};
 
 impl Membership {
-    /// Makes `survivor` the only member, and a voter. All others are removed for ever, also those that were leaving a joint configuration.
-    /// Returns the members that changed.
+    /// Makes `survivor` the only member, and a voter. All others are removed permanently, including those that were
+    /// leaving a joint configuration. Returns the members that changed.
     pub fn recover(&mut self, index: Index, survivor: Member) -> Vec<MemberId> {
         assert!(index > self.index, "recovery at {index} after a change at {}", self.index);
         let id = survivor.id;
@@ -42,7 +43,7 @@ mod tests {
     }
 
     #[test]
-    fn the_survivor_is_all_that_is_left_and_the_others_never_come_back() {
+    fn recovery_keeps_only_the_survivor_and_removes_the_others_permanently() {
         let mut membership = cluster();
         assert!(!membership.is_alone(2));
         let mut changed = membership.recover(9, membership.get(2).unwrap().clone());
@@ -54,7 +55,7 @@ mod tests {
     }
 
     #[test]
-    fn a_joint_configuration_is_dropped_whoever_was_to_leave() {
+    fn recovery_drops_a_joint_configuration_even_if_the_survivor_was_leaving() {
         let mut membership = cluster();
         membership.apply(5, Change::Joint(vec![Change::Promote(4), Change::Remove(2)]));
         membership.recover(9, membership.get(2).unwrap().clone());
@@ -63,7 +64,7 @@ mod tests {
     }
 
     #[test]
-    fn a_survivor_that_the_log_goes_on_to_remove_or_that_only_learned_votes() {
+    fn a_survivor_that_was_removed_or_a_learner_becomes_a_voter() {
         let mut membership = cluster();
         membership.apply(5, Change::Remove(2));
         membership.recover(9, member(2));

@@ -1,57 +1,63 @@
-//! Decides whether the cluster can go on without a member whose disk is full. That member asks the other voters whether they have room.
+//! Decides whether the cluster can continue without a member whose disk is full. That member polls the other voters for
+//! free space.
 //!
-//! Its NOSPACE alarm would stop the writes of all members, so it is raised only if no majority has room without it, and never only because
-//! answers do not reach this one member. A voter that does not answer still counts as having room while a leader with room hears enough
-//! other members. Otherwise it counts as full, but only after many questions. A voter whose version cannot be asked is treated in the same
-//! way.
+//! Its NOSPACE alarm would block writes on all members, so it is raised only if no majority has free space without it,
+//! and never merely because responses do not reach this one member. A voter that does not respond still counts as
+//! having free space while a leader with free space is in contact with enough other members. Otherwise it counts as
+//! full, but only after many polls. A voter whose version does not support the poll is treated the same way.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Membership;
 use crate::log::MemberId;
 
-/// A voter may leave so many questions unanswered (one each second) before its last answer becomes invalid and it counts as silent. A lost or
-/// late answer, or a new connection, must not stop the writes of the whole cluster. Questions are counted, not time, because a paused member
-/// asks nobody. Meanwhile the log has two preallocated segments left.
+/// Number of polls (one per second) that a voter may miss before its last response expires and it counts as
+/// unresponsive. A lost or late response, or a reconnect, must not block writes for the whole cluster. Polls are
+/// counted instead of time, because a paused member sends none. During this wait the log has two preallocated segments
+/// left.
 const UNANSWERED_MAX: u32 = 10;
-/// A member whose disk is full asks each second. If it has not asked for so long, its disk has room again.
-const ASKER_LASTS_MS: u64 = 5_000;
+/// A member with a full disk polls every second. After this long without a poll, it is assumed to have free space
+/// again.
+const POLL_EXPIRY_MS: u64 = 5_000;
 
-/// The answer of another voter to a member whose disk is full.
+/// A voter's response to a poll from a member whose disk is full.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DiskRoom {
-    /// The other voter can store writes.
+    /// The responder can store writes.
     pub has_room: bool,
-    /// It knows that the asking member's NOSPACE alarm is raised.
+    /// The responder sees the polling member's NOSPACE alarm as raised.
     pub alarm_raised: bool,
-    /// It leads, has room, and hears a majority of the voters with room, to which the asking member does not belong.
+    /// The responder is the leader, has free space, and is in contact with a majority of voters with free space,
+    /// excluding the polling member.
     pub goes_on: bool,
 }
 
-/// The state of the member that answers.
+/// The state of the responding member.
 #[derive(Debug, Clone, Copy)]
 pub struct Answering<'a> {
     pub is_full: bool,
-    /// It takes no part in raft. A member that is still catching up does take part: it stores entries long before it serves clients.
+    /// The member does not participate in raft. A member that is catching up does: it stores entries long before it
+    /// serves clients.
     pub is_fenced: bool,
     pub alarm_raised: bool,
     pub membership: &'a Membership,
-    /// If it leads: itself and the members that it has heard recently (`Node::hears`).
+    /// On the leader: itself and the members that it has recently heard from (`Node::hears`).
     pub hears: Option<&'a BTreeSet<MemberId>>,
 }
 
-/// Answers members whose disks are full, and remembers them: a leader must not count on one of them when it answers another.
+/// Responds to members whose disks are full, and remembers them, so that a leader does not count on one of them in its
+/// response to another.
 #[derive(Debug, Clone, Default)]
 pub struct RoomAnswers {
-    /// When each of them asked last.
+    /// The time of each member's last poll.
     askers: BTreeMap<MemberId, u64>,
 }
 
 impl RoomAnswers {
-    /// Times are in milliseconds on a clock of the caller that never goes back.
+    /// Times are milliseconds on the caller's monotonic clock.
     pub fn answer(&mut self, now_ms: u64, asker: MemberId, this: Answering<'_>) -> DiskRoom {
         self.askers.insert(asker, now_ms);
-        self.askers.retain(|_, at| now_ms < *at + ASKER_LASTS_MS);
+        self.askers.retain(|_, at| now_ms < *at + POLL_EXPIRY_MS);
         let has_room = !this.is_full && !this.is_fenced;
         let without = |hears: &BTreeSet<MemberId>| {
             let is_missing = |id: &MemberId| self.askers.contains_key(id) || !hears.contains(id);
@@ -61,34 +67,34 @@ impl RoomAnswers {
     }
 }
 
-/// What is known of another voter.
+/// The poll state of another voter.
 #[derive(Debug, Clone, Copy, Default)]
-struct Heard {
-    /// Its last answer, while that is valid.
+struct PollState {
+    /// Its last response, until that expires.
     room: Option<DiskRoom>,
-    /// Number of questions since that answer.
+    /// Number of polls since that response.
     unanswered: u32,
 }
 
-/// The answers since the disk became full.
+/// The responses received since this member's disk became full.
 #[derive(Debug, Clone, Default)]
 pub struct OthersRoom {
-    /// The voters of the last round of questions.
-    others: BTreeMap<MemberId, Heard>,
+    /// The voters of the last poll.
+    others: BTreeMap<MemberId, PollState>,
 }
 
 impl OthersRoom {
     pub fn answered(&mut self, from: MemberId, room: DiskRoom) {
-        self.others.insert(from, Heard { room: Some(room), unanswered: 0 });
+        self.others.insert(from, PollState { room: Some(room), unanswered: 0 });
     }
 
-    /// Begins a round of questions to these voters. Those that cannot be asked are included, so that they count as silent.
+    /// Starts a poll of these voters. Include those that cannot be polled, so that they count as unresponsive.
     pub fn asked(&mut self, members: impl IntoIterator<Item = MemberId>) {
         let before = std::mem::take(&mut self.others);
         for id in members {
-            let Heard { room, unanswered } = before.get(&id).copied().unwrap_or_default();
+            let PollState { room, unanswered } = before.get(&id).copied().unwrap_or_default();
             let unanswered = unanswered.saturating_add(1);
-            self.others.insert(id, Heard { room: room.filter(|_| unanswered <= UNANSWERED_MAX), unanswered });
+            self.others.insert(id, PollState { room: room.filter(|_| unanswered <= UNANSWERED_MAX), unanswered });
         }
     }
 
@@ -96,13 +102,13 @@ impl OthersRoom {
         self.others.values().filter_map(|heard| heard.room)
     }
 
-    /// Whether a majority of the voters can store writes without the member `this`. `None` until that is certain.
+    /// Whether a majority of the voters can store writes without the member `this`. `None` while that is undecided.
     pub fn go_on(&self, membership: &Membership, this: MemberId) -> Option<bool> {
         let leader_goes_on = self.answers().any(|room| room.goes_on);
         let (mut not_counted_on, mut without_room) = (BTreeSet::new(), BTreeSet::new());
         for id in membership.voter_ids() {
-            // A voter that was not asked yet may still answer; it may have become a voter only after the last round.
-            let Heard { room, unanswered } = self.others.get(&id).copied().unwrap_or_default();
+            // A voter that was not polled yet may still respond; it may have become a voter after the last poll.
+            let PollState { room, unanswered } = self.others.get(&id).copied().unwrap_or_default();
             let has_room = room.map(|room| room.has_room).or(leader_goes_on.then_some(true));
             if id == this || has_room != Some(true) {
                 not_counted_on.insert(id);
@@ -117,18 +123,18 @@ impl OthersRoom {
         (!membership.can_do_without(&without_room)).then_some(false)
     }
 
-    /// Describes for the log what the others have answered to the member `this`.
+    /// Describes the other voters' responses to the member `this`, for the log.
     pub fn describe(&self, this: MemberId) -> String {
-        let said = |(id, heard): (&MemberId, &Heard)| match heard.room {
-            Some(DiskRoom { has_room: true, .. }) => format!("{id:x} has room"),
-            Some(_) => format!("{id:x} has none"),
-            None => format!("{id:x} is silent"),
+        let said = |(id, heard): (&MemberId, &PollState)| match heard.room {
+            Some(DiskRoom { has_room: true, .. }) => format!("{id:x} has free space"),
+            Some(_) => format!("{id:x} has no free space"),
+            None => format!("{id:x} does not respond"),
         };
         let others = self.others.iter().filter(|(id, _)| **id != this);
         others.map(said).collect::<Vec<_>>().join(", ")
     }
 
-    /// Whether another voter says that this member's NOSPACE alarm is raised.
+    /// Whether another voter reports that this member's NOSPACE alarm is raised.
     pub fn know_alarm(&self) -> bool {
         self.answers().any(|room| room.alarm_raised)
     }
@@ -141,20 +147,21 @@ mod tests {
 
     const HAS: DiskRoom = DiskRoom { has_room: true, alarm_raised: false, goes_on: false };
     const LACKS: DiskRoom = DiskRoom { has_room: false, alarm_raised: true, goes_on: false };
-    /// The answer of a leader.
+    /// A leader's response.
     const GOES_ON: DiskRoom = DiskRoom { goes_on: true, ..HAS };
 
     fn voters(count: u64) -> Membership {
         Membership::seeded((1..=count).map(|id| Member { id, ..Default::default() }))
     }
 
-    /// Begins a round of questions to all voters, and adds these answers.
+    /// Starts a poll of all voters, and records these responses.
     fn ask(others: &mut OthersRoom, count: u64, answers: &[(MemberId, DiskRoom)]) {
         others.asked(1..=count);
         answers.iter().for_each(|(id, room)| others.answered(*id, *room));
     }
 
-    /// What member 1 of so many voters concludes from these answers: at first, and after many rounds in which the others were silent.
+    /// Member 1's conclusion from these responses with `count` voters: after one poll, and after many polls that the
+    /// others missed.
     fn go_on(count: u64, answers: &[(MemberId, DiskRoom)]) -> [Option<bool>; 2] {
         let mut others = OthersRoom::default();
         ask(&mut others, count, answers);
@@ -164,33 +171,33 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_goes_on_while_a_majority_has_room_without_the_member_that_asks() {
+    fn a_cluster_continues_while_a_majority_has_free_space_without_the_polling_member() {
         assert_eq!(go_on(3, &[(2, HAS), (3, HAS)]), [Some(true); 2]);
         assert_eq!(go_on(5, &[(2, HAS), (4, HAS), (5, HAS)]), [Some(true); 2], "whatever the third one says");
         assert_eq!(go_on(3, &[(2, HAS), (3, LACKS)]), [Some(false); 2]);
-        assert_eq!(go_on(3, &[(2, HAS)]), [None, Some(false)], "who is silent is not counted on");
+        assert_eq!(go_on(3, &[(2, HAS)]), [None, Some(false)], "an unresponsive voter does not count");
         assert_eq!(go_on(5, &[(2, LACKS), (3, HAS)]), [None, Some(false)]);
         for voters in [1, 2] {
-            assert_eq!(go_on(voters, &[]), [Some(false); 2], "nobody needs to be asked");
+            assert_eq!(go_on(voters, &[]), [Some(false); 2], "no poll is needed");
         }
     }
 
     #[test]
-    fn who_is_silent_to_this_member_alone_is_counted_on() {
+    fn a_voter_that_only_this_member_cannot_reach_still_counts() {
         assert_eq!(go_on(3, &[(2, GOES_ON)]), [Some(true); 2], "the leader hears the third one");
         assert_eq!(go_on(5, &[(3, GOES_ON)]), [Some(true); 2]);
-        assert_eq!(go_on(3, &[(2, GOES_ON), (3, LACKS)]), [Some(false); 2], "it says itself that it has no room");
+        assert_eq!(go_on(3, &[(2, GOES_ON), (3, LACKS)]), [Some(false); 2], "the voter itself reports no free space");
     }
 
     #[test]
-    fn people_are_told_why_nobody_goes_on() {
+    fn the_description_lists_each_voters_response() {
         let mut others = OthersRoom::default();
         ask(&mut others, 4, &[(2, HAS), (3, LACKS)]);
-        assert_eq!(others.describe(1), "2 has room, 3 has none, 4 is silent");
+        assert_eq!(others.describe(1), "2 has free space, 3 has no free space, 4 does not respond");
     }
 
     #[test]
-    fn a_voter_that_was_not_asked_yet_may_still_have_room() {
+    fn a_voter_that_was_not_polled_yet_may_still_have_free_space() {
         let mut others = OthersRoom::default();
         (0..=UNANSWERED_MAX).for_each(|_| ask(&mut others, 2, &[(2, HAS)]));
         assert_eq!(others.go_on(&voters(4), 1), None);
@@ -199,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_counts_until_the_next_one_or_for_so_many_questions_however_long_they_take() {
+    fn a_response_is_valid_until_the_next_one_or_for_a_fixed_number_of_polls() {
         let mut others = OthersRoom::default();
         ask(&mut others, 3, &[(2, HAS), (3, HAS)]);
         (0..UNANSWERED_MAX).for_each(|_| ask(&mut others, 3, &[]));
@@ -209,7 +216,7 @@ mod tests {
         others.answered(2, LACKS);
         assert!(others.know_alarm());
         others.asked([1, 3]);
-        assert!(!others.know_alarm(), "it is no member any more");
+        assert!(!others.know_alarm(), "it is no longer a member");
     }
 
     fn answering(membership: &Membership) -> Answering<'_> {
@@ -217,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_has_not_caught_up_with_the_others_yet_has_room_for_what_they_write() {
+    fn a_member_that_is_still_catching_up_reports_free_space() {
         // It may not serve clients yet, but that does not matter here.
         let (membership, mut answers) = (voters(3), RoomAnswers::default());
         let joins = answering(&membership);
@@ -227,15 +234,15 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_goes_on_with_a_majority_that_it_hears_and_whose_disks_are_not_full() {
+    fn a_leader_continues_with_a_reachable_majority_whose_disks_are_not_full() {
         let (membership, mut answers) = (voters(3), RoomAnswers::default());
         let [all, two] = [BTreeSet::from([1, 2, 3]), BTreeSet::from([1, 2])];
         let leads = |hears| Answering { hears: Some(hears), ..answering(&membership) };
         assert_eq!(answers.answer(0, 1, leads(&all)), GOES_ON);
         assert_eq!(answers.answer(0, 1, leads(&two)), HAS, "the third one is gone");
         assert_eq!(answers.answer(1_000, 3, leads(&all)), HAS, "the disks of both are full");
-        assert_eq!(answers.answer(ASKER_LASTS_MS, 3, leads(&all)), GOES_ON, "the first one asks no more");
+        assert_eq!(answers.answer(POLL_EXPIRY_MS, 3, leads(&all)), GOES_ON, "the first one has stopped polling");
         let full = Answering { is_full: true, ..leads(&all) };
-        assert!(!answers.answer(2 * ASKER_LASTS_MS, 1, full).goes_on);
+        assert!(!answers.answer(2 * POLL_EXPIRY_MS, 1, full).goes_on);
     }
 }

@@ -1,7 +1,8 @@
-//! The configuration as rows of the `members` family, and as messages for clients.
+//! Encodes the configuration as rows of the `members` column family, and as messages for clients.
 //!
-//! Rows: `m` ∥ member id → the member; `r` ∥ member id → nothing (removed for ever); `i` → index of the last change; `j` → the old
-//! voters and the leaving members of a joint configuration, absent outside of one; `p` → no part of the configuration (`IN_PARTS`).
+//! Rows: `m` ∥ member id → the member; `r` ∥ member id → nothing (permanently removed); `i` → index of the last change;
+//! `j` → the old voters and the leaving members, only in a joint configuration; `p` → a marker that is not part of the
+//! configuration (`IN_PARTS`).
 
 use std::collections::BTreeSet;
 
@@ -17,11 +18,11 @@ use crate::log::MemberId;
 /// Version of the row of a joint configuration.
 const JOINT_FORMAT: u8 = 1;
 
-/// This row exists while a turn is being written in parts (`apply/parts`). Versions that cannot undo an incomplete turn refuse a
-/// configuration with an unknown row, so they do not go on with half a request.
+/// This row exists while a turn is being written in parts (`apply/parts`). Versions that cannot undo an incomplete turn
+/// reject a configuration with an unknown row, so they never run on a partially applied request.
 pub(crate) const IN_PARTS: &[u8] = b"p";
 
-/// A row that is not what this version writes.
+/// Why the membership rows cannot be loaded.
 #[derive(Debug, thiserror::Error)]
 pub enum RowError {
     #[error(transparent)]
@@ -37,7 +38,7 @@ fn row_key(prefix: u8, id: MemberId) -> Bytes {
     key.freeze()
 }
 
-/// Key of the row that says that this member was removed for ever.
+/// Key of the row that marks this member as permanently removed.
 pub(crate) fn removed_key(id: MemberId) -> Bytes {
     row_key(b'r', id)
 }
@@ -58,7 +59,7 @@ impl Member {
         Member { id, name, peer_urls, client_urls, learner, disk_id }
     }
 
-    /// As etcd's Cluster service shows it.
+    /// The member as etcd's Cluster service reports it.
     pub fn to_etcd(&self) -> pb::Member {
         pb::Member {
             id: self.id,
@@ -71,10 +72,10 @@ impl Member {
 }
 
 impl Membership {
-    /// Reads the configuration from a view. It is empty if the cluster was never founded.
+    /// Loads the configuration from a view. It is empty if the cluster was never bootstrapped.
     ///
     /// # Errors
-    /// The backend's, or a malformed row.
+    /// A backend error or a malformed row.
     pub fn load(view: &dyn View) -> Result<Membership, RowError> {
         let mut membership = Membership::default();
         let mut cursor = view.cursor(Family::Members, b"i", Some(b"s"))?;
@@ -86,7 +87,7 @@ impl Membership {
                 }
                 [b'j'] => {
                     let joint = Joint::decode(row.value);
-                    membership.joint = Some(joint.ok_or_else(|| malformed(row.key, "no joint configuration"))?);
+                    membership.joint = Some(joint.ok_or_else(|| malformed(row.key, "invalid joint configuration"))?);
                 }
                 [b'm', ..] => {
                     let member = admin::Member::decode(row.value).map_err(|error| malformed(row.key, error))?;
@@ -105,7 +106,8 @@ impl Membership {
         Ok(membership)
     }
 
-    /// Writes the present rows of these members, or notes that they were removed. Also writes the other rows of the configuration.
+    /// Writes the current rows of these members, or marks them as removed. Also writes the other rows of the
+    /// configuration.
     pub fn store(&self, ids: &[MemberId], batch: &mut WriteBatch) {
         for id in ids {
             self.store_member(*id, batch);

@@ -1,10 +1,10 @@
-//! Which member a leader hands leadership to.
+//! Chooses the target of a leadership transfer.
 
 use super::Membership;
 use crate::log::{MemberId, Progress};
 
-/// As `best_successor`, of the voters that stay voters. Those that `is_wrong` names have data that are known to be wrong. `progress` is known only
-/// to the leader, so other members find nobody.
+/// Like `best_successor`, among the voters that are not leaving. `is_wrong` identifies members whose data is known to
+/// be corrupt. Only the leader has `progress`, so other members get `None`.
 pub fn successor(
     progress: &[Progress],
     membership: &Membership,
@@ -14,8 +14,8 @@ pub fn successor(
     best_successor(progress, this, |id| membership.is_lasting_voter(id), is_wrong)
 }
 
-/// Who should lead instead of `this`: of the others that may and that were heard lately, the one with the newest log. One that
-/// `is_last_choice` names is chosen only if there is no other.
+/// The best leader to replace `this`: the eligible, recently active member with the longest log. A member for which
+/// `is_last_choice` is true is chosen only if there is no other.
 pub(crate) fn best_successor(
     progress: &[Progress],
     this: MemberId,
@@ -43,7 +43,7 @@ mod tests {
     }
 
     #[test]
-    fn the_most_caught_up_other_voter_that_is_alive_succeeds() {
+    fn the_most_caught_up_active_voter_is_chosen() {
         let mut membership = three();
         membership.apply(4, Change::AddLearner(Member { id: 4, ..Member::default() }));
         let at = |id, match_index, recently_active| Progress { id, match_index, recently_active };
@@ -52,11 +52,11 @@ mod tests {
         assert_eq!(successor(&[at(1, 9, true), at(2, 7, true), at(3, 8, false)], &membership, 1, nobody), Some(2));
         assert_eq!(successor(&[at(1, 9, true)], &membership, 1, nobody), None);
         assert_eq!(successor(&all, &membership, 1, |id| id == 3), Some(2));
-        assert_eq!(successor(&all[..2], &membership, 1, |id| id == 2), Some(2), "better than nobody");
+        assert_eq!(successor(&all[..2], &membership, 1, |id| id == 2), Some(2), "a corrupt member is the last resort");
     }
 
     #[test]
-    fn a_member_that_leaves_is_no_successor() {
+    fn a_leaving_member_is_not_chosen() {
         let mut membership = three();
         membership.apply(4, Change::Joint(vec![Change::Remove(3), Change::Remove(1)]));
         let at = |id, match_index| Progress { id, match_index, recently_active: true };

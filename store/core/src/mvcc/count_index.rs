@@ -1,11 +1,12 @@
-//! Counts the keys of a range without visiting them all.
+//! An in-memory index that counts the keys of a range without scanning them all.
 //!
-//! The keys are divided into blocks of neighbours, and the number of keys in each block is known (`blocks`). So a count adds up the blocks
-//! inside its range, and visits only keys of the blocks at the two ends. The index keeps these numbers for many revisions. Between them a
-//! count begins with the nearest known revision, and corrects its numbers by the changes in `log`.
+//! The keys are divided into blocks of adjacent keys, each with a known count (`blocks`). A count sums the blocks
+//! inside its range, and scans only the keys of the two blocks at its ends. The index keeps these counts for many
+//! revisions. For other revisions it starts from the nearest known one and corrects the result with the changes in
+//! `log`.
 //!
-//! The index is only a shortcut, and is not stored. It belongs to the rows of one database, and takes in their changes some time after they
-//! were written. Whoever has no index, or one that does not help, visits the keys.
+//! The index is only an optimization and is not persisted. It belongs to one database, and picks up changes some time
+//! after they are written. Without a usable index, the caller scans the keys.
 
 mod blocks;
 
@@ -16,22 +17,22 @@ use super::{APPLIED_KEY, Error, Interval, KeyCount, Position, State, keys, read}
 use crate::backend::{Family, View};
 use blocks::{Blocks, Cutter};
 
-/// A count reads so many changes in any case, however few keys its range has.
+/// A count may always read this many changes, however few keys its range has.
 const FEW_CHANGES: usize = 128;
 
-/// The size of an index.
+/// The size limits of an index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CountLimits {
     /// The number of keys in a new block, at least 2. A count visits keys of two blocks.
     pub block_keys: usize,
     /// The number of kept versions, at least 2.
     pub versions_max: usize,
-    /// Approximate memory. If there are too many keys for it, the blocks get larger.
+    /// Approximate memory limit. If there are too many keys for it, the blocks get larger.
     pub bytes_max: usize,
 }
 
 impl CountLimits {
-    /// The usual limits, with so much memory.
+    /// The default limits with this memory limit.
     pub fn within(bytes_max: usize) -> CountLimits {
         CountLimits { block_keys: 32, versions_max: 512, bytes_max }
     }
@@ -41,21 +42,21 @@ impl CountLimits {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Count {
     pub keys: usize,
-    /// The number of changes that were read only because they are later than the index.
+    /// The number of changes that had to be read only because the index lags behind them.
     pub missing: usize,
 }
 
-/// The numbers that are right from one revision to another, because no key was created or deleted in between.
+/// Block counts that are valid for a range of revisions in which no key was created or deleted.
 #[derive(Debug, Clone)]
 struct Version {
     from: i64,
     to: i64,
     blocks: Arc<Blocks>,
-    /// Approximate memory that it does not share with the version before it.
+    /// Approximate memory that it does not share with the previous version.
     bytes: usize,
 }
 
-/// See the module. A value is never changed: [`CountIndex::renew`] makes a new one, which shares most of its memory.
+/// The key count index. It is immutable: [`CountIndex::renew`] returns a new one that shares most of its memory.
 #[derive(Debug, Clone)]
 pub struct CountIndex {
     /// Ascending by revision; never empty.
@@ -63,12 +64,13 @@ pub struct CountIndex {
 }
 
 impl CountIndex {
-    /// `known`, and the numbers at the revision of `view`, which must be a snapshot. They are made of the changes since `known`. If that is
-    /// impossible or would take longer, all keys are visited. `None` if the numbers contradict the changes, or the number of keys that is stored
-    /// with the rows: then one of them is wrong, and the index must not be used.
+    /// Extends `known` with the counts at the revision of `view`, which must be a snapshot. They are derived from the
+    /// changes since `known`, or from a scan of all keys if that is impossible or would be slower. Returns `None` if
+    /// the counts contradict the changes or the stored key count: one of them is then wrong, and the index must not be
+    /// used.
     ///
     /// # Errors
-    /// The store's own.
+    /// A store error.
     pub fn renew(
         known: Option<&CountIndex>,
         view: &dyn View,
@@ -85,14 +87,14 @@ impl CountIndex {
         Ok(index.filter(agrees))
     }
 
-    /// Visits all keys. What is known of earlier revisions stays.
+    /// Scans all keys. The counts of earlier revisions are kept.
     fn build(
         known: Option<&CountIndex>,
         view: &dyn View,
         state: &State,
         limits: CountLimits,
     ) -> Result<CountIndex, Error> {
-        // It may grow to twice this size before it is built anew with larger blocks.
+        // The index may grow to twice this size before it is rebuilt with larger blocks.
         let cutter = Cutter::new(&[], limits.block_keys, limits.bytes_max / 4);
         let blocks = Arc::new(Blocks::new(cut(view, &[], None, cutter)?));
         let mut versions = known.map(|known| known.versions.clone()).unwrap_or_default();
@@ -103,8 +105,8 @@ impl CountIndex {
         Ok(index)
     }
 
-    /// Whether the changes up to this state are still in `log`, and are quicker to read than all keys; and whether the blocks are large enough
-    /// for so many keys.
+    /// Whether an incremental update is possible: the changes up to this state are still in `log` and are faster to
+    /// read than all keys, and the blocks are large enough for the number of keys.
     fn can_follow(&self, view: &dyn View, state: &State, limits: CountLimits) -> Result<bool, Error> {
         let newest = self.newest();
         // The sweep has deleted no row above its target.
@@ -113,7 +115,7 @@ impl CountIndex {
         Ok(has_changes && is_near && newest.blocks.bytes_beside(None) <= limits.bytes_max / 2)
     }
 
-    /// Takes in the changes up to this state. `None` if they contradict the numbers.
+    /// Applies the changes up to this state. `None` if they contradict the counts.
     fn follow(&self, view: &dyn View, state: &State, limits: CountLimits) -> Result<Option<CountIndex>, Error> {
         let newest = self.newest();
         let mut blocks = Blocks::clone(&newest.blocks);
@@ -146,28 +148,28 @@ impl CountIndex {
         Ok(Some(index))
     }
 
-    /// The first version that is known after a revision, unless one is known of that revision itself.
+    /// The first version after a revision, or `None` if a version covers that revision.
     fn later(&self, revision: i64) -> Option<usize> {
         let later = self.versions.partition_point(|version| version.to < revision);
         self.versions.get(later).filter(|version| version.from > revision).map(|_| later)
     }
 
-    /// The number of revisions whose changes [`CountIndex::recall`] takes back; `None` if it has nothing to do.
+    /// The number of revisions whose changes [`CountIndex::recall`] would revert; `None` if it has nothing to do.
     pub fn revisions_back(&self, revision: i64) -> Option<i64> {
         self.later(revision).map(|later| self.versions[later].from - revision)
     }
 
-    /// Adds the numbers at an earlier revision, by taking back the changes since, unless they are compacted. `view` is the snapshot with which the index was
-    /// renewed last. `None` as for [`CountIndex::renew`].
+    /// Adds the counts at an earlier revision by reverting the changes since then, unless they are compacted. `view` is
+    /// the snapshot with which the index was last renewed. Returns `None` in the same cases as [`CountIndex::renew`].
     ///
     /// # Errors
-    /// The store's own.
+    /// A store error.
     pub fn recall(mut self, view: &dyn View, revision: i64, limits: CountLimits) -> Result<Option<CountIndex>, Error> {
         let compact_revision = State::load(view)?.compact_revision;
         let Some(at) = self.later(revision).filter(|_| revision >= compact_revision) else { return Ok(Some(self)) };
         let later = &self.versions[at];
         let mut blocks = Blocks::clone(&later.blocks);
-        // Deletes first, so that no block has fewer than no keys in between.
+        // Revert deletes first, so that no block's count becomes negative in between.
         for kind in [-1, 1] {
             if !walk_changes(view, revision, later.from, |_, key, change| {
                 change != kind || blocks.change(key, -change)
@@ -198,7 +200,7 @@ impl CountIndex {
         self.versions.last().expect("an index is never empty")
     }
 
-    /// The newest revision whose numbers are known.
+    /// The newest revision whose counts are known.
     pub fn revision(&self) -> i64 {
         self.newest().to
     }
@@ -208,7 +210,7 @@ impl CountIndex {
         self.versions.iter().map(|version| version.bytes).sum()
     }
 
-    /// Drops compacted versions, and others until the limits are kept.
+    /// Drops compacted versions, and then others until the index is within its limits.
     fn forget(&mut self, compact_revision: i64, limits: CountLimits) {
         let compacted = self.versions.partition_point(|version| version.to < compact_revision);
         self.versions.drain(..compacted);
@@ -222,17 +224,17 @@ impl CountIndex {
         }
     }
 
-    /// Computes the memory of a version anew, because the one before it is another one now.
+    /// Recomputes a version's memory after its predecessor has changed.
     fn measure(&mut self, at: usize) {
         let before = at.checked_sub(1).map(|before| Arc::clone(&self.versions[before].blocks));
         let version = &mut self.versions[at];
         version.bytes = version.blocks.bytes_beside(before.as_deref());
     }
 
-    /// The version whose neighbours are the nearest, compared with its age: new revisions are read more often than old ones. `None` if there are
-    /// only the oldest and the newest one, which stay as long as possible.
+    /// The version with the smallest gap between its neighbours relative to its age, because recent revisions are read
+    /// more often than old ones. `None` if only the oldest and the newest remain; those are kept as long as possible.
     fn least_needed(&self) -> Option<usize> {
-        /// Gaps are compared as such parts of the age.
+        /// The fixed-point scale for the ratio of gap to age.
         const PARTS: i64 = 1 << 20;
         let newest = self.newest().to;
         (1..self.versions.len() - 1).min_by_key(|at| {
@@ -241,8 +243,8 @@ impl CountIndex {
         })
     }
 
-    /// The version from which the numbers at a revision are computed with the fewest changes. `state` is that of the view in which the changes
-    /// are read: it has all of them between its compaction and its newest revision.
+    /// The version from which the counts at a revision can be derived with the fewest changes. `state` is that of the
+    /// view from which the changes are read, which has all changes between its compaction and its newest revision.
     fn nearest(&self, state: &State, revision: i64) -> Option<&Version> {
         let later = self.versions.partition_point(|version| version.to < revision);
         let earlier = later.checked_sub(1).map(|at| &self.versions[at]);
@@ -252,11 +254,12 @@ impl CountIndex {
         earlier.into_iter().chain(later).min_by_key(distance)
     }
 
-    /// The number of keys from `lower` to `upper` (exclusive; `None` = to the last one) at a revision that is readable in `view`, a snapshot of
-    /// the indexed rows; `state` is its state. `None` if the index does not help.
+    /// The number of keys from `lower` to `upper` (exclusive; `None` = unbounded) at a revision that is readable in
+    /// `view`. `view` is a snapshot of the indexed database, and `state` is its state. `None` if the index does not
+    /// help.
     ///
     /// # Errors
-    /// The store's own.
+    /// A store error.
     pub fn count(
         &self,
         view: &dyn View,
@@ -270,7 +273,7 @@ impl CountIndex {
             true => (version.to, revision, 1),
             false => (revision, version.from, -1),
         };
-        // With more changes than keys it would be quicker to visit the keys.
+        // With more changes than keys, scanning the keys is faster.
         let changes_max = inside.keys.max(FEW_CHANGES);
         if is_more(until - after, changes_max) {
             return Ok(None);
@@ -297,7 +300,7 @@ impl CountIndex {
     }
 }
 
-/// Whether so many revisions must have more changes than this. Each has at least one.
+/// Whether this many revisions must contain more than `changes` changes. Each revision has at least one.
 fn is_more(revisions: i64, changes: usize) -> bool {
     usize::try_from(revisions).is_ok_and(|revisions| revisions > changes)
 }

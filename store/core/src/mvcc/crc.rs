@@ -1,5 +1,5 @@
-//! Joins checksums: computes the crc32c of a sequence from the crcs of its parts, without their bytes. The arithmetic is on polynomials
-//! over two elements, modulo the Castagnoli polynomial, with the lowest power in the highest bit.
+//! Combines checksums: computes the crc32c of a sequence from the crcs of its parts, without their bytes. The
+//! arithmetic is on polynomials over GF(2), modulo the Castagnoli polynomial, with the lowest power in the highest bit.
 
 const POLYNOMIAL: u32 = 0x82f6_3b78;
 /// The polynomial 1.

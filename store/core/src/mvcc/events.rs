@@ -1,4 +1,4 @@
-//! Reads events from `log`, in the order of their revisions. Watchers that are behind need this.
+//! Reads events from `log` in revision order, for watchers that are catching up.
 
 use bytes::Bytes;
 use quorate_api::mvccpb::KeyValue;
@@ -33,11 +33,11 @@ impl Event {
     }
 }
 
-/// A revision with more events than a member holds in memory. They are in `log`.
+/// A revision with too many events to hold in memory. They must be read from `log`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LeftOut {
     pub revision: i64,
-    /// The first and the last one of the changed keys.
+    /// The lowest and the highest of the changed keys.
     pub first: Bytes,
     pub last: Bytes,
 }
@@ -61,7 +61,7 @@ pub enum Interest {
     WithPrevious,
 }
 
-/// A change as it is in `log`, without the value.
+/// A change as stored in `log`, without the value.
 #[derive(Debug, Clone, Copy)]
 pub struct Change<'a> {
     pub revision: Revision,
@@ -77,11 +77,11 @@ impl<'a> Change<'a> {
         Change { revision, kind, key: log.key, row_bytes: log.row_bytes, replaced: log.superseded }
     }
 
-    /// How the number of keys changes.
+    /// The change in the number of live keys.
     pub(super) fn keys_added(&self) -> i32 {
         match self.kind {
             EventKind::Put => i32::from(self.replaced.is_none()),
-            // The state of an etcd may have tombstones of keys whose versions are compacted. They replace nothing.
+            // State imported from etcd may have tombstones for keys whose versions are compacted. They replace nothing.
             EventKind::Delete => -i32::from(self.replaced.is_some_and(|replaced| replaced.row_bytes > 0)),
         }
     }
@@ -108,7 +108,8 @@ impl<'a> Change<'a> {
     }
 }
 
-/// A change without its key, in half the memory. The first of each pair is its own, the second that of the version it replaced, or 0.
+/// A change without its key, in half the memory. In each pair, the first item describes the change and the second the
+/// replaced version (or is 0).
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Keyless {
     mains: [i64; 2],
@@ -145,14 +146,14 @@ pub struct Events {
     pub next_main: i64,
 }
 
-/// Makes events of changes that come in the order of the log, until a limit is reached or memory is lacking.
+/// Builds events from changes in log order, until it reaches a limit or runs out of memory.
 pub(crate) struct Collector<'v> {
     view: &'v dyn View,
     from: i64,
     limits: EventLimits,
     events: Vec<Event>,
     bytes: usize,
-    /// The revision before which it has stopped.
+    /// The revision before which collection stopped.
     stopped: Option<i64>,
 }
 
@@ -161,7 +162,7 @@ impl<'v> Collector<'v> {
         Collector { view, from, limits, events: Vec::new(), bytes: 0, stopped: None }
     }
 
-    /// Returns whether to go on. Fails with `NoRoom` if there is no memory for the events of the first revision.
+    /// Returns whether to continue. Fails with `NoRoom` if the events of the first revision do not fit in memory.
     pub fn take(&mut self, change: &Change<'_>, interest: Interest) -> Result<bool, Error> {
         if interest == Interest::Nothing {
             return Ok(true);
@@ -182,7 +183,7 @@ impl<'v> Collector<'v> {
         Ok(true)
     }
 
-    /// All wanted changes below `next_main` were offered to it, unless it has stopped.
+    /// Call this after all wanted changes below `next_main` were offered, or after the collector stopped.
     pub fn finish(self, next_main: i64) -> Events {
         Events { events: self.events, next_main: self.stopped.unwrap_or(next_main) }
     }
@@ -192,16 +193,16 @@ impl<'v> Collector<'v> {
 /// missing: compare with the state of the same view.
 ///
 /// # Errors
-/// The store's own, or `NoRoom` for the events of `from.main` alone (`View::admits`).
+/// A store error, or `NoRoom` if the events of `from.main` alone do not fit (`View::admits`).
 pub fn events(view: &dyn View, from: Revision, to_main: i64, limits: EventLimits) -> Result<Events, Error> {
     events_where(view, from, to_main, limits, &mut |_| Interest::Event)
 }
 
-/// Like [`events`], but only those that are `wanted`; the values of others are not read, and they are passed over also when a limit was reached. The
-/// size of the previous value of a wanted event is counted, but the caller reads it.
+/// Like [`events`], but returns only the `wanted` events. Others are skipped without reading their values, even after a
+/// limit is reached. The size of a wanted event's previous value is counted, but the caller reads that value.
 ///
 /// # Errors
-/// As [`events`].
+/// Same as [`events`].
 pub fn events_where(
     view: &dyn View,
     from: Revision,
@@ -241,23 +242,24 @@ fn event(view: &dyn View, change: &Change<'_>) -> Result<Event, Error> {
         return Ok(Event::delete(Bytes::copy_from_slice(key), revision, replaced));
     }
     let row_key = keys::values_key(key, revision);
-    let missing = || Error::malformed(Family::Values, &row_key, "it is missing although the log names it");
+    let missing = || Error::malformed(Family::Values, &row_key, "it is missing although the log refers to it");
     let value = view.get(Family::Values, &row_key)?.ok_or_else(missing)?;
     let kv = decode_value(&row_key, value)?.ok_or_else(missing)?;
     Ok(Event { revision, kind: EventKind::Put, key: kv.key.clone(), kv, replaced })
 }
 
-/// The row that a key had at the revision before `main`, which must not be compacted in the view. `replaced` is the version that the change at
-/// `main` replaced. It is looked up by its own revision, because a search for the newest version looks into every file of the database.
+/// The version that a key had at the revision before `main`, which must not be compacted in the view. `replaced` is the
+/// version that the change at `main` replaced. It is read by its exact revision, because a seek for the newest version
+/// touches every file of the database.
 ///
 /// # Errors
-/// The store's own.
+/// A store error.
 pub fn value_before(view: &dyn View, key: &[u8], main: i64, replaced: Superseded) -> Result<Option<KeyValue>, Error> {
     if replaced.revision.main >= main {
         // An earlier change of the same revision wrote it.
         return value_at(view, key, main - 1);
     }
     let row_key = keys::values_key(key, replaced.revision);
-    let missing = || Error::malformed(Family::Values, &row_key, "it is missing although a later change names it");
+    let missing = || Error::malformed(Family::Values, &row_key, "it is missing although a later change refers to it");
     decode_value(&row_key, view.get(Family::Values, &row_key)?.ok_or_else(missing)?)
 }

@@ -1,8 +1,9 @@
-//! HashKV. For the same history it equals etcd's, so that a migration can be verified. It joins the checksums of rows that are in `log`,
-//! and reads no values.
+//! HashKV. For the same history the hash equals etcd's, so that a migration can be verified. It combines the row
+//! checksums stored in `log`, and reads no values.
 //!
-//! etcd hashes the bytes `key`, and then every row (key and value) in the order of revisions. Here the rows are read backwards. Each row of
-//! `log` names the row that it replaced, so one pass is enough to know which rows are superseded.
+//! etcd hashes the bytes `key`, and then every row (key and value) in revision order. This code reads the rows
+//! backwards. Each row of `log` refers to the row that it replaced, so one pass is enough to know which rows are
+//! superseded.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +14,7 @@ use crate::backend::{Family, View};
 
 /// The name of etcd's bucket, hashed before its rows.
 const SEED: &[u8] = b"key";
-/// Limit of superseded revisions in memory, about 25 MB. Older ones are searched for again when they are needed.
+/// Maximum number of superseded revisions in memory, about 25 MB. Older ones are looked up again when needed.
 const SUPERSEDED_MAX: usize = 1 << 20;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -29,7 +30,7 @@ pub struct HashKv {
 /// at `revision`. If no key exists then, it uses those of keys that exist at the watermark. Tombstones at the watermark never count.
 ///
 /// # Errors
-/// Compacted, FutureRevision, or the store's own.
+/// Compacted, FutureRevision, or a store error.
 pub fn hash_kv(view: &dyn View, state: &State, revision: i64) -> Result<HashKv, Error> {
     if revision > 0 {
         state.readable(revision)?;
@@ -41,11 +42,11 @@ pub fn hash_kv(view: &dyn View, state: &State, revision: i64) -> Result<HashKv, 
     Ok(HashKv { hash: rows.hash()?, compact_revision, hash_revision })
 }
 
-/// The hash that etcd computes during a compaction at `revision`, when the compaction before it was at `previous` (-1 = none). In the view,
-/// nothing above `previous` may be deleted yet.
+/// The hash that etcd computes during a compaction at `revision` that follows one at `previous` (-1 = none). The view
+/// must still contain all rows above `previous`.
 ///
 /// # Errors
-/// The store's own.
+/// A store error.
 pub fn hash_compaction(view: &dyn View, previous: i64, revision: i64) -> Result<HashKv, Error> {
     hash_compaction_within(view, previous, revision, SUPERSEDED_MAX)
 }
@@ -85,7 +86,8 @@ impl Rows<'_> {
         Ok(suffix.crc())
     }
 
-    /// Adds the rows that count, from `revision` back to the first. Returns whether etcd would keep any row.
+    /// Adds the rows that belong in the hash, from `revision` back to the first. Returns whether etcd would keep any
+    /// row.
     fn hash_back(&self, revision: i64, suffix: &mut Suffix) -> Result<bool, Error> {
         let mut superseded = Superseded::new(self.superseded_max);
         let mut anything_kept = false;

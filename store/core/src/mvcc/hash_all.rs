@@ -1,13 +1,15 @@
-//! The Hash request: a checksum over all replicated rows, to compare members by hand. It also covers leases, members, users, and compacted
-//! rows that are not deleted yet. So members differ while one has deleted more of them than another. `hash` does not depend on that.
+//! The Hash request: a checksum over all replicated rows, for comparing members manually. It also covers leases,
+//! members, users, and compacted rows that are not yet deleted, so members differ while their sweeps are at different
+//! points. `hash` does not have this dependency.
 
 use super::{APPLIED_KEY, Error};
 use crate::backend::{Family, View};
 
-/// Hashes the name of each family, and then its rows in order. `meta` is left out, because it has data that differ between members.
+/// Hashes each column family's name and then its rows in order. `meta` is excluded, because some of its data differs
+/// between members.
 ///
 /// # Errors
-/// The store's own.
+/// A store error.
 pub fn hash_all(view: &dyn View) -> Result<u32, Error> {
     let mut hash = 0;
     for family in Family::ALL.into_iter().filter(|family| *family != Family::Meta) {

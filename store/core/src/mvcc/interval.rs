@@ -36,7 +36,7 @@ impl Interval {
         Interval { start: key.clone(), end: End::Point }
     }
 
-    /// The keys within bounds of the family `keys`.
+    /// The interval for these bounds in the `keys` column family.
     pub(crate) fn between(lower: &[u8], upper: Option<&[u8]>) -> Interval {
         let end = upper.map_or(End::Open, |upper| End::Before(Bytes::copy_from_slice(upper)));
         Interval { start: Bytes::copy_from_slice(lower), end }
@@ -47,7 +47,7 @@ impl Interval {
         matches!(self.end, End::Point).then_some(&self.start)
     }
 
-    /// Whether it can contain no key. Requests may have such intervals.
+    /// Whether the interval cannot contain any key. Requests may specify such intervals.
     pub fn is_empty(&self) -> bool {
         matches!(&self.end, End::Before(end) if *end <= self.start)
     }
@@ -65,13 +65,13 @@ impl Interval {
         self.starting_at([key, &[0]].concat())
     }
 
-    /// The same, including `key`.
+    /// Like `after`, but includes `key`.
     pub(crate) fn starting_at(&self, key: Vec<u8>) -> Interval {
         assert!(self.as_point().is_none());
         Interval { start: key.into(), end: self.end.clone() }
     }
 
-    /// Its bounds in the family `keys`.
+    /// The interval's bounds in the `keys` column family.
     pub(crate) fn keys_bounds(&self) -> Bounds {
         let upper = match &self.end {
             End::Point => Some([&self.start[..], &[0]].concat()),
@@ -81,7 +81,7 @@ impl Interval {
         (self.start.to_vec(), upper)
     }
 
-    /// Its bounds in the family `values`.
+    /// The interval's bounds in the `values` column family.
     pub(crate) fn values_bounds(&self) -> Bounds {
         let upper = match &self.end {
             End::Point => Some(keys::values_after(&self.start)),

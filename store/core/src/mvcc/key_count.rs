@@ -1,5 +1,5 @@
-//! The number of keys. It is stored with every change of them, so that nobody has to count them. Each member has its own, and no decision
-//! depends on it.
+//! The number of live keys, stored with every change so that it never has to be counted. It is local to each member,
+//! and no decision depends on it.
 
 use bytes::{Buf, BufMut};
 
@@ -7,24 +7,24 @@ use super::rows::{FORMAT, body};
 use super::{Error, State};
 use crate::backend::{Family, View, WriteBatch};
 
-/// Number of keys to count between two checks whether the result is still needed.
-const KEYS_BETWEEN_LOOKS: u64 = 1_024;
+/// Number of keys to count between cancellation checks.
+const KEYS_BETWEEN_CHECKS: u64 = 1_024;
 
-/// See the module.
+/// The number of live keys at a revision.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct KeyCount {
     pub keys: u64,
-    /// Counted up to there: an earlier version goes on without this row, and then it is no longer true.
+    /// The revision of this count. An older version does not update this row, which then becomes stale.
     pub revision: i64,
 }
 
 impl KeyCount {
     const KEY: &'static [u8] = b"keys";
 
-    /// `None` when the keys have to be walked.
+    /// Returns `None` if the count is missing or stale, so that the keys must be scanned.
     ///
     /// # Errors
-    /// The backend's, or a malformed row.
+    /// A backend error or a malformed row.
     pub fn load(view: &dyn View) -> Result<Option<KeyCount>, Error> {
         let revision = State::load(view)?.revision;
         if revision == State::default().revision {
@@ -36,16 +36,16 @@ impl KeyCount {
         Ok(Some(count).filter(|count| count.revision == revision))
     }
 
-    /// Counts the keys of a view; `None` if `is_wanted` returned false meanwhile.
+    /// Counts the keys of a view. Returns `None` if `is_wanted` returns false during the scan.
     ///
     /// # Errors
-    /// The backend's.
+    /// A backend error.
     pub fn walk(view: &dyn View, is_wanted: impl Fn() -> bool) -> Result<Option<u64>, Error> {
         let mut keys = 0;
         let mut rows = view.cursor(Family::Keys, &[], None)?;
         while let Some(row) = rows.next()? {
             keys += u64::from(row.key != super::APPLIED_KEY);
-            if keys.is_multiple_of(KEYS_BETWEEN_LOOKS) && !is_wanted() {
+            if keys.is_multiple_of(KEYS_BETWEEN_CHECKS) && !is_wanted() {
                 return Ok(None);
             }
         }

@@ -1,7 +1,8 @@
-//! Keys of rows in the families `values` and `log`, part of the on-disk format.
+//! Row keys in the `values` and `log` column families, part of the on-disk format.
 //!
-//! `values`: the user key escaped so that byte order stays key order (a zero byte becomes `00 ff`, the end is `00 01`), then the
-//! revision with all bits turned, so that the newest version of a key stands first. `log`: the revision.
+//! `values`: the user key, escaped so that byte order matches key order (a zero byte becomes `00 ff`, the terminator is
+//! `00 01`), then the revision with all bits inverted, so that the newest version of a key sorts first. `log`: the
+//! revision.
 
 use bytes::BufMut;
 
@@ -9,15 +10,15 @@ use super::rows::NEVER_REACHED;
 use super::{Error, Revision};
 use crate::backend::Family;
 
-/// Key of the row in each family that holds the applied raft index and term. No other row has it: user keys are never empty, and all other
-/// keys have a fixed beginning.
+/// Key of the row in each column family that holds the applied raft index and term. It cannot collide: user keys are
+/// never empty, and all other keys have a fixed prefix.
 pub const APPLIED_KEY: &[u8] = b"";
 
 /// Main (8 bytes) and sub (4 bytes).
 pub(crate) const REVISION_BYTES: usize = 12;
 
 const END: [u8; 2] = [0, 1];
-/// A key's escaped form with these bytes is after all rows of the key.
+/// An escaped key followed by these bytes sorts after all rows of that key.
 const AFTER: [u8; 2] = [0, 2];
 
 pub(super) fn sub_bits(revision: Revision) -> u32 {
@@ -77,13 +78,13 @@ pub(crate) fn values_key_bytes_max(user_key: &[u8]) -> usize {
     2 * user_key.len() + END.len() + REVISION_BYTES
 }
 
-/// Writes the prefix that all `values` rows of the key have, and no others.
+/// Writes the prefix that identifies exactly the `values` rows of this key.
 pub(crate) fn put_values_prefix(user_key: &[u8], out: &mut impl BufMut) {
     put_escaped(user_key, out);
     out.put_slice(&END);
 }
 
-pub(crate) fn put_turned(revision: Revision, out: &mut impl BufMut) {
+pub(crate) fn put_inverted(revision: Revision, out: &mut impl BufMut) {
     out.put_u64(!main_bits(revision));
     out.put_u32(!sub_bits(revision));
 }
@@ -96,7 +97,7 @@ pub(crate) fn values_prefix(user_key: &[u8]) -> Vec<u8> {
 
 pub(crate) fn values_key(user_key: &[u8], revision: Revision) -> Vec<u8> {
     let mut key = values_prefix(user_key);
-    put_turned(revision, &mut key);
+    put_inverted(revision, &mut key);
     key
 }
 
@@ -125,14 +126,14 @@ pub(crate) fn newest_at(main: i64) -> [u8; REVISION_BYTES] {
 /// Splits a `values` key into the prefix of its user key and the revision.
 pub(crate) fn split_values_key(key: &[u8]) -> Result<(&[u8], Revision), Error> {
     let bad = |reason| Error::malformed(Family::Values, key, reason);
-    let (prefix, turned) = key.split_last_chunk::<REVISION_BYTES>().ok_or_else(|| bad("shorter than a revision"))?;
+    let (prefix, inverted) = key.split_last_chunk::<REVISION_BYTES>().ok_or_else(|| bad("shorter than a revision"))?;
     if !prefix.ends_with(&END) {
-        return Err(bad("no end of the user key before the revision"));
+        return Err(bad("the user key has no terminator before the revision"));
     }
-    let (main, sub) = turned.split_at(8);
+    let (main, sub) = inverted.split_at(8);
     let main = !u64::from_be_bytes(main.try_into().expect("8 of 12 bytes"));
     let sub = !u32::from_be_bytes(sub.try_into().expect("4 of 12 bytes"));
-    let revision = revision_of(main, sub).ok_or_else(|| bad("no history leads to its revision"))?;
+    let revision = revision_of(main, sub).ok_or_else(|| bad("its revision is out of range"))?;
     Ok((prefix, revision))
 }
 
@@ -163,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_that_are_not_ours_are_named() {
+    fn the_error_for_an_invalid_row_key_shows_the_key() {
         for key in [&b"abc"[..], &[0; 13], &[0xff; 14]] {
             assert!(split_values_key(key).is_err(), "{key:?}");
             assert!(read_log_key(key).is_err(), "{key:?}");

@@ -1,5 +1,5 @@
-//! Answers lists with the bytes of the stored rows. A row of `values` is what an answer has for its key, so nothing is decoded and encoded.
-//! Keys without values are encoded as they are visited.
+//! Serves list requests directly from the stored bytes. A row of `values` is already the KeyValue of the response, so
+//! nothing is decoded or re-encoded. For keys-only requests, keys are encoded as they are visited.
 
 use std::ops::RangeInclusive;
 
@@ -15,14 +15,15 @@ use crate::backend::{Family, View};
 
 /// The number of the field `kvs` in a RangeResponse.
 pub(super) const KVS: u32 = 2;
-/// Each piece is twice as long as the one before it, within these bounds. So short lists need little memory, and long ones few pieces.
+/// Each piece is twice as long as the previous one, within these bounds, so short lists need little memory and long
+/// ones few pieces.
 const PIECE_BYTES_MIN: usize = 4 << 10;
 const PIECE_BYTES_MAX: usize = 256 << 10;
 
-/// The answer to a range request, except for its header.
+/// The response to a range request, except for its header.
 #[derive(Debug)]
 pub struct List {
-    /// The fields `kvs` of a RangeResponse in wire format, cut anywhere.
+    /// The `kvs` fields of a RangeResponse in wire format, split at arbitrary points.
     pub kvs: Vec<Bytes>,
     pub more: bool,
     pub count: i64,
@@ -30,7 +31,7 @@ pub struct List {
     pub revision: i64,
 }
 
-/// Whether [`list`] can answer a request: it wants a range of keys, unfiltered and in key order.
+/// Whether [`list`] can serve a request: an unfiltered range of keys in key order.
 pub fn is_list(request: &pb::RangeRequest) -> bool {
     let has_keys = !request.range_end.is_empty() && !request.count_only;
     has_keys && request.sort_target == SortTarget::Key as i32 && !read::reads_all(request)
@@ -39,7 +40,7 @@ pub fn is_list(request: &pb::RangeRequest) -> bool {
 /// Like [`range`](super::range), for a request that [`is_list`].
 ///
 /// # Errors
-/// As `range`.
+/// Same as `range`.
 pub fn list(view: &dyn View, state: &State, request: &pb::RangeRequest) -> Result<List, Error> {
     list_head(view, state, request, usize::MAX..=usize::MAX).map(|(list, _)| list)
 }
@@ -48,14 +49,14 @@ pub fn list(view: &dyn View, state: &State, request: &pb::RangeRequest) -> Resul
 /// are only measured, so that the length of the response is known. `more` and `count` describe the whole response.
 ///
 /// # Errors
-/// As `range`.
+/// Same as `range`.
 pub fn list_head(
     view: &dyn View,
     state: &State,
     request: &pb::RangeRequest,
     bytes: RangeInclusive<usize>,
 ) -> Result<(List, Option<ListTail>), Error> {
-    assert!(is_list(request), "the caller answers everything else by `range`");
+    assert!(is_list(request), "other requests must be served by `range`");
     let (revision, keys_only) = (state.readable(request.revision)?, request.keys_only);
     let rows = Rows { interval: Interval::new(&request.key, &request.range_end), revision, keys_only };
     let keys_max = usize::try_from(request.limit).ok().filter(|limit| *limit > 0).unwrap_or(usize::MAX);
@@ -95,10 +96,11 @@ impl ListTail {
         self.bytes
     }
 
-    /// Reads the next keys, at least one, until they have `bytes_max`. The view must be the snapshot that the head was read from.
+    /// Reads the next keys, at least one, up to about `bytes_max` bytes. The view must be the snapshot that the head
+    /// was read from.
     ///
     /// # Errors
-    /// The database's.
+    /// A store error.
     pub fn read(&mut self, view: &dyn View, state: &State, bytes_max: usize) -> Result<Bytes, Error> {
         let bytes_max = bytes_max.min(self.bytes);
         let (mut piece, mut next) = (BytesMut::with_capacity(bytes_max), None);
@@ -162,13 +164,14 @@ fn put_field(row: &[u8], piece: &mut BytesMut) {
     piece.put_slice(row);
 }
 
-/// Memory in which one key after the other is encoded without value and lease.
+/// A reusable buffer for encoding keys without value and lease.
 #[derive(Default)]
 struct Bare(Vec<u8>);
 
 impl Bare {
     fn encode(&mut self, key: &[u8], rest: &KeyValue) -> &[u8] {
-        /// The number of the field `key` in a KeyValue. It is written by hand, because the message would own a copy of it.
+        /// The number of the `key` field in a KeyValue. The field is encoded manually, because the message would need a
+        /// copy of the key.
         const KEY: u32 = 1;
         self.0.clear();
         encode_key(KEY, WireType::LengthDelimited, &mut self.0);
@@ -179,7 +182,7 @@ impl Bare {
     }
 }
 
-/// The fields `kvs`, as far as they are written.
+/// The `kvs` fields written so far.
 #[derive(Default)]
 struct Pieces {
     full: Vec<Bytes>,
@@ -188,7 +191,7 @@ struct Pieces {
 }
 
 impl Pieces {
-    /// Appends a key, given as it is stored.
+    /// Appends a KeyValue in its stored form.
     fn push(&mut self, row: &[u8]) {
         let bytes = field_bytes(row);
         self.bytes += bytes;
@@ -211,7 +214,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_are_never_cut_and_pieces_grow_with_the_list() {
+    fn keys_are_never_split_and_pieces_grow_with_the_list() {
         let kv = |length: usize| KeyValue { key: "k".into(), value: vec![7; length].into(), ..Default::default() };
         let all: Vec<KeyValue> = (0..2_000).map(|number| kv(number * 7 % 1_500)).chain([kv(1 << 20), kv(0)]).collect();
         let mut pieces = Pieces::default();

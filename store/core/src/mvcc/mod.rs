@@ -1,7 +1,8 @@
-//! Stores many versions of every key: the layout of the rows, and everything that reads them. All functions are pure and work on any
+//! The multi-version key store: the row layout and everything that reads it. All functions are pure and work on any
 //! `backend::View`. Rows are written only by `apply` (commands) and by the batches of [`sweep`].
 //!
-//! Semantics follow etcd's mvcc store; the layout is our own (`keys`, `rows`).
+//! The semantics follow etcd's mvcc store; the layout is specific to Quorate (`keys`, `rows`). The watermark is the
+//! compact revision.
 
 mod count_index;
 mod crc;
@@ -53,11 +54,11 @@ use quorate_api::Error as ApiError;
 
 use crate::backend::{self, Family, View};
 
-/// One change of one key: the main revision of its command, and its place among that command's changes.
+/// Identifies one key change: the main revision of its command, and its position among that command's changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Revision {
     pub main: i64,
-    /// From 0. Invariant: below 2³², which a command's size limit keeps far away.
+    /// Starts at 0. Invariant: below 2³², which the size limit of a command guarantees with a wide margin.
     pub sub: i64,
 }
 
@@ -86,7 +87,7 @@ impl State {
     /// Reads the state from the view itself, so that a snapshot has its own revision.
     ///
     /// # Errors
-    /// The backend's, or a malformed row.
+    /// A backend error or a malformed row.
     pub fn load(view: &dyn View) -> Result<State, Error> {
         Ok(rows::Core::load(view)?.state)
     }
@@ -112,13 +113,13 @@ pub enum Error {
     Compacted,
     #[error("{}", ApiError::FutureRev)]
     FutureRevision,
-    /// There is not enough memory for the answer (`View::admits`).
+    /// There is not enough memory for the response (`View::admits`).
     #[error("{}", ApiError::RequestTooManyRequests)]
     NoRoom,
     #[error(transparent)]
     Backend(#[from] backend::Error),
     /// A row that this version would not have written.
-    #[error("row {key} of family {family}: {reason}; this member's data is damaged: rebuild it from the others")]
+    #[error("row {key} of column family {family}: {reason}; this member's data is corrupt: rebuild it from the others")]
     Malformed { family: &'static str, key: String, reason: &'static str },
 }
 
@@ -128,7 +129,7 @@ impl Error {
         Error::Malformed { family: family.name(), key, reason }
     }
 
-    /// Whether the error means damaged data. `is_corruption` tells it for the store's own errors.
+    /// Whether the error indicates corrupt data. `is_corruption` classifies backend errors.
     pub fn is_damage(&self, is_corruption: impl FnOnce(&str) -> bool) -> bool {
         match self {
             Error::Malformed { .. } => true,
@@ -137,7 +138,7 @@ impl Error {
         }
     }
 
-    /// The error for the client; `None` if the database failed, and not the request.
+    /// The error for the client; `None` if the database is at fault rather than the request.
     pub fn for_client(&self) -> Option<ApiError> {
         match self {
             Error::Compacted => Some(ApiError::Compacted),

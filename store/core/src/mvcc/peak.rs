@@ -1,5 +1,6 @@
-//! The size that `Status` shows as `dbSize`. In etcd this is the size of the file, which never shrinks but reuses free pages. So here it is
-//! the highest size in use since the last defragmentation. It belongs to one member, and no decision depends on it.
+//! The size that `Status` reports as `dbSize`. In etcd this is the file size, which never shrinks although free pages
+//! are reused. Quorate reports the highest size in use since the last defragmentation. It is local to each member, and
+//! no decision depends on it.
 
 use bytes::{Buf, BufMut};
 
@@ -7,7 +8,7 @@ use super::Error;
 use super::rows::{FORMAT, body};
 use crate::backend::{Family, View, WriteBatch};
 
-/// See the module.
+/// The highest size in use since the last defragmentation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Peak {
     bytes: u64,
@@ -15,8 +16,8 @@ pub struct Peak {
 
 impl Peak {
     const KEY: &'static [u8] = b"peak";
-    /// Earlier versions had another row here: the sum of everything that was compacted since the last defragmentation. The peak cannot be
-    /// computed from it, so such a database begins with its present size in use.
+    /// The row that older versions stored instead: the total size compacted since the last defragmentation. The peak
+    /// cannot be derived from it, so such a database starts from its current size in use.
     const SUM_KEY: &'static [u8] = b"unreclaimed";
 
     /// The peak after a defragmentation.
@@ -24,10 +25,10 @@ impl Peak {
         Peak { bytes: in_use_bytes }
     }
 
-    /// Reads the peak from `view`, whose present size in use is given.
+    /// Loads the peak from `view`, given its current size in use.
     ///
     /// # Errors
-    /// The backend's, or a malformed row.
+    /// A backend error or a malformed row.
     pub fn load(view: &dyn View, in_use_bytes: u64) -> Result<Peak, Error> {
         let mut peak = Peak::new(in_use_bytes);
         if let Some(value) = view.get(Family::Meta, Peak::KEY)? {
@@ -45,8 +46,8 @@ impl Peak {
         self.bytes = self.bytes.max(in_use_bytes);
     }
 
-    /// Must be written together with every change that lowers the size in use or the peak. At other times the size in use is enough to know
-    /// the peak.
+    /// Must be written with every change that lowers the size in use or the peak. At other times the peak follows from
+    /// the size in use.
     pub fn store(self, batch: &mut WriteBatch) {
         let mut value = Vec::with_capacity(9);
         value.put_u8(FORMAT);
@@ -62,7 +63,7 @@ mod tests {
     use crate::memory::Memory;
 
     #[test]
-    fn the_peak_outlives_a_restart_and_ends_with_a_defragmentation() {
+    fn the_peak_survives_a_restart_and_is_reset_by_a_defragmentation() {
         let mut rows = Memory::default();
         let mut peak = Peak::load(&rows, 100).unwrap();
         peak.raise(700);
@@ -78,9 +79,9 @@ mod tests {
         assert_eq!(Peak::load(&rows, 300).unwrap().bytes(), 300);
     }
 
-    /// The row as version 1 of the rows had it: eight bytes without a format.
+    /// Version 1 of the rows stored this as eight bytes without a format byte.
     #[test]
-    fn a_database_with_the_sum_of_all_compactions_opens_with_what_is_in_use() {
+    fn a_database_with_the_legacy_compaction_sum_starts_from_its_size_in_use() {
         let mut rows = Memory::default();
         let mut batch = WriteBatch::default();
         batch.put(Family::Meta, &b"unreclaimed"[..], 2_147_483_648_u64.to_be_bytes().to_vec());
@@ -93,7 +94,7 @@ mod tests {
         assert_eq!(
             rows.get(Family::Meta, b"unreclaimed").unwrap(),
             None,
-            "an earlier version adds nothing to it either"
+            "the legacy row is deleted, so an older version cannot add to it"
         );
     }
 }

@@ -1,4 +1,4 @@
-//! Answers the read of a single key with the bytes of its stored row, as `list` does for many keys.
+//! Serves a single-key read directly from the stored bytes, as `list` does for ranges.
 
 use bytes::BytesMut;
 use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint, key_len};
@@ -9,7 +9,7 @@ use super::list::{KVS, List};
 use super::{Error, State, read};
 use crate::backend::View;
 
-/// Whether [`point`] can answer a request: it wants the newest version of a single key, with its value and unfiltered.
+/// Whether [`point`] can serve a request: an unfiltered read of the newest version of a single key, with its value.
 pub fn is_point(request: &pb::RangeRequest) -> bool {
     let is_whole = !request.count_only && !request.keys_only && !read::has_filters(request);
     is_whole && request.range_end.is_empty() && request.revision <= 0
@@ -18,9 +18,9 @@ pub fn is_point(request: &pb::RangeRequest) -> bool {
 /// Like [`range`](super::range), for a request that [`is_point`].
 ///
 /// # Errors
-/// The store's own, or there is no memory for the answer (`View::admits`).
+/// A store error, or not enough memory for the response (`View::admits`).
 pub fn point(view: &dyn View, state: &State, request: &pb::RangeRequest) -> Result<List, Error> {
-    assert!(is_point(request), "the caller answers everything else by `range`");
+    assert!(is_point(request), "other requests must be served by `range`");
     let mut kvs = Vec::new();
     if let Some(row) = read::lookup(view, &request.key)? {
         if !view.admits(size_of::<KeyValue>() + row.row_bytes as usize) {

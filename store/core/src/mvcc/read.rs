@@ -16,10 +16,10 @@ use super::walk::{walk_bare, walk_changes, walk_keys, walk_newest, walk_values};
 use super::{Error, Interval, State};
 use crate::backend::{Family, View};
 
-/// Answers a range request; only `revision` of the header is set.
+/// Serves a range request. Only `revision` is set in the header.
 ///
 /// # Errors
-/// Compacted, FutureRevision, or the store's own.
+/// Compacted, FutureRevision, or a store error.
 pub fn range(view: &dyn View, state: &State, request: &pb::RangeRequest) -> Result<pb::RangeResponse, Error> {
     range_counting(view, state, request, true, usize::MAX)
 }
@@ -27,16 +27,16 @@ pub fn range(view: &dyn View, state: &State, request: &pb::RangeRequest) -> Resu
 /// Like [`range`], but `count` is only the number of keys that were read: for pages whose total is known or not needed.
 ///
 /// # Errors
-/// As [`range`].
+/// Same as [`range`].
 pub fn range_uncounted(view: &dyn View, state: &State, request: &pb::RangeRequest) -> Result<pb::RangeResponse, Error> {
     range_counting(view, state, request, false, usize::MAX)
 }
 
-/// Like [`range`], but the answer may end before its last key, and `more` says so. It ends when it holds `bytes_max`, or when there is no memory
-/// for another key. Unless `total` is set, `count` is only the number of keys that were read.
+/// Like [`range`], but the response may be truncated, which sets `more`. It ends when it holds `bytes_max`, or when
+/// there is no memory for another key. Unless `total` is set, `count` is only the number of keys that were read.
 ///
 /// # Errors
-/// As [`range`]; `NoRoom` only if there is no memory for a single key.
+/// Same as [`range`], but `NoRoom` only if not even one key fits in memory.
 pub fn range_part(
     view: &dyn View,
     state: &State,
@@ -113,7 +113,7 @@ pub(crate) fn has_filters(request: &pb::RangeRequest) -> bool {
     filters != [0; 4]
 }
 
-/// Whether the read may keep fewer keys than it visits (`Picked`). Which ones is known only after they are read.
+/// Whether the read may keep fewer keys than it visits (`Picked`). The selection is known only after they are read.
 pub(crate) fn picks(request: &pb::RangeRequest) -> bool {
     has_filters(request) || request.limit > 0 && reads_all(request)
 }
@@ -125,29 +125,30 @@ fn is_wanted(kv: &KeyValue, request: &pb::RangeRequest) -> bool {
         && within(kv.create_revision, request.min_create_revision, request.max_create_revision)
 }
 
-/// Picks the keys of an answer from all keys that a read visits. So a read needs memory only for the keys of the answer, not for all that it
-/// visits.
+/// Selects the keys of a response while a read visits them, so that only the selected keys need memory.
 struct Picked<'a> {
     view: &'a dyn View,
     request: &'a pb::RangeRequest,
     /// The number of keys to keep: one more than requested, to know whether there are more.
     keys_max: usize,
-    /// The answer may end when it holds so many bytes; `usize::MAX` = it must be complete.
+    /// The response may be truncated once it holds this many bytes; `usize::MAX` = it must be complete.
     bytes_max: usize,
-    /// Whether it has ended before the key that was visited last.
+    /// Whether the response was truncated before the last visited key.
     is_cut: bool,
     /// In key order, until there were too many and they were sorted as requested.
     kvs: Vec<KeyValue>,
-    /// Number of visited keys, including those that the filters exclude, but not the one before which the answer has ended.
+    /// Number of visited keys, including those that the filters exclude, but not the key at which the response was
+    /// truncated.
     passed: usize,
-    /// The present size of `kvs` in bytes.
+    /// The current size of `kvs` in bytes.
     held: usize,
-    /// The largest size that `kvs` has had. The view has admitted so many bytes.
+    /// The peak size of `kvs`, which is the amount reserved from the view.
     admitted: usize,
 }
 
 impl<'a> Picked<'a> {
-    /// `kvs` may grow beyond `keys_max` by this fraction of it before it is sorted and cut. Sorting for each key would take long.
+    /// `kvs` may exceed `keys_max` by this fraction before it is sorted and truncated, because sorting after each key
+    /// would be slow.
     const BEYOND_DIVISOR: usize = 8;
 
     fn new(view: &'a dyn View, request: &'a pb::RangeRequest, bytes_max: usize) -> Picked<'a> {
@@ -156,12 +157,12 @@ impl<'a> Picked<'a> {
         Picked { view, request, keys_max, bytes_max, is_cut: false, kvs: Vec::new(), passed: 0, held: 0, admitted: 0 }
     }
 
-    /// Whether to visit another key, when so many may be visited.
+    /// Whether to visit another key, given the limit on visits.
     fn goes_on(&self, visits_max: usize) -> bool {
         self.passed < visits_max && !self.is_cut
     }
 
-    /// Takes the next visited key, unless the answer ends before it.
+    /// Adds the next visited key, unless the response is truncated before it.
     fn pass(&mut self, kv: KeyValue) -> Result<(), Error> {
         if !is_wanted(&kv, self.request) {
             self.passed += 1;
@@ -181,7 +182,7 @@ impl<'a> Picked<'a> {
         self.admitted = self.admitted.max(held);
         self.kvs.push(kv);
         if self.kvs.len() > self.keys_max.saturating_add(self.keys_max / Self::BEYOND_DIVISOR) {
-            // The sort keeps equal elements in key order, because later keys are behind them.
+            // The stable sort keeps equal elements in key order, because later keys are appended after them.
             sort(&mut self.kvs, self.request);
             let dropped: usize = self.kvs.drain(self.keys_max..).map(|kv| held_bytes(&kv)).sum();
             self.held -= dropped;
@@ -202,7 +203,7 @@ fn sort(kvs: &mut [KeyValue], request: &pb::RangeRequest) {
         Ok(SortTarget::Create) => |a, b| a.create_revision.cmp(&b.create_revision),
         Ok(SortTarget::Mod) => |a, b| a.mod_revision.cmp(&b.mod_revision),
         Ok(SortTarget::Value) => |a, b| a.value.cmp(&b.value),
-        // Validation refused it before.
+        // Validation has already rejected this.
         Err(_) => return,
     };
     if request.sort_order == SortOrder::Descend as i32 {
@@ -212,10 +213,10 @@ fn sort(kvs: &mut [KeyValue], request: &pb::RangeRequest) {
     }
 }
 
-/// How many keys live in the interval at `revision`, which must be readable.
+/// The number of live keys in the interval at `revision`, which must be readable.
 ///
 /// # Errors
-/// The store's own.
+/// A store error.
 pub fn count(view: &dyn View, state: &State, interval: &Interval, revision: i64) -> Result<usize, Error> {
     if interval.as_point().is_some() || interval.is_empty() {
         return count_each(view, state, interval, revision);
@@ -232,8 +233,8 @@ pub fn count(view: &dyn View, state: &State, interval: &Interval, revision: i64)
     Ok(keys)
 }
 
-/// Counts the keys that exist now, and takes back the changes since `revision`. So no value is read, of which there may be gigabytes. `None` if there
-/// are more changes than keys.
+/// Counts the current keys and reverts the changes since `revision`. This avoids reading values, which may total
+/// gigabytes. `None` if there are more changes than keys.
 fn count_back(view: &dyn View, state: &State, interval: &Interval, revision: i64) -> Result<Option<usize>, Error> {
     let now = to_count(count_each(view, state, interval, state.revision)?);
     // Each revision has at least one change.
@@ -268,7 +269,7 @@ pub(crate) fn count_each(view: &dyn View, state: &State, interval: &Interval, re
     Ok(count)
 }
 
-/// Gives `picked` the keys with their values, in key order, at most `keys_max`.
+/// Feeds `picked` at most `keys_max` keys with their values, in key order.
 fn fetch(
     view: &dyn View,
     state: &State,
@@ -311,7 +312,7 @@ fn fetch_without_values(
 /// The row in `keys` of an existing key, at the newest revision of the view.
 ///
 /// # Errors
-/// The store's own.
+/// A store error.
 pub fn lookup(view: &dyn View, key: &[u8]) -> Result<Option<KeyRow>, Error> {
     view.get(Family::Keys, key)?.map(|value| KeyRow::decode(key, &value)).transpose()
 }
@@ -324,27 +325,27 @@ pub(crate) fn current(view: &dyn View, key: &[u8]) -> Result<Option<KeyValue>, E
     }
 }
 
-/// The version of a key that its row in `keys` names.
+/// The version of a key that its row in `keys` refers to.
 pub(crate) fn version(view: &dyn View, key: &[u8], row: &KeyRow) -> Result<KeyValue, Error> {
     let value = stored(view, key, row)?;
     KeyValue::decode(value)
         .map_err(|_| Error::malformed(Family::Values, &keys::values_key(key, row.modified), "it is not a KeyValue"))
 }
 
-/// The same version as it is stored: a KeyValue in wire format.
+/// Like `version`, but returns the stored bytes: a KeyValue in wire format.
 pub(crate) fn stored(view: &dyn View, key: &[u8], row: &KeyRow) -> Result<Bytes, Error> {
     let row_key = keys::values_key(key, row.modified);
     if let Some(value) = view.recent_value(&row_key) {
         return Ok(value);
     }
     let value = view.get(Family::Values, &row_key)?.filter(|value| !value.is_empty());
-    value.ok_or_else(|| Error::malformed(Family::Values, &row_key, "it is missing although the key lives"))
+    value.ok_or_else(|| Error::malformed(Family::Values, &row_key, "it is missing although the key exists"))
 }
 
 /// The version of a key at a main revision, also below the watermark (for `prev_kv` of watches). `None` if the key did not exist then.
 ///
 /// # Errors
-/// The store's own.
+/// A store error.
 pub fn value_at(view: &dyn View, key: &[u8], revision: i64) -> Result<Option<KeyValue>, Error> {
     let mut lower = keys::values_prefix(key);
     lower.extend_from_slice(&newest_at(revision));

@@ -1,8 +1,9 @@
-//! The newest values of the keys that were written last, so that a read need not search the database for what was just written.
+//! A cache of the newest values of recently written keys, so that a read need not search the database for them.
 //!
-//! It knows rows of `values` by their keys, which have the revision in them. In one database a revision is written once, or, after half of it was
-//! taken back, again with the same rows. So whoever has read in a view which revision of a key is the newest there may take that row from here, or
-//! not find it. What is here may be newer or older than the view, and may have been compacted: nobody asks for it then.
+//! It is keyed by the row keys of `values`, which include the revision. A database writes each revision once, or again
+//! with identical rows after a partial write was undone. A reader that has found a key's newest revision in its view
+//! can therefore use a cached row for that revision. Cached rows may be newer or older than the view, or already
+//! compacted; such rows are never requested.
 
 use std::collections::BTreeMap;
 
@@ -10,33 +11,33 @@ use bytes::Bytes;
 
 use super::keys::REVISION_BYTES;
 
-/// Memory overhead of a value, beside its bytes: its place in the map, whose nodes may be half empty, and two allocations.
+/// Memory overhead of a value: its slot in the map, whose nodes may be half empty, and two allocations.
 const ALLOCATED_BYTES: usize = 160;
-/// A larger part of the memory is not given to a single value. It would drive many others out.
+/// A value larger than this fraction of the cache is not cached, because it would evict many others.
 const VALUE_PART: usize = 8;
-/// After so many spared values the next one leaves in any case. So a write never takes long: these take some microseconds.
+/// After sparing this many values, eviction takes the next one regardless. This bounds a write to a few microseconds.
 const SPARED_MAX: usize = 256;
 
-/// See the module. Each database needs its own.
+/// The cache of recent values. Each database needs a separate one.
 #[derive(Debug)]
 pub struct RecentValues {
-    /// By the checksum of the part that all rows of a key have in common, because a search by keys would fetch each one that it compares from
-    /// memory. Two keys with the same checksum take turns.
+    /// Keyed by the checksum of the prefix that all rows of a key share, because comparing full keys would cost a
+    /// memory fetch each. Two keys with the same checksum replace each other.
     values: BTreeMap<u32, Value>,
     bytes: usize,
     bytes_max: usize,
-    /// From where the search for a value that leaves goes on. It goes round.
+    /// The clock hand: where the search for a value to evict resumes. It wraps around.
     hand: u32,
 }
 
 #[derive(Debug)]
 struct Value {
-    /// The row's key, and behind it the row.
+    /// The row's key, followed by the row.
     stored: Bytes,
     key_bytes: usize,
     /// As in the row's key, where newer revisions are lower.
     revision: [u8; REVISION_BYTES],
-    /// The key was written again since the search came by, so it is spared once.
+    /// The key was written again since the hand last passed, so eviction spares it once.
     again: bool,
 }
 
@@ -60,28 +61,29 @@ impl RecentValues {
         RecentValues { values: BTreeMap::new(), bytes: 0, bytes_max, hand: 0 }
     }
 
-    /// The part that the rows of one key have in common, and no other rows: who has several memories keeps them in the same one.
+    /// The prefix that identifies exactly the rows of one key. A caller that shards the cache must keep these rows in
+    /// the same shard.
     pub fn common_part(row_key: &[u8]) -> &[u8] {
         row_key.split_last_chunk::<REVISION_BYTES>().map(|(key, _)| key).unwrap_or_default()
     }
 
-    /// The row of `values` with this key, if it is here and no tombstone.
+    /// The row of `values` with this key, if it is cached and not a tombstone.
     pub fn get(&self, row_key: &[u8]) -> Option<Bytes> {
         let value = self.values.get(&checksum(row_key))?;
         (value.is_of(row_key) && value.stored.len() > value.key_bytes).then(|| value.stored.slice(value.key_bytes..))
     }
 
-    /// The database has this row of `values` now.
+    /// Records that this row of `values` was written to the database.
     pub fn put(&mut self, row_key: &[u8], row: &[u8]) {
         // The row with the applied index has no revision.
         let Some(revision) = row_key.last_chunk::<REVISION_BYTES>() else { return };
         let (checksum, bytes) = (checksum(row_key), row_key.len() + row.len() + ALLOCATED_BYTES);
         if bytes > self.bytes_max / VALUE_PART {
-            // What it replaces is of no use any more.
+            // The cached previous version is now obsolete.
             self.remove(checksum);
             return;
         }
-        // The row is copied, because its bytes are part of a block that other rows would keep in memory, too.
+        // Copy the row, because its bytes belong to a shared block that would otherwise stay in memory.
         let copy = |again| Value {
             stored: [row_key, row].concat().into(),
             key_bytes: row_key.len(),
@@ -100,14 +102,14 @@ impl RecentValues {
         }
         self.bytes += bytes;
         while self.bytes > self.bytes_max {
-            self.drop_one();
+            self.evict_one();
         }
     }
 
-    /// The database does not have this row of `values` any more.
+    /// Records that this row of `values` was deleted from the database.
     pub fn delete(&mut self, row_key: &[u8]) {
         let checksum = checksum(row_key);
-        // The revision is at hand, and mostly another one.
+        // Compare the revision first: it is stored inline, and usually differs.
         let is_it = |value: &Value| row_key.ends_with(&value.revision) && value.is_of(row_key);
         if self.values.get(&checksum).is_some_and(is_it) {
             self.remove(checksum);
@@ -120,15 +122,16 @@ impl RecentValues {
         }
     }
 
-    /// Drops the next value that is not spared. If there is none up to the last one, the next call begins at the first one.
-    fn drop_one(&mut self) {
-        let leaves = self.values.range_mut(self.hand..).enumerate().find_map(|(passed, (checksum, value))| {
+    /// Evicts the next value that is not spared. If the hand reaches the end without finding one, the next call starts
+    /// from the beginning.
+    fn evict_one(&mut self) {
+        let victim = self.values.range_mut(self.hand..).enumerate().find_map(|(passed, (checksum, value))| {
             (!std::mem::take(&mut value.again) || passed == SPARED_MAX).then_some(*checksum)
         });
-        if let Some(checksum) = leaves {
+        if let Some(checksum) = victim {
             self.remove(checksum);
         }
-        self.hand = leaves.unwrap_or_default();
+        self.hand = victim.unwrap_or_default();
     }
 }
 
@@ -141,7 +144,7 @@ mod tests {
         keys::values_key(key.as_bytes(), Revision::new(revision, 0))
     }
 
-    /// A row of 100 bytes, other ones at each revision.
+    /// A row of 100 bytes that differs for each revision.
     fn row(revision: i64) -> Vec<u8> {
         vec![u8::try_from(revision % 251).unwrap(); 100]
     }
@@ -168,7 +171,7 @@ mod tests {
         put(&mut values, "a", 5);
         put(&mut values, "a", 4);
         assert!(has(&values, "a", 5) && !has(&values, "a", 4) && !has(&values, "a", 2));
-        assert_eq!(values.bytes, bytes, "what was replaced takes no memory");
+        assert_eq!(values.bytes, bytes, "replaced values take no memory");
         values.put(keys::APPLIED_KEY, b"row");
         assert_eq!((values.get(keys::APPLIED_KEY), values.values.len()), (None, 2));
     }
@@ -197,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_that_are_written_again_and_again_stay_beside_any_number_that_are_written_once() {
+    fn frequently_written_keys_are_not_evicted_by_keys_that_are_written_once() {
         const BYTES_MAX: usize = 55_000;
         let mut values = RecentValues::new(BYTES_MAX);
         let again = |revision: i64| format!("{:02}again", revision % 50 * 2);
@@ -213,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_leaves_for_a_new_one_even_if_all_were_written_again() {
+    fn a_value_is_evicted_for_a_new_one_even_if_all_were_written_again() {
         let mut values = RecentValues::new(1 << 20);
         let mut names: Vec<String> = (0..=2 * SPARED_MAX).map(|number| format!("k{number:03}")).collect();
         names.sort_by_key(|name| checksum(&row_key(name, 2)));
@@ -225,7 +228,7 @@ mod tests {
         put(&mut values, &last, 4);
         assert!(has(&values, &last, 4) && !has(&values, &names[SPARED_MAX], 3));
         assert_eq!(values.values.len(), names.len());
-        // The search goes on behind the one that left, and then it begins again at the first one.
+        // The search resumes after the evicted value, and then wraps around.
         put(&mut values, &last, 5);
         values.bytes_max -= 1;
         put(&mut values, &last, 6);
@@ -248,12 +251,12 @@ mod tests {
     }
 
     #[test]
-    fn a_value_that_would_drive_many_others_out_is_not_kept() {
+    fn a_value_that_would_evict_many_others_is_not_cached() {
         let mut values = RecentValues::new(8_000);
         put(&mut values, "a", 2);
         values.put(&row_key("b", 3), &[7; 1_000]);
         values.put(&row_key("a", 4), &[7; 1_000]);
         assert!(values.get(&row_key("b", 3)).is_none() && values.get(&row_key("a", 4)).is_none());
-        assert_eq!((values.bytes, values.values.len()), (0, 0), "what it replaced takes no memory");
+        assert_eq!((values.bytes, values.values.len()), (0, 0), "the replaced value takes no memory");
     }
 }

@@ -1,5 +1,6 @@
-//! The values of rows in formats of our own: `keys`, `log`, and the rows of `meta` that readers need. Each begins with a format version;
-//! integers are big-endian. (`values` has etcd's own rows: KeyValue in wire format, or nothing for a tombstone.)
+//! Row values in Quorate's formats: `keys`, `log`, and the rows of `meta` that readers need. Each starts with a format
+//! version; integers are big-endian. (`values` uses etcd's format: a KeyValue in wire format, or nothing for a
+//! tombstone.)
 
 use bytes::{Buf, BufMut, Bytes};
 use prost::Message;
@@ -13,9 +14,10 @@ pub(crate) const FORMAT: u8 = 1;
 
 const BAD_FORMAT: &str = "its format is unknown to this version";
 const BAD_LENGTH: &str = "it has the wrong length";
-const BAD_NUMBER: &str = "it has a revision, version or size that no history leads to";
+const BAD_NUMBER: &str = "its revision, version or size is out of range";
 
-/// Higher than any revision, version or size that a store can reach. So adding to a number that was read never overflows.
+/// Higher than any revision, version or size that a store can reach, so that adding to a validated number never
+/// overflows.
 pub(crate) const NEVER_REACHED: i64 = 1 << 62;
 
 /// Checks the format byte and the length of the rest, and returns the rest.
@@ -27,7 +29,7 @@ pub(crate) fn body<'a>(family: Family, key: &[u8], value: &'a [u8], length: usiz
     }
 }
 
-/// A row of the family `keys`: the data of an existing key, without its value.
+/// A row of the `keys` column family: the metadata of a live key, without its value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct KeyRow {
     pub modified: Revision,
@@ -35,14 +37,15 @@ pub struct KeyRow {
     pub version: i64,
     /// 0 = attached to no lease.
     pub lease: i64,
-    /// Size of etcd's row (key and value) for the newest version. Replacing this version frees so much.
+    /// Size of etcd's row (key and value) for the newest version, which is freed when this version is replaced and
+    /// compacted.
     pub row_bytes: u32,
 }
 
 impl KeyRow {
     pub(crate) const BYTES: usize = 41;
 
-    /// How the change that replaces this version names it.
+    /// The reference to this version that is stored in the change that replaces it.
     pub(crate) fn superseded(&self) -> Superseded {
         Superseded { revision: self.modified, row_bytes: self.row_bytes }
     }
@@ -90,7 +93,7 @@ pub struct Superseded {
     pub row_bytes: u32,
 }
 
-/// A row of the family `log`: one change at one revision.
+/// A row of the `log` column family: one change at one revision.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LogRow<'a> {
     pub kind: LogKind,
@@ -181,9 +184,9 @@ pub(crate) fn etcd_row_key(revision: Revision, out: &mut [u8; 18], tombstone: bo
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Core {
     pub state: State,
-    /// Total size of etcd's rows after a finished compaction.
+    /// Total size of etcd's rows after a completed compaction.
     pub logical_bytes: u64,
-    /// 0 before founding.
+    /// 0 before bootstrap.
     pub feature_level: u32,
 }
 
@@ -222,7 +225,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rows_read_back_and_cut_rows_are_refused() {
+    fn rows_round_trip_and_truncated_rows_are_rejected() {
         let key = KeyRow { modified: Revision::new(7, 2), create_revision: 3, version: 4, lease: -5, row_bytes: 60 };
         let mut value = Vec::new();
         key.encode(&mut value);

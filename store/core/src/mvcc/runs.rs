@@ -1,9 +1,9 @@
-//! What neighbouring revisions free when they are compacted, added up in memory while they are applied. A compaction needs the exact part of a bucket
-//! (`size`), in which a single revision may have changed millions of keys. Without these sums it would read all their rows, while nothing else is
-//! applied.
+//! In-memory sums of the bytes that compacting runs of consecutive revisions will free, accumulated during apply. A
+//! compaction needs the exact size of part of a bucket (`size`), in which a single revision may have changed millions
+//! of keys. Without these sums it would block apply while it reads all their rows.
 //!
-//! They are only a shortcut: what is not known here, such as the revisions from before a start, is read from `log`, with the same result. So no
-//! decision depends on them.
+//! The sums are only an optimization, and no decision depends on them. Revisions that are not covered, such as those
+//! from before a restart, are read from `log` with the same result.
 
 use std::collections::BTreeMap;
 
@@ -11,15 +11,15 @@ use super::rows::{LogKind, LogRow};
 use super::{Error, Revision, keys};
 use crate::backend::{Family, View};
 
-/// A run has so many rows at most, unless it is a single revision. A compaction reads parts of two runs.
+/// Maximum number of rows in a run, unless it is a single revision. A compaction reads parts of two runs.
 const ROWS_MAX: i64 = 1_024;
 
-/// Bytes that compactions free of what some revisions in a row have replaced or deleted.
+/// The bytes that compactions free from the versions that consecutive revisions replaced or deleted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Freed {
-    /// By a compaction at the last of these revisions.
+    /// Freed by a compaction at the last of these revisions.
     pub now: u64,
-    /// By the next one: the tombstones of the last revision.
+    /// Freed by the next compaction: the tombstones of the last revision.
     pub later: u64,
 }
 
@@ -37,11 +37,11 @@ struct Run {
     freed: Freed,
 }
 
-/// See the module. The key is the first revision of a run. Runs do not overlap, and there may be gaps between them.
+/// The known runs, keyed by their first revision. Runs do not overlap, and there may be gaps between them.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Runs(BTreeMap<i64, Run>);
 
-/// Two states are equal, however much is known of them.
+/// Runs are only a cache, so they do not affect whether two states are equal.
 impl PartialEq for Runs {
     fn eq(&self, _: &Runs) -> bool {
         true
@@ -51,7 +51,7 @@ impl PartialEq for Runs {
 impl Eq for Runs {}
 
 impl Runs {
-    /// Adds the newest revision, which has so many rows in `log`.
+    /// Adds the newest revision, which has `rows` rows in `log`.
     pub fn add(&mut self, revision: i64, rows: i64, freed: Freed) {
         if let Some(mut newest) = self.0.last_entry() {
             let run = newest.get_mut();
@@ -63,12 +63,13 @@ impl Runs {
         self.0.insert(revision, Run { last: revision, rows, freed });
     }
 
-    /// The runs up to this revision. Those after it belong to a turn that did not end.
+    /// The runs up to this revision. Later ones belong to an aborted turn.
     pub fn until(&self, revision: i64) -> Runs {
         Runs(self.0.iter().filter(|(_, run)| run.last <= revision).map(|(first, run)| (*first, *run)).collect())
     }
 
-    /// Forgets what a compaction at `watermark` has freed. The tombstones of that revision are left to the next one.
+    /// Drops the runs that a compaction at `watermark` has freed. The tombstones of that revision remain for the next
+    /// compaction.
     pub fn forget(&mut self, watermark: i64) {
         let of_watermark = self.0.range(..=watermark).next_back().map(|(first, _)| *first);
         if let Some(first) = of_watermark {
@@ -106,7 +107,7 @@ impl Runs {
     }
 }
 
-/// Reads what the revisions `first..=last` free.
+/// Reads from `log` the bytes that compacting the revisions `first..=last` frees.
 fn read(view: &dyn View, first: i64, last: i64) -> Result<Freed, Error> {
     let mut freed = Freed::default();
     if last < 0 {

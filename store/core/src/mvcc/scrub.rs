@@ -1,7 +1,8 @@
-//! Reads every version of every key again and compares it with the checksum in `log`. The caller decides how fast. This finds damage on the
-//! disk before a client needs the data, and before the last good copy on another member is gone.
+//! Scrubbing: rereads every version of every key and verifies it against the checksum in `log`. The caller sets the
+//! pace. This detects corruption on disk before a client needs the data, and while another member still has a good
+//! copy.
 //!
-//! RocksDB's own checksums are verified on the way, because everything is read.
+//! Reading everything also verifies RocksDB's checksums.
 
 use bytes::Bytes;
 use prost::Message;
@@ -24,14 +25,14 @@ pub struct Scrub {
     /// Where the next step begins; `None` if everything was read.
     pub next: Option<Revision>,
     pub versions: usize,
-    /// Size of etcd's rows for what was read.
+    /// Size of the versions that were read, measured as etcd's rows.
     pub bytes: usize,
 }
 
-/// Reads the versions from `from` on again. The view must be a snapshot, so that `values` and `log` match.
+/// Verifies the versions starting at `from`. The view must be a snapshot, so that `values` and `log` match.
 ///
 /// # Errors
-/// A row that is missing, or is not what was written; the store's own, a checksum of RocksDB's among them.
+/// A missing or corrupt row, or a store error such as a RocksDB checksum mismatch.
 pub fn scrub(view: &dyn View, from: Revision, limits: ScrubLimits) -> Result<Scrub, Error> {
     let mut cursor = view.cursor(Family::Log, &keys::log_key(from), None)?;
     let mut scrub = Scrub { next: None, versions: 0, bytes: 0 };
@@ -54,7 +55,7 @@ fn check_version(view: &dyn View, at: Revision, log: &LogRow<'_>) -> Result<(), 
     let value = view.get(Family::Values, &row_key)?.ok_or_else(|| bad("it is missing"))?;
     let tombstone = log.kind == LogKind::Delete;
     if value.is_empty() != tombstone {
-        return Err(bad("it is a tombstone, or not, against its row of log"));
+        return Err(bad("it disagrees with its log row on whether it is a tombstone"));
     }
     let etcd_row = if tombstone {
         let key = Bytes::copy_from_slice(log.key);
@@ -66,7 +67,7 @@ fn check_version(view: &dyn View, at: Revision, log: &LogRow<'_>) -> Result<(), 
     let etcd_key = etcd_row_key(at, &mut etcd_key, tombstone);
     let crc = crc32c::crc32c_append(crc32c::crc32c(etcd_key), &etcd_row);
     if crc != log.row_crc || etcd_key.len() + etcd_row.len() != log.row_bytes as usize {
-        return Err(bad("its checksum is not the one that was written with it"));
+        return Err(bad("its checksum does not match"));
     }
     check_newest(view, at, log, value)
 }
@@ -80,12 +81,12 @@ fn check_newest(view: &dyn View, at: Revision, log: &LogRow<'_>, value: Bytes) -
         && row.modified > at
         && view.get(Family::Values, &keys::values_key(log.key, row.modified))?.is_some()
     {
-        // So this version is not the newest. That saves the search, which looks into every file of the database.
+        // This version is not the newest. Returning here avoids a seek, which touches every file of the database.
         return Ok(());
     }
     if !is_newest(view, at, log.key)? {
         return match row {
-            Some(row) if row.modified <= at => Err(bad("it shows an older version than the newest")),
+            Some(row) if row.modified <= at => Err(bad("it refers to a version that is not the newest")),
             _ => Ok(()),
         };
     }

@@ -1,8 +1,8 @@
-//! The size of the database that etcd shows as `dbSizeInUse`. It is a replicated sum, so it is equal on all members. A compaction lowers it
-//! at once, although the disk space is freed later.
+//! The database size that etcd reports as `dbSizeInUse`. It is a replicated sum, so it is equal on all members. A
+//! compaction lowers it immediately, although the disk space is freed later.
 //!
-//! The sizes of the rows that each revision replaced are added up in buckets of revisions, with one row of `meta` each. A compaction
-//! subtracts whole buckets, and the part of the last one that it frees (`runs`).
+//! The sizes of the rows that each revision replaced are summed in buckets of revisions, with one row of `meta` each. A
+//! compaction subtracts whole buckets, plus the freed part of the last one (`runs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +13,7 @@ use super::rows::{Core, FORMAT, NEVER_REACHED, body};
 use super::runs::{Freed, Runs};
 use crate::backend::{Family, View};
 
-/// The size of an empty database: that of etcd has five pages of 4 KiB in use.
+/// The size of an empty database: in etcd, five pages of 4 KiB are in use.
 pub const BASE_BYTES: u64 = 20_480;
 
 /// Number of revisions in a bucket. A hundred million revisions need a hundred thousand rows.
@@ -22,21 +22,21 @@ pub(crate) const BUCKET_REVISIONS: i64 = 1_024;
 const PREFIX: &[u8] = b"size";
 const AFTER_PREFIX: &[u8] = b"sizf";
 
-/// Bytes of etcd's rows that a finished compaction would have left, without [`BASE_BYTES`].
+/// Size of etcd's rows that would remain after a completed compaction, without [`BASE_BYTES`].
 ///
 /// # Errors
-/// The backend's, or a malformed row.
+/// A backend error or a malformed row.
 pub fn logical_bytes(view: &dyn View) -> Result<u64, Error> {
     Ok(Core::load(view)?.logical_bytes)
 }
 
-/// The number of bytes that later compactions will free, in buckets by the lowest revision of such a compaction.
+/// The bytes that future compactions will free, bucketed by the lowest compaction revision that frees them.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct Superseded {
     buckets: BTreeMap<i64, u64>,
     /// Buckets that differ from their rows.
     changed: BTreeSet<i64>,
-    /// By which a part of a bucket is known.
+    /// Cached sums for computing part of a bucket.
     runs: Runs,
 }
 
@@ -57,19 +57,19 @@ impl Superseded {
         Ok(Superseded { buckets, changed: BTreeSet::new(), runs: Runs::default() })
     }
 
-    /// A compaction at `main` or above frees so many bytes.
+    /// Records that a compaction at `main` or above frees this many bytes.
     pub fn add(&mut self, main: i64, bytes: u32) {
         let bucket = main / BUCKET_REVISIONS;
         *self.buckets.entry(bucket).or_default() += u64::from(bytes);
         self.changed.insert(bucket);
     }
 
-    /// A revision is complete, with so many rows in `log`. What it frees was added before.
+    /// Completes a revision that has `rows` rows in `log`. The bytes that it frees must already have been added.
     pub fn end(&mut self, revision: i64, rows: i64, freed: Freed) {
         self.runs.add(revision, rows, freed);
     }
 
-    /// Takes over what another value knows of the revisions up to this one.
+    /// Copies the cached runs of `other` up to this revision.
     pub fn learn_until(&mut self, other: &Superseded, revision: i64) {
         self.runs = other.runs.until(revision);
     }
@@ -85,7 +85,7 @@ impl Superseded {
         if let Some(bytes) = self.buckets.get_mut(&last) {
             let part = self.runs.between(view, (last * BUCKET_REVISIONS).max(previous + 1), watermark)?;
             *bytes = bytes.checked_sub(part).ok_or_else(|| {
-                Error::malformed(Family::Meta, &bucket_key(last), "the log frees more bytes than it counts")
+                Error::malformed(Family::Meta, &bucket_key(last), "the log frees more bytes than this bucket holds")
             })?;
             if *bytes == 0 {
                 self.buckets.remove(&last);

@@ -1,9 +1,9 @@
-//! Deletes compacted versions in steps. The caller decides how fast.
+//! The sweep, which deletes compacted versions in steps. The caller sets the pace.
 //!
-//! A compaction itself only raises the watermark (the compact revision). The sweep then reads the rows of `log` from the previous watermark
-//! (inclusive) to the new one. For each it deletes the version that it replaced, and the row itself if it is a tombstone below the
-//! watermark. Rows that etcd's compaction would keep are kept. Invariant: a row is deleted only after the watermark that allows it was
-//! written, and the new position is in the same batch.
+//! A compaction itself only raises the watermark (the compact revision). The sweep then reads the rows of `log` from
+//! the previous watermark (inclusive) to the new one. For each row it deletes the replaced version, and the row itself
+//! if it is a tombstone below the watermark. It keeps the same rows as etcd's compaction. Invariant: a row is deleted
+//! only after the watermark that allows it was written, and the new position is in the same batch.
 
 use bytes::{Buf, BufMut, Bytes};
 
@@ -18,7 +18,7 @@ pub struct Position {
     pub next: Revision,
     /// The watermark up to which everything is swept; -1 = none.
     pub swept: i64,
-    /// The watermark that the present sweep works towards; equal to `swept` without a sweep. A later watermark waits for the next sweep,
+    /// The watermark of the current sweep; equal to `swept` when idle. A later watermark waits for the next sweep,
     /// because tombstones exactly at the target are kept.
     pub target: i64,
 }
@@ -27,7 +27,7 @@ impl Position {
     const KEY: &'static [u8] = b"sweep";
 
     /// # Errors
-    /// The backend's, or a malformed row.
+    /// A backend error or a malformed row.
     pub fn load(view: &dyn View) -> Result<Position, Error> {
         let Some(value) = view.get(Family::Meta, Position::KEY)? else {
             return Ok(Position { next: Revision::default(), swept: -1, target: -1 });
@@ -43,7 +43,7 @@ impl Position {
         Ok(position)
     }
 
-    /// Whether nothing waits to be swept.
+    /// Whether nothing remains to be swept.
     pub fn is_done(&self, state: &State) -> bool {
         self.swept >= state.compact_revision
     }
@@ -73,14 +73,14 @@ pub struct Sweep {
     pub position: Position,
     /// Everything below the watermark is deleted.
     pub done: bool,
-    /// Size of etcd's rows for what this step deletes. If a step is repeated after a crash, this is less.
+    /// Size of the deleted versions, measured as etcd's rows. It is lower if a step is repeated after a crash.
     pub row_bytes: u64,
 }
 
-/// Makes the next step, looking at no more than `rows_max` rows of `log` (at least one).
+/// Computes the next step, reading at most `rows_max` rows of `log` (at least one).
 ///
 /// # Errors
-/// The store's own.
+/// A store error.
 pub fn sweep(view: &dyn View, state: &State, position: Position, rows_max: usize) -> Result<Sweep, Error> {
     let mut sweep = Sweep { batch: WriteBatch::default(), position, done: true, row_bytes: 0 };
     if position.is_done(state) {

@@ -1,4 +1,4 @@
-//! The part of transactions that only reads: choosing the branches, checking them, and transactions without writes.
+//! The read side of transactions: choosing and checking branches, and serving read-only transactions.
 //!
 //! All conditions and checks, also those of nested transactions, use the state before the transaction.
 
@@ -15,13 +15,14 @@ use crate::backend::View;
 /// The chosen branch of each transaction, in the order of execution: first the outer one, then those nested in its branch.
 pub(crate) type Path = Vec<bool>;
 
-/// Whether every operation of both branches is a plain range. Then the transaction is answered without raft. A nested transaction is no
-/// plain range.
+/// Whether every operation in both branches is a plain range, so that the transaction can be served without a raft
+/// entry. A nested transaction does not count as a plain range.
 pub fn is_read_only(request: &pb::TxnRequest) -> bool {
     operations(request).all(|op| matches!(op.request, Some(Request::RequestRange(_))))
 }
 
-/// Whether this member may answer it without asking others. As in etcd, this is true for a transaction without operations.
+/// Whether this member may serve the transaction locally. As in etcd, this is true for a transaction without
+/// operations.
 pub fn is_serializable(request: &pb::TxnRequest) -> bool {
     operations(request).all(|op| matches!(&op.request, Some(Request::RequestRange(range)) if range.serializable))
 }
@@ -33,9 +34,9 @@ fn operations(request: &pb::TxnRequest) -> impl Iterator<Item = &pb::RequestOp> 
 /// Serves a transaction that [`is_read_only`].
 ///
 /// # Errors
-/// Compacted or FutureRevision of one of its ranges, or the store's own.
+/// Compacted or FutureRevision from one of its ranges, or a store error.
 pub fn txn_read(view: &dyn View, state: &State, request: &pb::TxnRequest) -> Result<pb::TxnResponse, Error> {
-    assert!(is_read_only(request), "the caller sent everything else through raft");
+    assert!(is_read_only(request), "other transactions must go through raft");
     let succeeded = compares_hold(view, &request.compare)?;
     let branch = branch(request, succeeded);
     let ranges = || {
@@ -89,7 +90,7 @@ fn compare_holds(view: &dyn View, compare: &pb::Compare) -> Result<bool, Error> 
         walk::walk_newest(view, &interval, |row_key, value| {
             any = true;
             let kv = decode_value(row_key, Bytes::copy_from_slice(value))?.unwrap_or_default();
-            all = is_as_asked(compare, kv.value.cmp(&given_value(compare)));
+            all = satisfies(compare, kv.value.cmp(&given_value(compare)));
             Ok(all)
         })?;
     } else {
@@ -100,7 +101,7 @@ fn compare_holds(view: &dyn View, compare: &pb::Compare) -> Result<bool, Error> 
             } else {
                 compare_number(compare, Some(&row))
             };
-            all = is_as_asked(compare, order);
+            all = satisfies(compare, order);
             Ok(all)
         })?;
     }
@@ -108,7 +109,7 @@ fn compare_holds(view: &dyn View, compare: &pb::Compare) -> Result<bool, Error> 
         return Ok(all);
     }
     // All numbers of a missing key are zero. A condition on its value is always false, even "not equal".
-    Ok(!on_value && is_as_asked(compare, compare_number(compare, None)))
+    Ok(!on_value && satisfies(compare, compare_number(compare, None)))
 }
 
 /// If the value to compare with is not set, or belongs to another target, it is zero or empty.
@@ -138,7 +139,7 @@ fn compare_number(compare: &pb::Compare, row: Option<&KeyRow>) -> Ordering {
     stored.cmp(&given)
 }
 
-fn is_as_asked(compare: &pb::Compare, stored_to_given: Ordering) -> bool {
+fn satisfies(compare: &pb::Compare, stored_to_given: Ordering) -> bool {
     match CompareResult::try_from(compare.result) {
         Ok(CompareResult::Equal) => stored_to_given.is_eq(),
         Ok(CompareResult::NotEqual) => stored_to_given.is_ne(),
@@ -159,5 +160,5 @@ pub(crate) fn check_range(state: &State, range: &pb::RangeRequest) -> Result<(),
 }
 
 pub(crate) fn next_of(path: &mut impl Iterator<Item = bool>) -> bool {
-    path.next().expect("the path was decided for this very request")
+    path.next().expect("the path was computed for this request")
 }

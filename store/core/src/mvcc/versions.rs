@@ -1,7 +1,8 @@
-//! Every version of every key, in the order of revisions, as etcd's database has it. Backups in etcd's format are made of this.
+//! Iterates over every version of every key in revision order, as etcd's database stores them. Used for backups in
+//! etcd's format.
 //!
-//! Compacted rows are left out, also those that are not deleted yet. So the rows are the same as after a finished compaction of etcd: of
-//! each key the newest version at the watermark, unless that is an older tombstone.
+//! Compacted rows are omitted even if they are not yet deleted, so the rows are the same as after a completed
+//! compaction in etcd: each key keeps its newest version at the watermark, unless that is an older tombstone.
 
 use bytes::Bytes;
 use prost::Message;
@@ -21,7 +22,7 @@ pub enum Wanted {
     Values,
 }
 
-/// One row of etcd's.
+/// A row in etcd's format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Version<'a> {
     pub key: &'a [u8],
@@ -30,10 +31,11 @@ pub struct Version<'a> {
     pub value: &'a [u8],
 }
 
-/// Visits the rows of a view, which must be a snapshot: `values` and `log` must stand at one point. Both kinds of walk visit the same rows.
+/// Visits the rows of a view, which must be a snapshot so that `values` and `log` are consistent. Both kinds of
+/// `Wanted` visit the same rows.
 ///
 /// # Errors
-/// Those of `visit`, a row that is missing or is not what was written, or the store's own.
+/// An error from `visit`, a missing or corrupt row, or a store error.
 pub fn versions<E: From<Error>>(
     view: &dyn View,
     wanted: Wanted,
@@ -54,7 +56,7 @@ pub fn versions<E: From<Error>>(
             continue;
         }
         if value.len() != value_bytes || crc32c::crc32c_append(crc32c::crc32c(key), value) != log.row_crc {
-            return Err(bad(log.key, at, "its checksum is not the one that was written with it").into());
+            return Err(bad(log.key, at, "its checksum does not match").into());
         }
         visit(Version { key, value_bytes, value })?;
     }
@@ -65,7 +67,8 @@ fn bad(user_key: &[u8], at: Revision, reason: &'static str) -> Error {
     Error::malformed(Family::Values, &keys::values_key(user_key, at), reason)
 }
 
-/// Finds the values of versions, with a single cursor: keys that were written one after the other are often neighbours.
+/// Looks up the values of versions with a single cursor, because keys that were written consecutively are often
+/// adjacent.
 struct Values<'v> {
     rows: Box<dyn Cursor + 'v>,
     row_key: Vec<u8>,
@@ -84,7 +87,8 @@ impl<'v> Values<'v> {
         Ok(Values { rows, row_key: Vec::new(), tombstone: Vec::new(), wanted, unswept })
     }
 
-    /// The value of etcd's row; it has no meaning if only lengths are needed. `None` if a finished compaction leaves this row out.
+    /// The value of etcd's row; meaningless if only lengths are wanted. `None` if a completed compaction would remove
+    /// this row.
     fn of(&mut self, at: Revision, log: &LogRow<'_>) -> Result<Option<&[u8]>, Error> {
         let tombstone = log.kind == LogKind::Delete;
         let newest = match self.unswept.filter(|watermark| at.main <= *watermark) {
@@ -96,8 +100,8 @@ impl<'v> Values<'v> {
         self.row_key.clear();
         keys::put_values_prefix(log.key, &mut self.row_key);
         let prefix_bytes = self.row_key.len();
-        keys::put_turned(newest, &mut self.row_key);
-        let missing = || bad(log.key, at, "it is missing although the log names it");
+        keys::put_inverted(newest, &mut self.row_key);
+        let missing = || bad(log.key, at, "it is missing although the log refers to it");
         let row = self.rows.seek(&self.row_key)?;
         let row = row.filter(|row| row.key.starts_with(&self.row_key[..prefix_bytes])).ok_or_else(missing)?;
         let (_, found) = keys::split_values_key(row.key)?;

@@ -1,8 +1,9 @@
-//! Visits the keys of an interval that exist at one revision, in key order, and skips everything else; or the changes between two revisions.
+//! Iterates in key order over the keys of an interval that exist at one revision, or over the changes between two
+//! revisions.
 //!
-//! In `values` the first row of a key at or below the revision is the right one. At the newest revision, `keys` shows where the next
-//! existing key is, so deleted keys cost nothing, whether or not they are compacted, and neither do older versions of keys whose newest
-//! value is in memory.
+//! In `values`, a key's visible version is its first row at or below the revision. At the newest revision, `keys` gives
+//! the next live key directly. Deleted keys therefore cost nothing, whether or not they are compacted, and neither do
+//! older versions of keys whose newest value is cached.
 
 use bytes::Bytes;
 use quorate_api::mvccpb::KeyValue;
@@ -12,15 +13,16 @@ use super::rows::{KeyRow, decode_value};
 use super::{Error, Interval, Revision, State, read, walk_log};
 use crate::backend::{Cursor, Family, Row, View};
 
-/// After so many skipped rows of one key, a seek is cheaper than further single steps (a step costs about a tenth of a seek).
+/// After this many skipped rows of one key, a seek is cheaper than further steps (a step costs about a tenth of a
+/// seek).
 const SKIPS_MAX: usize = 8;
-/// After so many, if the values before were in memory: then the next one is likely there, too. Each time that it is not, twice as many are skipped.
+/// The limit used after cache hits, when the next value is likely to be cached too. It doubles with each miss.
 const SKIPS_MIN: usize = 1;
-/// To pass over deleted keys takes two seeks, because the next existing one is searched for in `keys`, too. So it is done after so many times as many
-/// rows without an existing key.
+/// Skipping deleted keys takes two seeks, because the next live key is also looked up in `keys`. The limit for
+/// consecutive rows without a live key is therefore higher by this factor.
 const DELETED_FACTOR: usize = 4;
-/// After so many keys that have only one version, the rows are visited, although the values are in memory: a step to the next row is quicker than
-/// finding it there.
+/// After this many consecutive keys with a single version, rows are scanned even if they are cached, because stepping
+/// to the next row is faster than a cache lookup.
 const SINGLES_MAX: usize = 4;
 
 /// Visits the keys that exist at the newest revision, until `visit` returns false.
@@ -48,8 +50,8 @@ pub(crate) fn walk_keys(
     Ok(())
 }
 
-/// Visits the keys that exist at `revision`, until `visit` returns false. Each comes with its revisions and version, and without value and lease: etcd
-/// answers requests for keys from its index, which has neither.
+/// Visits the keys that exist at `revision`, until `visit` returns false. Each has its revisions and version, but no
+/// value or lease, because etcd serves keys-only requests from its index, which has neither.
 pub(super) fn walk_bare(
     view: &dyn View,
     state: &State,
@@ -76,8 +78,8 @@ pub(super) fn walk_bare(
 
 /// Visits (row key, row) of the keys that exist at the newest revision, until `visit` returns false.
 ///
-/// The rows of `keys` name the values, and those that were written lately are in memory. From the first one that is not, the rows of `values` are
-/// visited as long as that is quick.
+/// The rows of `keys` refer to the values, and recently written values are cached. After the first cache miss, the rows
+/// of `values` are scanned for as long as that is fast.
 pub(crate) fn walk_newest(
     view: &dyn View,
     interval: &Interval,
@@ -87,36 +89,40 @@ pub(crate) fn walk_newest(
         return Ok(());
     }
     let (lower, upper) = interval.keys_bounds();
-    let mut living = Living { keys: view.cursor(Family::Keys, &lower, upper.as_deref())?, place: Vec::new() };
+    let mut live_keys =
+        LiveKeys { keys: view.cursor(Family::Keys, &lower, upper.as_deref())?, values_row_key: Vec::new() };
     let (lower, upper) = interval.values_bounds();
     let mut values: Option<Box<dyn Cursor + '_>> = None;
     let (mut skips_max, mut singles) = (SKIPS_MAX, 0);
-    let mut next = living.next()?;
+    let mut next = live_keys.next()?;
     while let Some(key) = next {
         singles = if key.version == 1 { singles + 1 } else { 0 };
         if singles > SINGLES_MAX {
             skips_max = SKIPS_MAX;
-        } else if let Some(value) = view.recent_value(&living.place) {
-            if !visit(&living.place, &value)? {
+        } else if let Some(value) = view.recent_value(&live_keys.values_row_key) {
+            if !visit(&live_keys.values_row_key, &value)? {
                 return Ok(());
             }
             skips_max = SKIPS_MIN;
-            next = living.next()?;
+            next = live_keys.next()?;
             continue;
         }
         let cursor = match &mut values {
             Some(cursor) => cursor,
             None => values.insert(view.cursor(Family::Values, &lower, upper.as_deref())?),
         };
-        let Some(last) = visit_rows(cursor.as_mut(), &living.place, skips_max, &mut visit)? else { return Ok(()) };
+        let Some(last) = visit_rows(cursor.as_mut(), &live_keys.values_row_key, skips_max, &mut visit)? else {
+            return Ok(());
+        };
         (skips_max, singles) = ((2 * skips_max).min(SKIPS_MAX), 0);
-        next = living.after(&last)?;
+        next = live_keys.after(&last)?;
     }
     Ok(())
 }
 
-/// Visits (row key, row) of existing keys from the newest row of one of them on, until too many rows in between are skipped (`SKIPS_MAX`,
-/// `DELETED_FACTOR`). Returns the prefix of the key that was visited last. `None` = there are no more, or `visit` returned false.
+/// Visits (row key, row) of live keys, starting at the newest row of one of them, until too many rows are skipped
+/// (`SKIPS_MAX`, `DELETED_FACTOR`). Returns the prefix of the last visited key, or `None` if there are no more keys or
+/// `visit` returned false.
 fn visit_rows(
     cursor: &mut dyn Cursor,
     from: &[u8],
@@ -124,14 +130,14 @@ fn visit_rows(
     visit: &mut impl FnMut(&[u8], &[u8]) -> Result<bool, Error>,
 ) -> Result<Option<Vec<u8>>, Error> {
     let mut last = split_values_key(from)?.0.to_vec();
-    // Invariant: the newest version of this key was found. The following rows of this key are older and do not count.
+    // Invariant: the newest version of this key was found. Its following rows are older and are skipped.
     let mut decided: Vec<u8> = Vec::new();
-    // Number of skipped rows: of the present key, and since the last existing key.
-    let (mut passed, mut barren) = (0, 0);
+    // Number of skipped rows: of the current key, and since the last live key.
+    let (mut passed, mut since_live) = (0, 0);
     let mut row = cursor.seek(from)?;
     while let Some(found) = row {
         let (prefix, _) = split_values_key(found.key)?;
-        barren += 1;
+        since_live += 1;
         if prefix == decided {
             passed += 1;
         } else {
@@ -143,10 +149,10 @@ fn visit_rows(
                     return Ok(None);
                 }
                 last.clone_from(&decided);
-                barren = 0;
+                since_live = 0;
             }
         }
-        if passed >= skips_max || barren >= DELETED_FACTOR * skips_max {
+        if passed >= skips_max || since_live >= DELETED_FACTOR * skips_max {
             return Ok(Some(last));
         }
         row = cursor.next()?;
@@ -167,9 +173,9 @@ pub(crate) fn walk_values(
     let (lower, upper) = interval.values_bounds();
     let mut target = Vec::new();
     let mut cursor = view.cursor(Family::Values, &lower, upper.as_deref())?;
-    // Invariant: the right version of the key `decided` was found. The following rows of this key are older and do not count.
+    // Invariant: the visible version of the key `decided` was found. Its following rows are older and are skipped.
     let mut decided: Vec<u8> = Vec::new();
-    // Number of skipped rows of the present key.
+    // Number of skipped rows of the current key.
     let mut passed = 0;
     let mut row = cursor.next()?;
     while let Some(found) = row {
@@ -204,8 +210,8 @@ pub(crate) fn walk_values(
     Ok(())
 }
 
-/// Visits the rows of `log` above one revision and up to another: the revision, the key, and the change of the number of keys. Returns false as
-/// soon as `visit` does.
+/// Visits the rows of `log` above `after` and up to `until`, with the revision, the key, and the change in the number
+/// of keys. Returns false as soon as `visit` does.
 pub(super) fn walk_changes(
     view: &dyn View,
     after: i64,
@@ -217,43 +223,43 @@ pub(super) fn walk_changes(
     })
 }
 
-/// Why a row does not count.
+/// Why a row is skipped.
 enum Skip {
-    /// It is older than the right version.
+    /// It is older than the visible version.
     Older,
     /// It is newer than the revision at which to read.
     Newer,
 }
 
 /// The rows of `keys`, one for each existing key.
-struct Living<'v> {
+struct LiveKeys<'v> {
     keys: Box<dyn Cursor + 'v>,
-    /// The place in `values` of the newest version of the key that was found last.
-    place: Vec<u8>,
+    /// The row key in `values` of the newest version of the last key found.
+    values_row_key: Vec<u8>,
 }
 
-impl Living<'_> {
+impl LiveKeys<'_> {
     /// Finds the next existing key.
     fn next(&mut self) -> Result<Option<KeyRow>, Error> {
-        find_place(self.keys.next()?, &mut self.place)
+        find_values_row(self.keys.next()?, &mut self.values_row_key)
     }
 
     /// Finds the first existing key after the one whose rows have this prefix.
     fn after(&mut self, prefix: &[u8]) -> Result<Option<KeyRow>, Error> {
-        if self.place.starts_with(prefix) {
+        if self.values_row_key.starts_with(prefix) {
             return self.next();
         }
         let mut key = keys::user_key(prefix);
         key.push(0);
-        find_place(self.keys.seek(&key)?, &mut self.place)
+        find_values_row(self.keys.seek(&key)?, &mut self.values_row_key)
     }
 }
 
-fn find_place(row: Option<Row<'_>>, place: &mut Vec<u8>) -> Result<Option<KeyRow>, Error> {
+fn find_values_row(row: Option<Row<'_>>, values_row_key: &mut Vec<u8>) -> Result<Option<KeyRow>, Error> {
     let Some(Row { key, value }) = row else { return Ok(None) };
     let row = KeyRow::decode(key, value)?;
-    place.clear();
-    keys::put_values_prefix(key, place);
-    keys::put_turned(row.modified, place);
+    values_row_key.clear();
+    keys::put_values_prefix(key, values_row_key);
+    keys::put_inverted(row.modified, values_row_key);
     Ok(Some(row))
 }

@@ -1,12 +1,13 @@
-//! The hashes of the last compactions. HashKV uses them for its answers, so that the hash of a revision stays the same when this revision
-//! is compacted. So members, or a backup, can be compared at it as long as the hash is kept.
+//! The hashes of the most recent compactions. HashKV responds with them, so that the hash of a revision stays the same
+//! after that revision is compacted. Members or backups can be compared at that revision for as long as its hash is
+//! kept.
 
 use super::HashKv;
 
-/// As many as etcd keeps.
+/// The same number as etcd keeps.
 const KEPT: usize = 10;
 
-/// See the module. Ascending by revision.
+/// The hashes of recent compactions, ascending by revision.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Witness(Vec<HashKv>);
 

@@ -1,15 +1,16 @@
-//! A member that is alone in its cluster confirms linearizable reads by itself, without a round and without waiting for the driver's
-//! thread.
+//! Lets the only member of a cluster confirm linearizable reads locally, without a ReadIndex round and without waiting
+//! for the driver thread.
 //!
-//! Invariant: every acknowledged write was applied here. While the member is alone, it acknowledges each write itself, after applying it.
-//! Older entries, from others or from before a restart, are committed when the member has committed an entry of its term while alone; it
-//! confirms reads by itself only after applying all of them. Another member can lead or apply entries only after a message from this one,
-//! and the server withdraws the permission before it performs the effects of the turn that changes this.
+//! Invariant: every acknowledged write is applied here. While the member is alone, it acknowledges each write itself,
+//! after applying it. Older entries, from other members or from before a restart, are committed once the member has
+//! committed an entry of its term while alone; it confirms reads locally only after applying all of them. Another
+//! member can lead or apply entries only after a message from this one, and the server disables local reads before it
+//! performs the effects of the turn that sends such a message.
 
 use super::Node;
 use crate::log::{Index, Term};
 
-/// Since when this member is alone.
+/// The point since which this member has been alone.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Alone {
     term: Term,
@@ -18,8 +19,8 @@ pub(super) struct Alone {
 }
 
 impl Node {
-    /// Called at the end of a turn: notes whether the member is alone.
-    pub(super) fn look_around(&mut self) {
+    /// Records whether the member is alone. Called at the end of a turn.
+    pub(super) fn update_alone(&mut self) {
         let is_alone = !self.fenced && self.replica.is_alone() && self.replica.leads_with_commit();
         let term = self.replica.term();
         let before = self.alone.filter(|alone| alone.term == term);

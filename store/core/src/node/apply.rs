@@ -1,4 +1,5 @@
-//! Hands committed entries over to be applied: in order, one batch at a time, and each membership change alone.
+//! Dispatches committed entries to the state machine: in order, one batch at a time, and each membership change
+//! separately.
 
 use std::collections::VecDeque;
 
@@ -6,16 +7,16 @@ use super::{Effect, Node};
 use crate::log::{ConfState, Entry, EntryKind, Index};
 use crate::replica::{self, Departure, Role};
 
-/// Entries handed over at once. The others wait for `Applied`, so that a long replay does not delay reads and answers.
+/// Maximum entries per batch. The rest wait for `Applied`, so that a long replay does not delay reads and responses.
 const ENTRIES_PER_TURN_MAX: usize = 1_024;
-/// Their bytes; a single larger entry is handed over alone. Small batches leave room for pauses when the database is slow.
+/// Maximum bytes per batch; a larger entry is dispatched alone. Small batches allow pauses when the database is slow.
 const BYTES_PER_TURN_MAX: usize = 1 << 20;
-/// How long a leader delays applying the removal of other voters, so that the remaining ones learn of the commit first. This only helps if
-/// the leader dies for good in this very moment; nothing is lost without it.
+/// How long a leader delays applying the removal of other voters, so that the remaining voters learn of the commit
+/// first. This matters only if the leader fails permanently at that moment; no data is lost without it.
 const HOLD_ELECTION_TIMEOUTS: u64 = 2;
 
-/// Invariant: applied ≤ handed ≤ `before`; `committed` follows `before` without gaps. `handed` equals `before`, except while a snapshot is
-/// being installed that contains the entries between them.
+/// Invariant: applied ≤ handed ≤ `before`; `committed` follows `before` without gaps. `handed` equals `before`, except
+/// during the installation of a snapshot that contains the entries between them.
 #[derive(Debug)]
 pub(super) struct Pipeline {
     committed: VecDeque<Entry>,
@@ -23,16 +24,16 @@ pub(super) struct Pipeline {
     /// The entry before the first of `committed`.
     before: Index,
     handed: Index,
-    /// Bytes of the entries that were handed over and are not applied.
+    /// Bytes of the entries that are dispatched but not yet applied.
     handed_bytes: usize,
-    /// The tick at which they were handed over, or at which a part of them was written last.
+    /// The tick at which they were dispatched, or at which a part of them was last written.
     handed_at: u64,
     applied: Index,
     /// The membership change that is being applied.
     barrier: Option<Entry>,
     /// The membership change that is delayed (`Node::tell_departure`), and since which tick.
     held: Option<(Index, u64)>,
-    /// The database is damaged: no entries are handed over until a snapshot replaces it.
+    /// The database is corrupt: no entries are dispatched until a snapshot replaces it.
     halted: bool,
 }
 
@@ -61,11 +62,15 @@ impl Pipeline {
         self.halted
     }
 
-    /// Takes back the entries that were handed over last and could not be applied. They have changed nothing.
+    /// Requeues the last dispatched batch, which could not be applied and changed nothing.
     fn halt(&mut self, entries: Vec<Entry>) {
         let first = entries.first().map(|entry| entry.index);
         let last = entries.last().map(|entry| entry.index);
-        assert_eq!((first, last), (Some(self.applied + 1), Some(self.handed)), "what was handed over comes back whole");
+        assert_eq!(
+            (first, last),
+            (Some(self.applied + 1), Some(self.handed)),
+            "the whole dispatched batch must be returned"
+        );
         for entry in entries.into_iter().rev() {
             self.committed_bytes += entry.data.len();
             self.committed.push_front(entry);
@@ -75,24 +80,25 @@ impl Pipeline {
         self.halted = true;
     }
 
-    /// Forgets the entries that were handed over last: they were not applied, and the snapshot that is being installed contains them.
+    /// Discards the last dispatched batch: it was not applied, and the snapshot being installed contains it.
     fn forget_handed(&mut self) {
         self.handed = self.applied;
         self.barrier = None;
     }
 
-    /// A snapshot at `index` replaces all entries that are not handed over yet.
+    /// A snapshot at `index` replaces all entries that are not yet dispatched.
     pub fn go_on_behind(&mut self, index: Index) {
         self.committed.clear();
         (self.committed_bytes, self.before) = (0, index);
     }
 
-    /// A part of a large request was written. The other members have the same work, so this is no sign of a slow disk.
+    /// Records that part of a large request was written. All members have the same work, so the delay does not indicate
+    /// a slow disk.
     pub fn goes_on(&mut self, tick: u64) {
         self.handed_at = tick;
     }
 
-    /// Since which tick the database has made no progress with the entries that were handed over; `None` without such entries.
+    /// The tick since which the database has made no progress on the dispatched entries; `None` if there are none.
     pub fn waits_since(&self) -> Option<u64> {
         (self.handed > self.applied).then_some(self.handed_at)
     }
@@ -113,28 +119,28 @@ impl Pipeline {
         }
     }
 
-    /// Whether everything that was handed over is applied, and more can be.
+    /// Whether all dispatched entries are applied, so that more can be dispatched.
     fn is_idle(&self) -> bool {
         self.handed == self.applied && self.barrier.is_none() && !self.halted
     }
 
-    /// The membership change that is next.
+    /// The next entry, if it is a membership change and the pipeline is idle.
     fn next_change(&self) -> Option<&Entry> {
         self.committed.front().filter(|entry| self.is_idle() && entry.kind == EntryKind::Membership)
     }
 
-    /// How many normal entries can be handed over together. None if a membership change is next.
+    /// The number of normal entries that can be dispatched together; 0 if a membership change is next.
     fn next_batch(&self) -> usize {
         let mut bytes = 0;
-        let goes_along = |entry: &&Entry| {
+        let fits_batch = |entry: &&Entry| {
             let is_first = bytes == 0;
             bytes += entry.data.len();
             entry.kind == EntryKind::Normal && (is_first || bytes <= BYTES_PER_TURN_MAX)
         };
-        self.committed.iter().take(ENTRIES_PER_TURN_MAX).take_while(goes_along).count()
+        self.committed.iter().take(ENTRIES_PER_TURN_MAX).take_while(fits_batch).count()
     }
 
-    /// Takes the next entries out, to be applied from this tick on.
+    /// Removes the next `count` entries for dispatch at this tick.
     fn hand_over(&mut self, count: usize, tick: u64) -> Vec<Entry> {
         let entries: Vec<Entry> = self.committed.drain(..count).collect();
         self.before += count as u64;
@@ -146,7 +152,11 @@ impl Pipeline {
 
     /// The database was replaced by the snapshot at `index`.
     pub fn restart_at(&mut self, index: Index) {
-        assert!(index >= self.applied, "a snapshot at {index} does not go back behind applied {}", self.applied);
+        assert!(
+            index >= self.applied,
+            "a snapshot at {index} must not be older than the applied index {}",
+            self.applied
+        );
         assert!(self.barrier.is_none() && self.handed == self.applied, "no snapshot is installed during apply");
         self.handed = index;
         self.applied = index;
@@ -155,13 +165,14 @@ impl Pipeline {
 }
 
 impl Node {
-    /// Whether something may wait for `Event::Applied`. If not, the caller may keep that event until it has another one.
+    /// Whether anything may be waiting for `Event::Applied`. If not, the caller may defer that event until it has
+    /// another one.
     pub fn awaits_applied(&self) -> bool {
         self.replica.commit() > self.apply.handed || !self.proposals.is_empty() || self.replica.is_joint()
     }
 
-    /// Hands over the next batch; nothing while a snapshot is being installed, because the entries would be applied to the database that it
-    /// replaces.
+    /// Dispatches the next batch. Does nothing while a snapshot is being installed, because the entries would be
+    /// applied to the database that it replaces.
     pub(super) fn hand_to_apply(&mut self, effects: &mut Vec<Effect>) {
         if self.replica.is_installing() || !self.apply.is_idle() || self.apply.committed.is_empty() {
             return;
@@ -179,7 +190,8 @@ impl Node {
         }
     }
 
-    /// Tells the voters that the next change removes of its commit, as soon as they may know. Returns whether raft has messages to send.
+    /// Announces the commit of the next change to the voters that it removes, as soon as that is safe. Returns whether
+    /// raft has messages to send.
     pub(super) fn tell_departure(&mut self) -> bool {
         let Some(departure) = self.next_departure() else { return false };
         if self.replica.role() != Role::Leader || self.replica.tells(departure.index) || self.persists.change_commits()
@@ -191,8 +203,8 @@ impl Node {
             _ => self.ticks,
         };
         self.apply.held = Some((departure.index, since));
-        let patience = HOLD_ELECTION_TIMEOUTS * self.replica.election_ticks() as u64;
-        let overdue = self.ticks >= since + patience && !departure.leaving.contains(&self.replica.id());
+        let hold_ticks = HOLD_ELECTION_TIMEOUTS * self.replica.election_ticks() as u64;
+        let overdue = self.ticks >= since + hold_ticks && !departure.leaving.contains(&self.replica.id());
         if !overdue && !self.replica.is_known(&departure) {
             return false;
         }
@@ -204,11 +216,13 @@ impl Node {
         self.apply.next_change().and_then(|entry| self.replica.departure(entry))
     }
 
-    /// Whether the next membership change may be applied. Its commit must be durable. If it removes voters (`replica/departure.rs`), a
-    /// leader must have told them, and a removed voter must have been told by a leader.
+    /// Whether the next membership change may be applied. Its commit must be durable. If it removes voters
+    /// (`replica/departure.rs`), a leader must have notified them, and a removed voter must have been notified by a
+    /// leader.
     ///
-    /// A removed voter may never be told: a majority of the remaining ones may be dead, or may have applied the change and refuse its
-    /// messages. It keeps voting then, but never leads again. Its process ends when a peer refuses it as removed, or by hand.
+    /// A removed voter may never be notified: a majority of the remaining voters may be down, or may have applied the
+    /// change and reject its messages. It then keeps voting, but never leads again. Its process exits when a peer
+    /// rejects it as removed, or must be stopped manually.
     fn may_apply_change(&self) -> bool {
         if self.persists.change_commits() {
             return false;
@@ -220,19 +234,19 @@ impl Node {
         !departure.leaving.contains(&self.replica.id()) || self.replica.heard_commit() >= departure.index
     }
 
-    /// This member cannot apply entries any more. It still stores the log and votes, and leads only if nobody else can.
+    /// Halts apply. The member still stores the log and votes, and leads only if no other member can.
     pub(super) fn cannot_apply(&mut self, entries: Vec<Entry>) {
         if self.replica.is_installing() {
             return self.apply.forget_handed();
         }
         self.apply.halt(entries);
         self.replica.set_halted(true);
-        self.leave_lead_without_disk();
+        self.transfer_leadership_if_disk_unusable();
     }
 
     pub(super) fn applied(&mut self, index: Index) {
-        assert_eq!(index, self.apply.handed, "apply reports the end of what it was handed");
-        assert!(self.apply.barrier.is_none(), "a membership change reports itself");
+        assert_eq!(index, self.apply.handed, "apply must report the last dispatched index");
+        assert!(self.apply.barrier.is_none(), "a membership change must be reported with ChangeApplied");
         self.reach(index);
     }
 
@@ -242,11 +256,11 @@ impl Node {
         self.replica.applied(index);
     }
 
-    /// Takes the result of a membership change. The state machine has decided on it; raft's configuration follows.
+    /// Handles the state machine's decision on a membership change, and updates raft's configuration to match.
     pub(super) fn change_applied(&mut self, index: Index, accepted: Option<ConfState>) {
-        let entry = self.apply.barrier.take().expect("a membership change was handed over");
-        assert_eq!(entry.index, index, "the change that was handed over");
-        // Raft may have accepted a snapshot meanwhile, which has a later configuration.
+        let entry = self.apply.barrier.take().expect("a membership change was dispatched");
+        assert_eq!(entry.index, index, "the applied change must be the dispatched one");
+        // Raft may have accepted a snapshot with a later configuration while the change was being applied.
         if let Some(expected) = accepted.filter(|_| !self.replica.is_installing()) {
             let raft = self.replica.apply_change(&entry);
             assert_eq!(raft, expected, "raft and the membership table agree on the configuration");

@@ -1,13 +1,14 @@
-//! Which part of the log may be deleted: entries that the database holds durably, unless a follower may still ask for them.
+//! Decides how far the log may be truncated: up to what the database holds durably, unless a follower may still need
+//! the entries.
 
 use super::{Effect, Node};
 use crate::log::Index;
 
-/// The log is not kept any longer for a follower that was silent for so many election timeouts.
+/// The log is no longer retained for a follower that has been silent for this many election timeouts.
 const SILENT_ELECTION_TIMEOUTS: u64 = 10;
 
 impl Node {
-    /// Asks for a cut. Invariant: only applied entries are cut, whatever the server says is durable.
+    /// Requests a log truncation. Invariant: only applied entries are deleted, whatever the server reports as durable.
     pub(super) fn cut_log(&mut self, applied: Index, keep_entries: u64, effects: &mut Vec<Effect>) {
         let below = (applied.min(self.apply.applied()) + 1).saturating_sub(keep_entries);
         if below > 1 {

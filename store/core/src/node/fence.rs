@@ -1,6 +1,7 @@
-//! A fenced member takes no part in raft: it sends, receives and proposes nothing, and raft's clock stops, as if the process were stopped.
-//! Entries that were handed to its disk and its state machine before are still written, applied and flushed. When the fence is lifted, the
-//! member continues where it was. For raft and for the other members this looks like a pause.
+//! Fencing. A fenced member does not participate in raft: it sends, receives and proposes nothing, and raft's clock
+//! stops. Entries that were already dispatched to the log and the state machine are still written, applied and flushed.
+//! When the fence is lifted, the member resumes where it was. To raft and the other members this looks like a process
+//! pause.
 
 use std::collections::BTreeMap;
 
@@ -15,16 +16,17 @@ impl Node {
         }
         self.fenced = fenced;
         if !fenced {
-            // Silence before the fence says nothing about the time after it.
+            // Time without a leader before the fence does not carry over.
             self.leaderless_ticks = 0;
         }
         if fenced {
             self.reads.abandon();
-            // These were not handed to raft, and no client will still wait for them when the fence is lifted.
+            // These proposals never reached raft, and their clients will have timed out by the time the fence is
+            // lifted.
             let waiting = self.proposals.take_all();
-            self.give_back(waiting, effects);
+            self.reject_proposals(waiting, effects);
         } else if self.replica.role() == Role::Leader {
-            // Everything that was sent to this member meanwhile is lost, also a snapshot.
+            // All messages sent while this member was fenced are lost, including snapshots.
             for progress in self.replica.progress() {
                 self.replica.report_snapshot(progress.id, false);
                 self.replica.report_unreachable(progress.id);
@@ -32,26 +34,30 @@ impl Node {
         }
     }
 
-    /// Whether this member knew no leader for a whole election timeout in which it took part in raft. For a fenced member: whether this was
-    /// so at the fence. It is true in every member of a cluster that has lost its quorum, and false in every member that a leader reaches.
+    /// Whether this member has had no leader for a whole election timeout while participating in raft. For a fenced
+    /// member: whether that was true when it was fenced. It is true on every member of a cluster that has lost quorum,
+    /// and false on every member that a leader reaches.
     pub fn is_leaderless(&self) -> bool {
         self.replica.leader() == 0 && self.leaderless_ticks >= self.replica.election_ticks() as u64
     }
 
-    /// Handles an event of a fenced member. Results of the log and of the state machine are taken; messages of peers are dropped.
+    /// Handles an event while fenced. Results from the log and the state machine are processed; peer messages are
+    /// dropped.
     pub(super) fn step_fenced(&mut self, event: Event, effects: &mut Vec<Effect>) {
         match event {
             // Unflushed changes still grow older.
             Event::Tick => self.flush.pass(self.tick_ms),
             Event::Message(_) | Event::Transfer { .. } => {}
-            Event::Propose(proposal) => self.give_back(vec![proposal], effects),
-            Event::Forwarded { proposals, .. } | Event::Refused { proposals } => self.give_back(proposals, effects),
+            Event::Propose(proposal) => self.reject_proposals(vec![proposal], effects),
+            Event::Forwarded { proposals, .. } | Event::Refused { proposals } => {
+                self.reject_proposals(proposals, effects)
+            }
             other => self.step(other, effects),
         }
     }
 
-    /// Tells the members that proposed these that they were not proposed.
-    fn give_back(&self, proposals: Vec<Proposal>, effects: &mut Vec<Effect>) {
+    /// Notifies the originating members that these proposals were not proposed.
+    fn reject_proposals(&self, proposals: Vec<Proposal>, effects: &mut Vec<Effect>) {
         let this = self.replica.id();
         let mut of_others: BTreeMap<MemberId, Vec<Proposal>> = BTreeMap::new();
         for proposal in proposals {
@@ -64,7 +70,8 @@ impl Node {
     }
 }
 
-/// Removes the effects that a fenced member must not perform. Refusing proposals of others is allowed, because it is no part of raft.
+/// Removes the effects that a fenced member must not perform. Rejecting forwarded proposals is allowed, because it is
+/// not part of raft.
 pub(super) fn silence(effects: &mut Vec<Effect>) {
     effects.retain(|effect| !matches!(effect, Effect::Send(_) | Effect::Forward { .. }));
 }

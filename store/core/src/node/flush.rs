@@ -1,4 +1,5 @@
-//! When the database is flushed. A flush bounds how much a restarted member replays, and lets the log below it go (`cut.rs`).
+//! Decides when the database is flushed. A flush bounds the replay after a restart, and allows the log to be truncated
+//! (`cut.rs`).
 
 use super::{Effect, Node};
 use crate::log::Index;
@@ -6,24 +7,25 @@ use crate::log::Index;
 /// The limits for unflushed changes, and the length of the ticks by which the node measures time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FlushPolicy {
-    /// A flush begins when so many bytes of log entries were applied since the last one.
+    /// A flush starts once this many bytes of log entries have been applied since the last one.
     pub bytes_max: usize,
-    /// A flush begins when the oldest unflushed change is so old, however little was changed. Exact to one tick.
+    /// A flush starts once the oldest unflushed change reaches this age, however little has changed. Accurate to one
+    /// tick.
     pub age_ms_max: u64,
     /// Milliseconds between two ticks, until `Event::Timers` changes it.
     pub tick_ms: u64,
 }
 
-/// A flush that was asked for and is not reported yet.
+/// A flush that was requested and has not yet been reported.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum UnderWay {
-    /// Of the present database.
+enum InProgress {
+    /// A flush of the current database.
     Current,
-    /// Of a database that a snapshot has replaced meanwhile, so its result does not count.
+    /// A flush of a database that a snapshot has since replaced. Its result is ignored.
     Replaced,
 }
 
-/// What is applied and not flushed. Invariant: one flush at most is under way.
+/// Tracks applied but unflushed changes. Invariant: at most one flush is in progress.
 #[derive(Debug)]
 pub(super) struct Flush {
     bytes_max: usize,
@@ -32,7 +34,7 @@ pub(super) struct Flush {
     bytes: usize,
     /// Age of the oldest of these changes; `None` without any.
     age_ms: Option<u64>,
-    under_way: Option<UnderWay>,
+    under_way: Option<InProgress>,
 }
 
 impl Flush {
@@ -51,7 +53,7 @@ impl Flush {
         self.age_ms = self.age_ms.map(|age| age.saturating_add(ms));
     }
 
-    /// Begins the next flush as soon as possible, however little there is to flush.
+    /// Makes the next flush due immediately, however little there is to flush.
     pub fn hurry(&mut self) {
         self.age_ms = Some(u64::MAX);
     }
@@ -59,7 +61,7 @@ impl Flush {
     /// A snapshot replaced the state, and is durable itself.
     pub fn replaced(&mut self) {
         (self.bytes, self.age_ms) = (0, None);
-        self.under_way = self.under_way.map(|_| UnderWay::Replaced);
+        self.under_way = self.under_way.map(|_| InProgress::Replaced);
     }
 
     fn is_due(&self) -> bool {
@@ -70,19 +72,19 @@ impl Flush {
     fn begin(&mut self) {
         assert_eq!(self.under_way, None, "one flush at a time");
         (self.bytes, self.age_ms) = (0, None);
-        self.under_way = Some(UnderWay::Current);
+        self.under_way = Some(InProgress::Current);
     }
 
-    /// Ends the pending flush. Returns whether it was of the present database.
+    /// Completes the pending flush. Returns whether it flushed the current database.
     fn end(&mut self) -> bool {
         let ended = self.under_way.take();
-        assert_ne!(ended, None, "a flush reports itself once");
-        ended == Some(UnderWay::Current)
+        assert_ne!(ended, None, "a flush must be reported exactly once");
+        ended == Some(InProgress::Current)
     }
 }
 
 impl Node {
-    /// Begins a flush if one is due. A damaged database is not flushed any more, because a snapshot will replace it.
+    /// Starts a flush if one is due. A corrupt database is not flushed, because a snapshot will replace it.
     pub(super) fn start_flush(&mut self, effects: &mut Vec<Effect>) {
         if self.flush.is_due() && !self.apply.is_halted() {
             self.flush.begin();

@@ -1,14 +1,18 @@
-//! Decides what a member does next. `turn(events) -> effects` is pure: it takes events and returns effects as values. It alone decides the
-//! order in which entries are persisted, sent, applied and answered, when membership changes take effect, when the database is flushed and
-//! when the log is cut. The server's threads perform the effects and report the results as events.
+//! A member's control logic. `turn(events) -> effects` is pure: it takes events and returns effects as values. It alone
+//! decides the order in which entries are persisted, sent, applied and acknowledged, when membership changes take
+//! effect, when the database is flushed and when the log is truncated. The server's threads perform the effects and
+//! report the results as events.
 //!
 //! Guarantees:
-//! - a message that promises something (a vote, an answer to an append) leaves after that is durable;
-//! - an entry is applied once, in order, after it is committed; a membership change is applied alone, after everything before it;
-//! - the log is cut only below what the database holds durably, and not where a connected follower still needs it;
-//! - a removed voter leaves only when a majority of the remaining ones knows of its removal;
-//! - a proposal is handed to raft at most once, and only while its client waits; until then it stays at the head of its queue;
-//! - a linearizable read is answered at an index that was confirmed by a round that began after the read arrived.
+//! - a message that makes a promise (a vote, an append response) is sent only after the promised state is durable;
+//! - an entry is applied once, in order, after it is committed; a membership change is applied alone, after everything
+//!   before it;
+//! - the log is truncated only below what the database holds durably, and not where a connected follower still needs
+//!   it;
+//! - a removed voter leaves only when a majority of the remaining voters knows of its removal;
+//! - a proposal is passed to raft at most once, and only while its client waits; until then it stays at the head of its
+//!   queue;
+//! - a linearizable read is served at an index confirmed by a ReadIndex round that started after the read arrived.
 
 mod alone;
 mod apply;
@@ -34,17 +38,18 @@ use crate::command::CommandId;
 use crate::log::{ConfState, Entry, HardState, Index, MemberId, SnapshotMeta, Term};
 use crate::replica::{LogRange, LogReadError, LogReader, Loss, Message, Progress, Replica, Role, Start};
 
-/// A follower answers every heartbeat. So a member that was not heard for so many election timeouts is gone.
+/// A follower responds to every heartbeat, so a member that is silent for this many election timeouts is considered
+/// down.
 const HEARS_ELECTION_TIMEOUTS: u64 = 2;
 
-/// Something that happened.
+/// An input to the node.
 #[derive(Debug)]
 pub enum Event {
     /// One heartbeat interval passed.
     Tick,
     Message(Message),
-    /// The process or its machine was paused for so long, and no ticks came. Raft does not count this time, but waiting proposals grow
-    /// older by it.
+    /// The process or its machine was paused for this long, without ticks. Raft does not count this time, but waiting
+    /// proposals age by it.
     Paused {
         ms: u64,
     },
@@ -52,7 +57,7 @@ pub enum Event {
     Propose(Proposal),
     /// The client stopped waiting for this proposal. It is dropped if it is still in the queue.
     Withdraw(CommandId),
-    /// Proposals that another member forwarded, addressed to the leader of `term`. `sequence` rises per (from, boot).
+    /// Proposals that another member forwarded to the leader of `term`. `sequence` increases per (from, boot).
     Forwarded {
         from: MemberId,
         boot: u64,
@@ -60,7 +65,7 @@ pub enum Event {
         term: Term,
         proposals: Vec<Proposal>,
     },
-    /// The leader did not propose these: they have had no effect.
+    /// The leader rejected these proposals; they have had no effect.
     Refused {
         proposals: Vec<Proposal>,
     },
@@ -76,13 +81,14 @@ pub enum Event {
     Installed {
         number: u64,
     },
-    /// Applying the entries takes long but makes progress: a part of a large request was written.
+    /// Apply is slow but making progress: part of a large request was written.
     Applying,
     /// Normal entries up to `index` are applied.
     Applied {
         index: Index,
     },
-    /// The membership change at `index` is applied. `accepted` holds the new configuration; `None` if the change was refused.
+    /// The membership change at `index` is applied. `accepted` holds the new configuration; `None` if the change was
+    /// rejected.
     ChangeApplied {
         index: Index,
         accepted: Option<ConfState>,
@@ -92,12 +98,12 @@ pub enum Event {
         tick_ms: u64,
         election_ticks: usize,
     },
-    /// The entries that were handed over last could not be applied, because rows that they need are damaged. Nothing was changed. No
-    /// further entries are handed over until a snapshot replaces the database.
+    /// The last dispatched entries could not be applied, because rows that they need are corrupt. Nothing was changed.
+    /// No further entries are dispatched until a snapshot replaces the database.
     CannotApply {
         entries: Vec<Entry>,
     },
-    /// Stop taking part in raft (`node/fence.rs`), or start again.
+    /// Stop or resume participating in raft (`node/fence.rs`).
     Fence {
         fenced: bool,
     },
@@ -105,18 +111,19 @@ pub enum Event {
     DiskFull,
     /// Both can grow again.
     DiskBack,
-    /// The disk is full and the other members go on without this one; or that is over.
+    /// Whether the disk is full and the other members are continuing without this one.
     LeftBehind {
         left_behind: bool,
     },
-    /// The disk is full, but no majority has room and this member still stores entries, so a change of leader would help nobody; or that is over.
+    /// Whether this member may lead despite a full disk: no majority has free space and it still stores entries, so a
+    /// new leader would not help.
     MayLead {
         may_lead: bool,
     },
-    /// This member's data are damaged: ask the leader for a snapshot to replace them. Does nothing on a leader, without a leader, while a
-    /// request is pending, or while a snapshot is being installed.
+    /// This member's data is corrupt: request a snapshot from the leader to replace it. Does nothing on a leader,
+    /// without a leader, while a request is pending, or while a snapshot is being installed.
     RequestSnapshot,
-    /// Hand leadership over.
+    /// Transfer leadership.
     Transfer {
         to: MemberId,
     },
@@ -132,7 +139,7 @@ pub enum Event {
     SnapshotBuilt {
         meta: SnapshotMeta,
     },
-    /// What `Effect::ReadLog` asked for.
+    /// The result of `Effect::ReadLog`.
     LogRead {
         range: LogRange,
         read: Result<Vec<Entry>, LogReadError>,
@@ -144,14 +151,14 @@ pub enum Event {
         applied: Index,
         keep_entries: u64,
     },
-    /// The log was cut; `first` is its first entry now.
+    /// The log was truncated; `first` is now its first entry.
     LogCut {
         first: Index,
     },
 }
 
-/// Something to do. Effects of one turn are performed in order. `Persist` and `Apply` may be handed to other threads, each of which works
-/// in order.
+/// An action for the server to perform. The effects of one turn are performed in order. `Persist` and `Apply` may be
+/// passed to other threads, each of which works in order.
 #[derive(Debug)]
 pub enum Effect {
     Send(Message),
@@ -161,13 +168,13 @@ pub enum Effect {
         term: Term,
         proposals: Vec<Proposal>,
     },
-    /// Tell the member that forwarded these proposals that they were not proposed.
+    /// Notify the member that forwarded these proposals that they were not proposed.
     Refuse {
         to: MemberId,
         proposals: Vec<Proposal>,
     },
-    /// Make this durable, then report `Persisted`. A snapshot replaces the whole log. When all entries that were handed over before are
-    /// applied, it also replaces the database; then report `Installed`.
+    /// Make this durable, then report `Persisted`. A snapshot replaces the whole log. Once all previously dispatched
+    /// entries are applied, it also replaces the database; then report `Installed`.
     Persist {
         number: u64,
         hard_state: Option<HardState>,
@@ -181,7 +188,8 @@ pub enum Effect {
         entry: Entry,
         payload: Bytes,
     },
-    /// All reads up to `token` may be answered once `index` is applied. `leads` = this member confirmed its own leadership of `term`.
+    /// All reads up to `token` may be served once `index` is applied. `leads` = this member confirmed its own
+    /// leadership of `term`.
     ReadReady {
         token: u64,
         index: Index,
@@ -199,18 +207,18 @@ pub enum Effect {
     /// Flush the database, so that it is durable without the log, then report `Flushed`. A full disk may delay this. At most one flush is
     /// pending.
     Flush,
-    /// This member does not need the log below `below`; followers may still need it from `wanted_from` on. Delete as much as the disk
-    /// needs, then report `LogCut`.
+    /// This member does not need the log below `below`; followers may still need it from `wanted_from`. Truncate as far
+    /// as disk space requires, then report `LogCut`.
     CutLog {
         below: Index,
         wanted_from: Index,
     },
-    /// This log lacks entries that it had acknowledged, or its leader's lacks committed ones: end the process with this error. No later effect
-    /// may be performed.
+    /// This member's log lacks entries that it acknowledged, or its leader's log lacks committed entries: exit with
+    /// this error. No later effect may be performed.
     End(Loss),
 }
 
-/// The state of the member, to be published when it differs after a turn.
+/// The member's status, which the server publishes when a turn changes it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Status {
     pub role: Role,
@@ -222,17 +230,17 @@ pub struct Status {
     /// This member leads and has committed an entry in its own term, so it knows the commit index.
     pub leads_with_commit: bool,
     pub sole_voter: bool,
-    /// The term in which this member is alone in its cluster and confirms linearizable reads by itself, because it has applied everything
-    /// that was acknowledged. 0 if reads need a round (`node/alone.rs`).
+    /// The term in which this member is the only one and confirms linearizable reads locally, because it has applied
+    /// every acknowledged write. 0 if reads need a ReadIndex round (`node/alone.rs`).
     pub alone: Term,
 }
 
 pub struct Node {
     replica: Replica,
     ticks: u64,
-    /// Milliseconds between two ticks. Time that has already passed counts as before when it changes.
+    /// Milliseconds between two ticks. Changing it does not affect time that has already passed.
     tick_ms: u64,
-    /// The tick at which each member was heard last. Only members of the cluster can send messages, so the map stays small.
+    /// The tick of the last message from each member. Only cluster members can send messages, so the map stays small.
     heard: BTreeMap<MemberId, u64>,
     proposals: propose::Queue,
     reads: read::Rounds,
@@ -240,9 +248,9 @@ pub struct Node {
     apply: apply::Pipeline,
     flush: flush::Flush,
     space: space::Space,
-    snapshot: snapshot::AtHand,
+    snapshot: snapshot::Retained,
     fenced: bool,
-    /// Ticks in a row, unfenced, at which no leader was known.
+    /// Consecutive unfenced ticks without a known leader.
     leaderless_ticks: u64,
     alone: Option<alone::Alone>,
     /// The commit time for new entries; `None` while the feature level has no commit times.
@@ -264,7 +272,7 @@ impl Node {
             apply: apply::Pipeline::new(applied),
             flush: flush::Flush::new(flush),
             space: space::Space::default(),
-            snapshot: snapshot::AtHand::default(),
+            snapshot: snapshot::Retained::default(),
             fenced: false,
             leaderless_ticks: 0,
             alone: None,
@@ -273,7 +281,7 @@ impl Node {
         }
     }
 
-    /// Makes the first campaign wait for a whole election timeout. Without this call a starting member waits for a part of it.
+    /// Delays the first campaign by a whole election timeout. Otherwise a starting member waits only part of one.
     pub fn await_leader(&mut self) {
         self.replica.await_leader();
     }
@@ -283,8 +291,8 @@ impl Node {
         self.commit_time_ms = (feature_level >= crate::feature::CHANGE_LOG).then_some(unix_ms);
     }
 
-    /// Takes events in order and returns what to do. The first turn, without events, returns the committed entries that are not applied
-    /// yet.
+    /// Processes events in order and returns the effects. The first turn, without events, dispatches the committed
+    /// entries that are not yet applied.
     pub fn turn(&mut self, events: impl IntoIterator<Item = Event>) -> Vec<Effect> {
         let mut effects = Vec::new();
         for event in events {
@@ -299,16 +307,16 @@ impl Node {
             self.start_read_round();
         }
         self.pump(&mut effects);
-        self.ask_for_nothing_left_behind(&mut effects);
+        self.suppress_catch_up_if_left_behind(&mut effects);
         if self.fenced {
             fence::silence(&mut effects);
         }
-        self.look_around();
+        self.update_alone();
         effects
     }
 
     pub fn status(&self) -> Status {
-        // A fenced member is no leader and has none, whatever raft's state was at the fence.
+        // A fenced member reports no leader, whatever raft's state was when it was fenced.
         let (role, leader) =
             if self.fenced { (Role::Follower, 0) } else { (self.replica.role(), self.replica.leader()) };
         Status {
@@ -328,13 +336,13 @@ impl Node {
         self.replica.progress()
     }
 
-    /// This member and the members that it has heard recently.
+    /// This member and the members that it has recently heard from.
     pub fn hears(&self) -> BTreeSet<MemberId> {
         let heard = self.heard.keys().copied().filter(|id| self.has_heard(*id, HEARS_ELECTION_TIMEOUTS));
         heard.chain([self.replica.id()]).collect()
     }
 
-    /// Whether a member was heard within the last so many election timeouts.
+    /// Whether a message from a member arrived within this many election timeouts.
     fn has_heard(&self, id: MemberId, election_timeouts: u64) -> bool {
         let ticks = election_timeouts * self.replica.election_ticks() as u64;
         self.heard.get(&id).is_some_and(|at| at + ticks >= self.ticks)
@@ -344,7 +352,7 @@ impl Node {
         self.replica.last_index()
     }
 
-    /// As `Replica::last_term`.
+    /// Same as `Replica::last_term`.
     pub fn last_term(&self) -> Term {
         self.replica.last_term()
     }
@@ -403,7 +411,7 @@ impl Node {
         self.replica.tick();
         self.leaderless_ticks = if self.replica.leader() == 0 { self.leaderless_ticks + 1 } else { 0 };
         self.flush.pass(self.tick_ms);
-        self.leave_lead_without_disk();
+        self.transfer_leadership_if_disk_unusable();
         self.proposals.pass(self.tick_ms);
     }
 
@@ -421,7 +429,7 @@ impl Node {
             }
         }
         effects.extend(self.replica.take_wanted_log_reads().into_iter().map(Effect::ReadLog));
-        self.look_after_snapshot(effects);
+        self.manage_snapshot(effects);
         self.start_flush(effects);
         self.hand_to_apply(effects);
     }

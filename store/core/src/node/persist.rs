@@ -1,7 +1,7 @@
-//! Makes entries, terms and votes durable in raft's order, and holds back the messages that may leave only after that.
+//! Makes entries, terms and votes durable in raft's order, and holds back the messages that must wait for that.
 //!
-//! A snapshot is durable as soon as its marker is in the log. From then on this member acknowledges it and accepts the entries after it.
-//! The database is replaced some time later; until then no entry is applied.
+//! A snapshot is durable as soon as its marker is in the log. From then on this member acknowledges it and accepts the
+//! entries after it. The database is replaced later; until then no entry is applied.
 
 use std::collections::VecDeque;
 
@@ -9,12 +9,14 @@ use super::{Effect, Node};
 use crate::log::Index;
 use crate::replica::{Message, Persist};
 
-/// What nobody is told before a `Persist` is durable, beside the messages that promise its content. The first of two is the stricter one.
+/// What must be withheld from peers until a `Persist` is durable, in addition to the messages that acknowledge it.
+/// Stricter variants sort first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Untold {
-    /// Anything: it holds a new term.
+enum Withheld {
+    /// All messages, because the `Persist` contains a new term.
     Everything,
-    /// That the entries from this index on are committed: among them is a membership change, or a snapshot that may contain one.
+    /// The commit of entries from this index onwards, because they include a membership change or a snapshot that may
+    /// contain one.
     CommitFrom(Index),
 }
 
@@ -23,11 +25,11 @@ enum Untold {
 struct Waiting {
     number: u64,
     durable: bool,
-    /// The tick at which it was handed out.
+    /// The tick at which it was issued.
     since: u64,
-    /// Of its entries.
+    /// The size of its entries.
     bytes: usize,
-    untold: Option<Untold>,
+    withheld: Option<Withheld>,
     change_committed: bool,
     messages: Vec<Message>,
 }
@@ -37,12 +39,12 @@ pub(super) struct Order {
     waiting: VecDeque<Waiting>,
     /// Snapshots that have not replaced the database yet, by the number of their `Persist`, oldest first.
     installing: VecDeque<(u64, Index)>,
-    /// The tick at which the log's disk finished a sync last.
+    /// The tick at which the log last completed a sync.
     progress: u64,
 }
 
 impl Order {
-    /// Persists that were handed out and are not durable yet.
+    /// The number of persists that are issued but not yet durable.
     pub fn outstanding(&self) -> usize {
         self.waiting.iter().filter(|waiting| !waiting.durable).count()
     }
@@ -56,15 +58,16 @@ impl Order {
         self.progress = tick;
     }
 
-    /// Since which tick the disk has worked on the oldest one. Time that it needed for earlier ones does not count.
+    /// The tick since which the disk has been working on the oldest outstanding persist, excluding time spent on
+    /// earlier ones.
     pub fn waits_since(&self) -> Option<u64> {
         let oldest = self.waiting.iter().find(|waiting| !waiting.durable);
         oldest.map(|waiting| waiting.since.max(self.progress))
     }
 
-    /// The strictest of all that wait.
-    fn untold(&self) -> Option<Untold> {
-        self.waiting.iter().filter_map(|waiting| waiting.untold).min()
+    /// The strictest restriction among the waiting persists.
+    fn withheld(&self) -> Option<Withheld> {
+        self.waiting.iter().filter_map(|waiting| waiting.withheld).min()
     }
 
     /// Whether the commit of a membership change is not durable yet.
@@ -74,32 +77,33 @@ impl Order {
 }
 
 impl Node {
-    /// Sorts messages into those that leave at once and those that wait for the disk.
+    /// Separates the messages that are sent immediately from those that wait for the disk.
     ///
-    /// Raft allows a leader to send appends while its own disk is still writing. There is one exception: the leader's term must be durable
-    /// first. A sole voter leads in the same step that raises its term, and could send appends to a learner before that term is durable.
-    /// After a crash, two different entries could then have the same index and term. So all messages wait while a new term is being synced.
+    /// Raft allows a leader to send appends while its own disk is still writing, with one exception: the leader's term
+    /// must be durable first. A sole voter becomes leader in the same step that raises its term, and could send appends
+    /// to a learner before that term is durable. After a crash, two different entries could then have the same index
+    /// and term. All messages therefore wait while a new term is being synced.
     ///
-    /// Nobody hears of the commit of a membership change before it is durable, nor of a snapshot, which may contain one. A removed voter
-    /// leaves when it hears of the commit, so the remaining voters must not forget that commit in a power cut. Heartbeats, entries and the
-    /// answers to heartbeats leave all the same, with an older commit index: on a slow disk the others would miss the leader, or the leader its
-    /// majority.
+    /// The commit of a membership change is not announced before it is durable, and neither is a snapshot, which may
+    /// contain one. A removed voter leaves when it learns of the commit, so the remaining voters must not lose that
+    /// commit in a power failure. Heartbeats, entries and heartbeat responses are still sent, with an older commit
+    /// index; otherwise a slow disk would make followers lose their leader, or the leader its majority.
     ///
-    /// A follower's messages wait for everything before them, unless they promise nothing (`promises_nothing`). Otherwise a leader would
-    /// lose its majority, and reads would wait, whenever disks are slow.
+    /// A follower's messages wait for all earlier persists, unless they promise nothing (`promises_nothing`). Without
+    /// that exception, slow disks would cost a leader its majority and delay reads.
     pub(super) fn take_persist(&mut self, messages: Vec<Message>, persist: Persist, effects: &mut Vec<Effect>) {
         let Persist { number, hard_state, entries, snapshot, messages_after, must_sync, term_moved, change_committed } =
             persist;
         let change_from = if snapshot.is_some() { Some(self.apply.applied() + 1) } else { change_committed };
-        let untold = if term_moved { Some(Untold::Everything) } else { change_from.map(Untold::CommitFrom) };
-        let messages_after = match untold.into_iter().chain(self.persists.untold()).min() {
+        let withheld = if term_moved { Some(Withheld::Everything) } else { change_from.map(Withheld::CommitFrom) };
+        let messages_after = match withheld.into_iter().chain(self.persists.withheld()).min() {
             None => {
                 let (now, after): (Vec<_>, Vec<_>) = messages_after.into_iter().partition(Message::promises_nothing);
                 effects.extend(messages.into_iter().chain(now).map(Effect::Send));
                 after
             }
-            Some(Untold::CommitFrom(index)) => hide_commit(index, messages, messages_after, effects),
-            Some(Untold::Everything) => messages_after.into_iter().chain(messages).collect(),
+            Some(Withheld::CommitFrom(index)) => hide_commit(index, messages, messages_after, effects),
+            Some(Withheld::Everything) => messages_after.into_iter().chain(messages).collect(),
         };
         assert!(
             self.persists.waiting.back().is_none_or(|last| last.number < number),
@@ -107,11 +111,11 @@ impl Node {
         );
         self.persists.waiting.push_back(Waiting {
             number,
-            // A new commit index alone needs no sync: after a restart the log itself shows it again.
+            // A new commit index alone needs no sync, because it is recovered through the log after a restart.
             durable: !must_sync,
             since: self.ticks,
             bytes: entries.iter().map(|entry| entry.data.len()).sum(),
-            untold,
+            withheld,
             change_committed: change_committed.is_some(),
             messages: messages_after,
         });
@@ -137,8 +141,8 @@ impl Node {
     /// The snapshot of this `Persist` has replaced the database.
     pub(super) fn installed(&mut self, number: u64) {
         let installed = self.persists.installing.pop_front();
-        let (oldest, index) = installed.expect("a snapshot reports itself once");
-        assert_eq!(oldest, number, "snapshots are installed in their order");
+        let (oldest, index) = installed.expect("a snapshot must be reported exactly once");
+        assert_eq!(oldest, number, "snapshots must be installed in order");
         assert!(
             self.persists.waiting.front().is_none_or(|waiting| waiting.number > number),
             "a snapshot is durable before it is installed"
@@ -150,20 +154,21 @@ impl Node {
         self.replica.applied(index);
     }
 
-    /// Sends the messages whose entries are durable now, and tells raft.
+    /// Sends the messages whose entries are now durable, and notifies raft.
     fn release_durable(&mut self, effects: &mut Vec<Effect>) {
         while self.persists.waiting.front().is_some_and(|waiting| waiting.durable) {
-            let Some(Waiting { number, untold, messages, .. }) = self.persists.waiting.pop_front() else { break };
+            let Some(Waiting { number, withheld, messages, .. }) = self.persists.waiting.pop_front() else { break };
             effects.extend(messages.into_iter().map(Effect::Send));
             self.replica.persisted(number);
-            if matches!(untold, Some(Untold::CommitFrom(_))) {
+            if matches!(withheld, Some(Withheld::CommitFrom(_))) {
                 self.replica.tell_commit_again();
             }
         }
     }
 }
 
-/// Sends what can do without the news that the entries from `index` on are committed, and returns what has to wait.
+/// Sends the messages that are valid without the commit of entries from `index` onwards, and returns those that must
+/// wait.
 fn hide_commit(
     index: Index,
     messages: Vec<Message>,
@@ -175,7 +180,7 @@ fn hide_commit(
             return true;
         }
         effects.push(Effect::Send(message.clone().without_commit_from(index)));
-        // The leader may wait for the news itself. So the whole message follows when it is durable.
+        // The leader may be waiting for this commit index, so the full message is also sent once it is durable.
         message.tells_commit_of(index)
     });
     for message in messages {

@@ -1,11 +1,12 @@
-//! Proposals wait in a bounded queue. Each turn packs them into one entry. A follower forwards them to the leader in messages of Quorate's
-//! own protocol.
+//! The bounded proposal queue. Each turn packs waiting proposals into one entry. A follower forwards them to the leader
+//! over Quorate's peer protocol.
 //!
-//! A proposal is handed to raft at most once. Raft's own forwarding is not used, because it loses proposals silently.
+//! A proposal is passed to raft at most once. Raft's built-in forwarding is not used, because it drops proposals
+//! silently.
 //!
-//! A proposal lives only as long as its client waits. If the client gives up before a leader is found, the proposal is dropped: it must not
-//! undo what the client did afterwards. A proposal that raft or a leader has already received may still take effect. That is why the result
-//! of a request that timed out is unknown.
+//! A proposal lives only as long as its client waits. If the client times out before there is a leader, the proposal is
+//! dropped, so that it cannot overwrite the client's later writes. A proposal that raft or a leader has already
+//! received may still take effect, which is why the outcome of a request that timed out is unknown.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -17,24 +18,24 @@ use crate::log::{MemberId, Term};
 use crate::membership::{Change, Proposed};
 use crate::replica::{Dropped, Role};
 
-/// Proposals that wait for a leader or for room; above either bound new ones are refused with etcd's "too many requests".
+/// Limits on queued proposals. Above either one, new proposals are rejected with etcd's "too many requests".
 const QUEUE_ITEMS_MAX: usize = 65_536;
 const QUEUE_BYTES_MAX: usize = 128 << 20;
-/// Commands are packed into one entry up to this many bytes; a larger command has an entry of its own.
+/// Commands are packed into one entry up to this many bytes; a larger command gets a separate entry.
 const ENTRY_BYTES_MAX: usize = 1 << 20;
-/// While so many entries wait for the leader's own disk, new proposals gather for the next entry.
+/// While this many persists are outstanding on the leader, new proposals accumulate for the next entry.
 const PERSISTS_OUTSTANDING_MAX: usize = 2;
-/// How much longer than two election timeouts a client's request waits. Used for a proposal that does not say how long its client waits.
-const PATIENCE_MS_BASE: u64 = 5_000;
-/// After a pause of an election timeout or more, a leader refuses forwarded proposals for so many ticks. They may have waited in the
-/// connection during the whole pause, and only the member that sent them knows which clients still wait.
-const GIVES_BACK_TICKS: u64 = 2;
+/// The default request timeout is this plus two election timeouts. It applies to proposals that carry no timeout.
+const REQUEST_TIMEOUT_MS_BASE: u64 = 5_000;
+/// After a pause of an election timeout or more, a leader rejects forwarded proposals for this many ticks. They may
+/// have waited in the connection for the whole pause, and only the sender knows which clients are still waiting.
+const REJECT_AFTER_PAUSE_TICKS: u64 = 2;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Payload {
     /// `command::encode` of the command.
     Command(Bytes),
-    /// A membership change, in an entry of its own.
+    /// A membership change, which gets a separate entry.
     Change(Proposed),
 }
 
@@ -42,7 +43,7 @@ pub enum Payload {
 pub struct Proposal {
     pub id: CommandId,
     pub payload: Payload,
-    /// How long its client still waits from now on, in milliseconds. `None` if unknown: older members do not send it.
+    /// The client's remaining timeout, in milliseconds. `None` if unknown, because older members do not send it.
     pub patience_ms: Option<u32>,
 }
 
@@ -56,7 +57,7 @@ impl Proposal {
     }
 }
 
-/// A proposal, and the time on the queue's clock at which its client stops waiting.
+/// A proposal and its client's deadline on the queue's clock.
 #[derive(Debug)]
 struct Waiting {
     until_ms: u64,
@@ -67,7 +68,7 @@ struct Waiting {
 pub(super) struct Queue {
     waiting: VecDeque<Waiting>,
     bytes: usize,
-    /// Proposals in the queue whose clients have gone already. They are skipped when their turn comes.
+    /// Queued proposals whose clients have stopped waiting. They are skipped when they reach the head.
     withdrawn: BTreeSet<CommandId>,
     /// The queue's clock: milliseconds of all ticks and pauses.
     now_ms: u64,
@@ -75,10 +76,10 @@ pub(super) struct Queue {
     forwarded: u64,
     /// The leader and the term of that message.
     forwarded_to: (MemberId, Term),
-    /// The leader and term that refused it, and the tick of that.
-    given_back: Option<((MemberId, Term), u64)>,
-    /// Until this tick, forwarded proposals are refused.
-    gives_back_until: u64,
+    /// The leader and term that rejected that message, and the tick of the rejection.
+    rejected_by: Option<((MemberId, Term), u64)>,
+    /// Forwarded proposals are rejected until this tick.
+    rejects_until: u64,
     /// Boot and sequence of the last message from each member. A message that arrives twice is dropped.
     taken: BTreeMap<MemberId, (u64, u64)>,
 }
@@ -91,12 +92,12 @@ impl Queue {
     /// Time has passed.
     pub fn pass(&mut self, ms: u64) {
         self.now_ms += ms;
-        self.drop_given_up();
+        self.drop_abandoned();
     }
 
     /// The client stopped waiting for this proposal, which may have left the queue long ago.
     pub fn withdraw(&mut self, id: CommandId) {
-        // If this set is full, the proposal ends when its time is over.
+        // If this set is full, the proposal is dropped at its deadline instead.
         if !self.waiting.is_empty() && self.withdrawn.len() < QUEUE_ITEMS_MAX {
             self.withdrawn.insert(id);
         }
@@ -106,13 +107,13 @@ impl Queue {
         self.waiting.len() < QUEUE_ITEMS_MAX && self.bytes + proposal.bytes() <= QUEUE_BYTES_MAX
     }
 
-    fn is_given_up(&self, Waiting { until_ms, proposal }: &Waiting) -> bool {
+    fn is_abandoned(&self, Waiting { until_ms, proposal }: &Waiting) -> bool {
         *until_ms <= self.now_ms || !self.withdrawn.is_empty() && self.withdrawn.contains(&proposal.id)
     }
 
-    /// Drops proposals without clients from the head of the queue. Others are dropped when their turn comes.
-    fn drop_given_up(&mut self) {
-        while self.waiting.front().is_some_and(|first| self.is_given_up(first)) {
+    /// Drops abandoned proposals from the head of the queue. Others are dropped when they reach the head.
+    fn drop_abandoned(&mut self) {
+        while self.waiting.front().is_some_and(|first| self.is_abandoned(first)) {
             self.pop();
         }
     }
@@ -121,7 +122,7 @@ impl Queue {
     pub fn take_all(&mut self) -> Vec<Proposal> {
         let mut proposals = Vec::with_capacity(self.waiting.len());
         loop {
-            self.drop_given_up();
+            self.drop_abandoned();
             let Some(Waiting { until_ms, mut proposal }) = self.pop() else { return proposals };
             proposal.patience_ms = Some(u32::try_from(until_ms - self.now_ms).unwrap_or(u32::MAX));
             proposals.push(proposal);
@@ -163,31 +164,32 @@ impl Node {
     pub(super) fn paused(&mut self, ms: u64) {
         self.proposals.pass(ms);
         if ms >= self.replica.election_ticks() as u64 * self.tick_ms {
-            self.proposals.gives_back_until = self.ticks + GIVES_BACK_TICKS;
+            self.proposals.rejects_until = self.ticks + REJECT_AFTER_PAUSE_TICKS;
         }
     }
 
-    /// When its client stops waiting, on the queue's clock. One tick is added, because the next tick may come at once and still count as a
-    /// whole one: a proposal is never dropped too early.
+    /// A proposal's deadline on the queue's clock. One tick is added so that it is never dropped early, because the
+    /// next tick may come immediately and still count in full.
     fn until_ms(&self, proposal: &Proposal) -> u64 {
-        let usual_ms = || PATIENCE_MS_BASE + 2 * self.replica.election_ticks() as u64 * self.tick_ms;
+        let usual_ms = || REQUEST_TIMEOUT_MS_BASE + 2 * self.replica.election_ticks() as u64 * self.tick_ms;
         self.proposals
             .now_ms
             .saturating_add(proposal.patience_ms.map_or_else(usual_ms, u64::from))
             .saturating_add(self.tick_ms)
     }
 
-    /// Puts refused or unsent proposals back to the head of the queue, in order. The same leader gets them again only at the next tick,
-    /// because it would refuse them at once again.
+    /// Puts rejected or unsent proposals back at the head of the queue, in order. They are not resent to the same
+    /// leader before the next tick, because it would reject them again.
     pub(super) fn take_back(&mut self, proposals: Vec<Proposal>) {
-        self.proposals.given_back = Some((self.proposals.forwarded_to, self.ticks));
+        self.proposals.rejected_by = Some((self.proposals.forwarded_to, self.ticks));
         for proposal in proposals.into_iter().rev() {
             self.proposals.push_front(self.until_ms(&proposal), proposal);
         }
     }
 
-    /// Takes forwarded proposals if this member leads in the term that they are addressed to, each message once, as many as there is room for. All
-    /// others are refused, so the sender knows that they have had no effect.
+    /// Accepts as many forwarded proposals as fit in the queue, if this member is the leader of the term that they
+    /// address. Duplicate messages are dropped. All other proposals are rejected, so the sender knows that they have
+    /// had no effect.
     pub(super) fn take_forwarded(
         &mut self,
         from: MemberId,
@@ -204,12 +206,12 @@ impl Node {
             return;
         }
         *taken = (boot, sequence);
-        let may_be_old = self.ticks < self.proposals.gives_back_until;
+        let may_be_old = self.ticks < self.proposals.rejects_until;
         if self.replica.role() != Role::Leader || self.replica.term() != term || may_be_old {
             effects.push(Effect::Refuse { to: from, proposals });
             return;
         }
-        // A busy leader may never have room for all of them at once.
+        // Accept a prefix, because a busy leader may never have space for all of them.
         let mut proposals = proposals.into_iter().peekable();
         while let Some(proposal) = proposals.next_if(|proposal| self.proposals.has_room_for(proposal)) {
             self.proposals.push_back(self.until_ms(&proposal), proposal);
@@ -220,7 +222,8 @@ impl Node {
         }
     }
 
-    /// Empties the queue: into raft if this member leads, to the leader if another one does. Without a leader the proposals wait.
+    /// Drains the queue into raft if this member is the leader, or forwards it to the leader. Without a leader the
+    /// proposals wait.
     pub(super) fn propose_waiting(&mut self, effects: &mut Vec<Effect>) {
         if self.proposals.waiting.is_empty() {
             return;
@@ -234,7 +237,7 @@ impl Node {
 
     fn forward(&mut self, effects: &mut Vec<Effect>) {
         let to = (self.replica.leader(), self.replica.term());
-        if self.proposals.given_back == Some((to, self.ticks)) {
+        if self.proposals.rejected_by == Some((to, self.ticks)) {
             return;
         }
         let proposals = self.proposals.take_all();
@@ -251,7 +254,7 @@ impl Node {
             return;
         }
         while self.persists.outstanding() < PERSISTS_OUTSTANDING_MAX && self.keeps_up() {
-            self.proposals.drop_given_up();
+            self.proposals.drop_abandoned();
             let Some(first) = self.proposals.waiting.front() else { return };
             let proposed = match &first.proposal.payload {
                 Payload::Change(proposed) => {
@@ -261,7 +264,7 @@ impl Node {
                 Payload::Command(_) => self.propose_batch(),
             };
             if proposed.is_err() {
-                // It was not handed to raft, so it stays at the head.
+                // Raft did not accept the proposal, so it stays at the head.
                 return;
             }
             self.pump(effects);
@@ -274,8 +277,8 @@ impl Node {
         Ok(())
     }
 
-    /// Ends a joint configuration: every leader that knows the commit index proposes this until it is done. Raft's automatic way to leave
-    /// it can be lost together with the leader that entered it.
+    /// Leaves a joint configuration: every leader that knows the commit index proposes this until it succeeds. Raft's
+    /// auto-leave can be lost together with the leader that entered the configuration.
     pub(super) fn leave_joint(&mut self) {
         if !self.replica.leads_with_commit() || !self.replica.is_joint() {
             return;
@@ -291,7 +294,7 @@ impl Node {
         let (mut passed, mut bytes) = (0, self.commit_time_ms.map_or(0, |_| STAMP_BYTES));
         let mut commands = Vec::new();
         for waiting in &queue.waiting {
-            if !queue.is_given_up(waiting) {
+            if !queue.is_abandoned(waiting) {
                 let Payload::Command(data) = &waiting.proposal.payload else { break };
                 if !commands.is_empty() && 1 + bytes + data.len() > ENTRY_BYTES_MAX {
                     break;

@@ -1,10 +1,11 @@
-//! Linearizable reads. One ReadIndex round confirms all reads that had arrived when it began (Raft thesis 6.4).
+//! Linearizable reads. One ReadIndex round confirms all reads that had arrived when it started (Raft thesis 6.4).
 //!
-//! The context of a round consists of member, boot and a counter, and is never used twice: a reused one could give a stale read. When the
-//! term, the leader or this member's role changes, the rounds are given up, and a new round with a new context serves their reads.
+//! A round's context consists of member, boot and a counter, and is never reused, because reuse could cause a stale
+//! read. When the term, the leader or this member's role changes, pending rounds are abandoned, and a new round with a
+//! new context serves their reads.
 //!
-//! If a round is late, another one begins, because its message may be lost. A late answer still counts. Otherwise no round would ever
-//! succeed in a network that is slower than this limit, such as one with 200 ms in each direction.
+//! If a round is late, another one starts, because its message may have been lost. A late response is still accepted.
+//! Otherwise no round would succeed on a network slower than this limit, such as one with 200 ms in each direction.
 
 use std::collections::VecDeque;
 
@@ -12,9 +13,10 @@ use super::{Effect, Node};
 use crate::log::{MemberId, Term};
 use crate::replica::{ReadReady, Role};
 
-/// A new round begins if the last one has no answer after so many ticks. A request to a leader that has just gone is lost silently.
+/// A new round starts if the last one has no response after this many ticks. A request to a leader that has just failed
+/// is lost silently.
 const ROUND_TICKS_MAX: u64 = 5;
-/// Rounds that may be pending: more than can begin while one request waits.
+/// Maximum number of pending rounds: more than can start within one request's timeout.
 const ROUNDS_MAX: usize = 32;
 
 #[derive(Debug)]
@@ -47,7 +49,7 @@ impl Rounds {
         self.requested = self.requested.max(token);
     }
 
-    /// Gives up the pending rounds. A new round will serve their reads.
+    /// Abandons the pending rounds. A new round will serve their reads.
     pub fn abandon(&mut self) {
         self.under_way.clear();
     }
@@ -70,7 +72,7 @@ impl Node {
             return;
         }
         if self.replica.role() == Role::Leader && !self.replica.leads_with_commit() {
-            // The new leader does not know the commit index yet; the first entry of its term is on the way.
+            // The new leader does not know the commit index until the first entry of its term is committed.
             return;
         }
         let context = self.reads.next_context();
@@ -94,13 +96,13 @@ impl Node {
             // Earlier rounds confirm nothing more than this one.
             let Some(round) = self.reads.under_way.drain(..=at).next_back() else { continue };
             if round.term != term || round.leader != leader {
-                // This round was given up. The next turn begins a new one.
+                // This round was abandoned. The next turn starts a new one.
                 continue;
             }
             self.reads.confirmed = round.token;
             let leads = self.replica.role() == Role::Leader;
             effects.push(Effect::ReadReady { token: round.token, index, term, leads });
-            // Reads that came during the round need one of their own.
+            // Reads that arrived during the round need a new round.
             self.start_read_round();
         }
     }

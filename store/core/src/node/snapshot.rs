@@ -1,23 +1,24 @@
-//! The snapshot that a leader keeps for its followers. It is built when a follower needs one, and deleted when none does any more. Its
-//! files are hard links to those of the database, so after a while it takes as much space as a second database.
+//! The snapshot that a leader keeps for its followers. It is built when a follower needs one, and deleted when none
+//! does any longer. Its files are hard links to the database's files, so over time it can take as much space as a
+//! second database.
 
 use super::{Effect, Node};
 use crate::log::SnapshotMeta;
 
-/// The snapshot is deleted so many election timeouts after it was last being sent. Until then another follower that was disconnected for as
-/// long may need it, or one that could not install it may ask again.
+/// The snapshot is deleted this many election timeouts after it was last sent. Until then another follower that was
+/// disconnected for as long may need it, or one that failed to install it may request it again.
 const IDLE_ELECTION_TIMEOUTS: u64 = 10;
 
 #[derive(Debug, Default)]
-pub(super) struct AtHand {
-    /// One is being built.
+pub(super) struct Retained {
+    /// A snapshot is being built.
     asked: bool,
-    /// The tick at which it was built, or at which it was being sent last.
+    /// The tick at which the snapshot was built or last being sent.
     used: u64,
 }
 
 impl Node {
-    pub(super) fn look_after_snapshot(&mut self, effects: &mut Vec<Effect>) {
+    pub(super) fn manage_snapshot(&mut self, effects: &mut Vec<Effect>) {
         if self.replica.snapshot_wanted() && !self.snapshot.asked {
             self.snapshot.asked = true;
             effects.push(Effect::BuildSnapshot);
@@ -35,7 +36,7 @@ impl Node {
     }
 
     pub(super) fn snapshot_built(&mut self, meta: SnapshotMeta) {
-        self.snapshot = AtHand { asked: false, used: self.ticks };
+        self.snapshot = Retained { asked: false, used: self.ticks };
         self.replica.snapshot_built(meta);
     }
 }

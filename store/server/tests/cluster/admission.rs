@@ -1,4 +1,5 @@
-//! The operator's calls: founding, pod-first joins with their disk identity, guarded changes, removal.
+//! Tests of the operator's Admin calls: bootstrap, pod-first joins with disk ids, guarded membership changes, and
+//! removal.
 
 use std::path::Path;
 
@@ -11,7 +12,7 @@ use crate::member::{Member, authorized};
 
 const OWNER: &str = "0f9b7c1e-uid";
 
-/// Founds a cluster on a started, awaiting member.
+/// Bootstraps a cluster on a running member that awaits admission.
 pub async fn found(member: &Member) -> admin::FoundResponse {
     let state = member.until_phase(Phase::AwaitingAdmission).await;
     let request = found_request(member, &state.disk_id);
@@ -78,7 +79,7 @@ pub async fn add_learner(leader: &Member, joiner: &Member) -> u64 {
     };
     joiner.admin().admit(authorized(admit)).await.unwrap();
     joiner.until(|state| state.role() == Role::Learner).await;
-    // What it publishes is the last entry that it lacks.
+    // Its published attributes are the last entry that it lacks.
     leader
         .until(|state| {
             let mut members = state.configuration.iter().flat_map(|configuration| &configuration.members);
@@ -98,7 +99,7 @@ pub async fn join(leader: &Member, joiner: &Member) -> u64 {
     id
 }
 
-/// A cluster founded on the first of two members, which the second has joined under this id.
+/// A two-member cluster that was bootstrapped on the first member, and the second member's id.
 pub async fn founded_pair(folder: &Path) -> (Member, Member, u64) {
     let mut a = Member::awaiting(folder, "main-0");
     let mut b = Member::awaiting(folder, "main-1");
@@ -110,7 +111,7 @@ pub async fn founded_pair(folder: &Path) -> (Member, Member, u64) {
 }
 
 #[tokio::test]
-async fn a_cluster_is_founded_grown_to_three_and_shrunk_to_one() {
+async fn a_cluster_is_bootstrapped_grown_to_three_and_shrunk_to_one() {
     let folder = tempfile::tempdir().unwrap();
     let mut members: Vec<Member> = (0..3).map(|i| Member::awaiting(folder.path(), &format!("main-{i}"))).collect();
     members.iter_mut().for_each(Member::start);
@@ -172,7 +173,7 @@ async fn an_empty_disk_is_never_admitted_under_the_id_of_another() {
     };
     let old_disk = configuration.members.iter().find(|member| member.id == id).unwrap().disk_id.clone();
     for (disk_id, text) in
-        [(state.disk_id.clone(), "add this disk as a new learner"), (old_disk, "meant for another disk")]
+        [(state.disk_id.clone(), "add this disk as a new learner"), (old_disk, "but the request is for disk id")]
     {
         let status = b.admin().admit(authorized(admit(disk_id))).await.unwrap_err();
         assert_eq!(status.code(), Code::FailedPrecondition);
@@ -192,7 +193,7 @@ async fn refusals_name_what_is_wrong() {
     assert_eq!(status.code(), Code::Unauthenticated, "without the token nothing is done");
     for (request, text) in [
         (admin::FoundRequest { expected_cluster_id: 1, ..good.clone() }, "the caller expects 1"),
-        (admin::FoundRequest { disk_id: "00".into(), ..good.clone() }, "meant for another disk"),
+        (admin::FoundRequest { disk_id: "00".into(), ..good.clone() }, "but the request is for disk id"),
     ] {
         let status = a.admin().found(authorized(request)).await.unwrap_err();
         assert_eq!(status.code(), Code::FailedPrecondition);
@@ -210,7 +211,7 @@ async fn refusals_name_what_is_wrong() {
     let stale = admin::ChangeMembershipRequest { expected_index: 77, change: Some(Change::Remove(1)) };
     let status = a.admin().change_membership(authorized(stale)).await.unwrap_err();
     assert_eq!(status.code(), Code::Aborted);
-    assert!(status.message().contains("the configuration moved: expected index 77"), "{}", status.message());
+    assert!(status.message().contains("the configuration has changed: expected index 77"), "{}", status.message());
 
     let raise = |level| authorized(admin::RaiseFeatureLevelRequest { level });
     let status = a.admin().raise_feature_level(raise(feature::KNOWN + 1)).await.unwrap_err();
@@ -236,7 +237,7 @@ async fn a_directory_of_another_owner_runs_no_raft_until_it_is_adopted() {
     let revision = first.put("k", "v").await.header.unwrap().revision;
     first.kill();
 
-    // The custom resource was made again: its pods have another owner, and mount what was kept.
+    // The custom resource was recreated: its pods have a new owner, and mount the retained volumes.
     let mut second = of_owner(first, "11111111-uid");
     second.start();
     let state = second.until_phase(Phase::AwaitingAdoption).await;
@@ -246,14 +247,14 @@ async fn a_directory_of_another_owner_runs_no_raft_until_it_is_adopted() {
         authorized(admin::AdoptRequest { cluster_id, owner_uid: owner_uid.to_owned(), owner_name })
     };
     for (request, text) in [
-        (adopt(cluster_id, "somebody"), "the request is of default/main, UID somebody"),
+        (adopt(cluster_id, "somebody"), "the request is from default/main, UID somebody"),
         (adopt(1, "11111111-uid"), "belongs to cluster"),
     ] {
         let status = second.admin().adopt(request).await.unwrap_err();
         assert_eq!(status.code(), Code::FailedPrecondition);
         assert!(status.message().contains(text), "{status:?}");
     }
-    // Fenced before its adoption, it shows what it holds and takes part in nothing.
+    // When fenced before its adoption, the member reports its state but does not take part in raft.
     let fence = |generation, fenced| authorized(admin::FenceRequest { generation, fenced, ..Default::default() });
     second.admin().fence(fence(1, true)).await.unwrap();
     assert!(second.until_phase(Phase::AwaitingAdoption).await.fenced);

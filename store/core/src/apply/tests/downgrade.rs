@@ -91,7 +91,7 @@ fn what_the_older_version_does_not_know_is_named() {
     let member = |id| Member { id, peer_urls: vec![format!("http://p{id}:2380")], ..Default::default() };
     change(&mut store, Members::AddVoter(member(1)));
     change(&mut store, Members::Joint(vec![Members::AddVoter(member(2)), Members::AddVoter(member(3))]));
-    assert!(refused(&mut store).contains("several members change"));
+    assert!(refused(&mut store).contains("joint membership change"));
     change(&mut store, Members::Leave);
     store.apply(to("3.6.0")).unwrap();
 }

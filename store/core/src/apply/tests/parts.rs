@@ -297,7 +297,7 @@ fn an_answer_that_finds_no_room_is_an_error_that_says_so_and_the_next_one_is_tol
     let (applied, _) = store.turn(&[vec![read("k", "l"), read("k1", ""), with_previous]]);
     let answers: Vec<_> = applied.outcomes.into_iter().map(|outcome| outcome.result).collect();
     let Err(lost) = &answers[0] else { panic!("{:?}", answers[0]) };
-    assert!(lost.message().contains("was carried out") && lost.message().contains("2000 bytes"), "{lost}");
+    assert!(lost.message().contains("was applied") && lost.message().contains("2000 bytes"), "{lost}");
     let Ok(Response::Txn(told)) = &answers[1] else { panic!("{:?}", answers[1]) };
     assert!(matches!(&told.responses[1].response,
         Some(quorate_api::etcdserverpb::response_op::Response::ResponseRange(range)) if range.kvs.len() == 1));

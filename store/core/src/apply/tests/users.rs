@@ -1,4 +1,4 @@
-//! Users and roles: what may change them, and what they let apply.
+//! Tests changes to users and roles, and the permission checks on commands.
 
 use prost::Message;
 use quorate_api::Error as ApiError;
@@ -53,12 +53,12 @@ fn disable() -> Change {
     Change::AuthDisable(pb::AuthDisableRequest {})
 }
 
-/// A user of this name who was identified just now.
+/// A caller with this name, authenticated at the current auth revision.
 fn user(store: &Store, name: &str) -> Caller {
     Caller { user: name.to_owned(), auth_revision: store.machine.auth().revision() }
 }
 
-/// A store with `root`, and `u` who reads and writes from `a` to `c`, reads `r` and writes `w`.
+/// A store with `root`, and a user `u` who can read and write from `a` to `c`, read `r` and write `w`.
 fn with_users() -> Store {
     let mut store = Store::new();
     for change in [
@@ -86,7 +86,7 @@ fn etcds_rows(store: &Store) -> [Vec<(String, Vec<u8>)>; 2] {
 }
 
 #[test]
-fn users_and_roles_are_taken_over_from_etcds_rows() {
+fn users_and_roles_are_imported_from_etcds_rows() {
     let before = with_users();
     let [roles, users] = etcds_rows(&before);
     let auth = before.machine.auth();
@@ -102,15 +102,15 @@ fn users_and_roles_are_taken_over_from_etcds_rows() {
     assert!(matches!(turn.adopt_auth(true, u64::MAX), Err(AdoptError::Revision { .. })));
     after.rows.write(&turn.finish().batch);
     assert_eq!(after.machine.auth(), before.machine.auth());
-    assert_eq!(after.machine.feature_level(), crate::feature::USERS, "who does not know users stays out");
-    assert_eq!(Machine::open(&after.rows).unwrap(), after.machine, "the rows tell the same state");
+    assert_eq!(after.machine.feature_level(), crate::feature::USERS, "versions without authentication cannot join");
+    assert_eq!(Machine::open(&after.rows).unwrap(), after.machine, "reopening gives the same state");
     let u = user(&after, "u");
     after.apply_for(&u, put("a", "1")).unwrap();
     assert_eq!(after.apply_for(&u, put("z", "1")), Err(ApiError::PermissionDenied));
 }
 
 #[test]
-fn an_etcd_without_users_leaves_nothing_behind() {
+fn importing_an_etcd_without_users_changes_nothing() {
     let mut store = Store::new();
     let rows = store.rows.clone();
     let mut turn = store.machine.turn(&rows, Limits::default());
@@ -120,7 +120,7 @@ fn an_etcd_without_users_leaves_nothing_behind() {
 }
 
 #[test]
-fn changes_follow_etcds_rules_and_count_the_revision() {
+fn changes_follow_etcds_rules_and_increment_the_auth_revision() {
     let mut store = Store::new();
     let mut longest = "n".repeat(crate::auth::NAME_BYTES_MAX);
     for (change, expected, revision) in [
@@ -169,7 +169,7 @@ fn changes_follow_etcds_rules_and_count_the_revision() {
     assert_eq!(
         auth.roles_of("root").unwrap().collect::<Vec<_>>(),
         ["root"],
-        "a role that is deleted is taken from all"
+        "a deleted role is revoked from all users"
     );
     let root = user(&store, "root");
     for change in [delete_user("root"), delete_role("root"), revoke_role("root", "root")] {
@@ -194,7 +194,7 @@ fn a_permission_for_the_same_keys_is_replaced() {
 }
 
 #[test]
-fn keys_are_read_and_written_by_who_may() {
+fn reads_and_writes_need_permission_on_their_keys() {
     let mut store = with_users();
     let put_prev = |key| Request::Put(pb::PutRequest { prev_kv: true, ..put_request(key, "v") });
     let delete_prev =
@@ -224,9 +224,10 @@ fn keys_are_read_and_written_by_who_may() {
     }
 }
 
-/// CVE-2026-33343: what a nested transaction did was not looked at. CVE-2026-44283: nor were `prev_kv` and the lease of a put in one.
+/// CVE-2026-33343: nested transactions were not checked. CVE-2026-44283: nor were `prev_kv` and the lease of a put in a
+/// transaction.
 #[test]
-fn a_transaction_is_checked_in_both_branches_and_as_deep_as_it_goes() {
+fn a_transaction_is_checked_in_both_branches_at_every_depth() {
     let mut store = with_users();
     let root = user(&store, "root");
     store.apply_for(&root, grant(7)).unwrap();
@@ -263,9 +264,9 @@ fn a_transaction_is_checked_in_both_branches_and_as_deep_as_it_goes() {
     assert_eq!(store.apply(Request::Txn(txn(vec![], vec![], vec![]))), Err(ApiError::UserEmpty));
 }
 
-/// CVE-2026-33413: leases, alarms and compactions were everybody's.
+/// CVE-2026-33413: leases, alarms and compactions needed no authentication.
 #[test]
-fn leases_alarms_and_compactions_are_for_users() {
+fn leases_alarms_and_compactions_need_authentication() {
     let mut store = with_users();
     let alarm = |action| Request::Alarm(pb::AlarmRequest { action, member_id: 1, alarm: 1 });
     let compact = Request::Compact(pb::CompactionRequest { revision: 1, physical: false });
@@ -288,9 +289,9 @@ fn leases_alarms_and_compactions_are_for_users() {
     store.apply_for(&root, compact).unwrap();
 }
 
-/// GHSA-xg4h-6gfc-h4m8: who may read one key could watch all keys from there on.
+/// GHSA-xg4h-6gfc-h4m8: permission to read one key allowed watching all keys from that key onwards.
 #[test]
-fn one_key_is_not_all_keys_from_there_on() {
+fn permission_on_one_key_does_not_cover_the_open_range_from_it() {
     let store = with_users();
     let auth = store.machine.auth();
     for (key, end, may) in
@@ -302,7 +303,7 @@ fn one_key_is_not_all_keys_from_there_on() {
 }
 
 #[test]
-fn who_was_identified_before_a_change_is_not_known_after_it() {
+fn an_auth_change_invalidates_earlier_authentication() {
     let mut store = with_users();
     let (root, u) = (user(&store, "root"), user(&store, "u"));
     store.apply_for(&u, put("a", "1")).unwrap();
@@ -311,14 +312,14 @@ fn who_was_identified_before_a_change_is_not_known_after_it() {
     assert_eq!(applied.auth.as_ref(), Some(store.machine.auth()));
     assert_eq!(store.apply_for(&u, put("a", "2")), Err(ApiError::AuthOldRevision));
     assert_eq!(store.apply_for(&user(&store, "u"), put("a", "2")), Err(ApiError::PermissionDenied));
-    // Who looks after the cluster is not asked since when they are known; a member itself needs no permission.
+    // Administrative requests do not check the auth revision, and a member needs no permission.
     store.apply_for(&root, Request::Auth(add_role("more"))).unwrap();
     store.apply_for(&Caller::MEMBER, put("a", "3")).unwrap();
     assert_eq!(&store.get("a").unwrap().value[..], b"3");
 }
 
 #[test]
-fn a_token_is_assigned_by_the_log_and_goes_with_its_user() {
+fn a_token_is_assigned_through_the_log_and_revoked_with_its_user() {
     let mut store = with_users();
     let authenticate = |name: &str| {
         let (name, simple_token) = (name.to_owned(), "abc".to_owned());

@@ -1,10 +1,11 @@
-//! The number of keys in each block of neighbouring keys, at one revision. A changed copy shares with its original all that did not change.
+//! The number of keys in each block of adjacent keys, at one revision. Copy-on-write: a modified copy shares all
+//! unchanged groups.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 
-/// Approximate memory for the start of a block, beside its bytes: the handle, the allocation, and the counter of its owners.
+/// Approximate memory overhead of a block's start key: the handle, the allocation and the reference count.
 const START_BYTES: usize = 96;
 
 /// The keys from `start` to the start of the next block.
@@ -14,13 +15,13 @@ pub(super) struct Block {
     pub keys: u32,
 }
 
-/// Divides keys into blocks. If these need too much memory, it makes them larger.
+/// Divides keys into blocks, and makes the blocks larger if they need too much memory.
 #[derive(Debug)]
 pub(super) struct Cutter {
     blocks: Vec<Block>,
     /// The number of keys in a full block.
     width: usize,
-    /// Memory for the starts.
+    /// Memory used by the start keys.
     bytes: usize,
     bytes_max: usize,
 }
@@ -32,7 +33,7 @@ impl Cutter {
         Cutter { blocks: vec![first], width, bytes: 0, bytes_max }
     }
 
-    /// Takes the next key, in order.
+    /// Adds the next key, in order.
     pub fn push(&mut self, key: &[u8]) {
         match self.blocks.last_mut() {
             Some(last) if (last.keys as usize) < self.width => last.keys += 1,
@@ -46,7 +47,7 @@ impl Cutter {
         }
     }
 
-    /// Makes one block of each two.
+    /// Merges each pair of blocks.
     fn widen(&mut self) {
         let pairs = self
             .blocks
@@ -62,10 +63,10 @@ impl Cutter {
     }
 }
 
-/// Neighbouring blocks.
+/// A run of adjacent blocks.
 #[derive(Debug, Clone)]
 struct Group {
-    /// Where the blocks begin. Copies with other numbers share this.
+    /// The start key of each block. Shared between copies that differ only in their counts.
     starts: Arc<[Bytes]>,
     /// Approximate memory of `starts`.
     start_bytes: usize,
@@ -86,7 +87,7 @@ impl Group {
         })
     }
 
-    /// Makes about as many groups as needed for `width` blocks in each.
+    /// Splits blocks into groups of about `width` blocks each.
     fn of_all(blocks: &[Block], width: usize) -> Vec<Arc<Group>> {
         let groups = if blocks.len() > 2 * width { blocks.len() / width } else { 1 };
         blocks.chunks(blocks.len().div_ceil(groups)).map(Group::new).collect()
@@ -107,13 +108,14 @@ impl Group {
     }
 }
 
-/// The place of a block: that of its group, and its own in the group.
-type Place = (usize, usize);
+/// The index of a block's group, and the block's index within that group.
+type BlockIndex = (usize, usize);
 
-/// All blocks, in groups. So a count adds up few numbers, and a change copies only the numbers of its group.
+/// All blocks, in groups, so that a count sums few numbers and a change copies only the counts of its group.
 ///
-/// Invariant: the first block begins before all keys. After [`Blocks::settle`] no block has more than twice `width` keys, and two neighbours
-/// in a group have more than half of it together. So the number of blocks follows that of the keys.
+/// Invariant: the first block starts before all keys. After [`Blocks::settle`] no block has more than twice `width`
+/// keys, and any two adjacent blocks in a group have more than half of `width` together. The number of blocks is
+/// therefore proportional to the number of keys.
 #[derive(Debug, Clone)]
 pub(super) struct Blocks {
     groups: Vec<Arc<Group>>,
@@ -137,7 +139,7 @@ impl Inside {
 }
 
 impl Blocks {
-    /// The blocks of a cutter that began before all keys.
+    /// Takes the blocks of a cutter that started before all keys.
     pub fn new(cutter: Cutter) -> Blocks {
         assert!(cutter.blocks[0].start.is_empty(), "every key has a block");
         Blocks { groups: Group::of_all(&cutter.blocks, cutter.width), width: cutter.width }
@@ -165,17 +167,17 @@ impl Blocks {
     }
 
     /// The block that has, or would have, this key.
-    fn place(&self, key: &[u8]) -> Place {
+    fn place(&self, key: &[u8]) -> BlockIndex {
         let group = self.groups.partition_point(|group| group.starts[0][..] <= *key) - 1;
         let block = self.groups[group].starts.partition_point(|start| start[..] <= *key) - 1;
         (group, block)
     }
 
-    fn start(&self, (group, block): Place) -> &Bytes {
+    fn start(&self, (group, block): BlockIndex) -> &Bytes {
         &self.groups[group].starts[block]
     }
 
-    fn next(&self, (group, block): Place) -> Option<Place> {
+    fn next(&self, (group, block): BlockIndex) -> Option<BlockIndex> {
         if block + 1 < self.groups[group].starts.len() {
             return Some((group, block + 1));
         }
@@ -183,7 +185,7 @@ impl Blocks {
     }
 
     /// The number of keys before a block.
-    fn before(&self, (group, block): Place) -> usize {
+    fn before(&self, (group, block): BlockIndex) -> usize {
         let groups: usize = self.groups[..group].iter().map(|group| group.total).sum();
         let blocks: usize = self.groups[group].keys[..block].iter().map(|keys| *keys as usize).sum();
         groups + blocks
@@ -201,7 +203,7 @@ impl Blocks {
         Some(Inside { from: self.start(from).clone(), to: to.map(|to| self.start(to).clone()), keys })
     }
 
-    /// Notes that a key was created (1) or deleted (-1). Returns false if that cannot be, because its block has no key.
+    /// Records that a key was created (1) or deleted (-1). Returns false for a delete from an empty block.
     pub fn change(&mut self, key: &[u8], change: i32) -> bool {
         let (group, block) = self.place(key);
         let group = Arc::make_mut(&mut self.groups[group]);
@@ -211,14 +213,14 @@ impl Blocks {
         true
     }
 
-    /// Divides the blocks that have grown too large, and joins small ones. `original` are the blocks before the changes. `divide` counts the
-    /// keys from one place to another in new blocks. Returns false if it finds another number of keys than was noted.
+    /// Splits blocks that have grown too large, and merges small ones. `original` holds the blocks before the changes.
+    /// `divide` recounts a key range into new blocks. Returns false if a recount differs from the recorded count.
     pub fn settle<E>(
         &mut self,
         original: &Blocks,
         mut divide: impl FnMut(&[u8], Option<&[u8]>) -> Result<Vec<Block>, E>,
     ) -> Result<bool, E> {
-        // Backwards, so that the groups that are still to come keep their places.
+        // Iterate backwards, so that the indexes of the remaining groups stay valid.
         for at in (0..original.groups.len()).rev() {
             if Arc::ptr_eq(&self.groups[at], &original.groups[at]) {
                 continue;
@@ -248,7 +250,7 @@ impl Blocks {
             || keys.windows(2).any(|pair| self.are_small(pair[0], pair[1]))
     }
 
-    /// The blocks of a group, divided and joined; `None` if a block has another number of keys than was noted.
+    /// The blocks of a group after splitting and merging; `None` if a recount differs from a block's recorded count.
     fn even<E>(
         &self,
         group: usize,
@@ -280,7 +282,7 @@ impl Blocks {
         }
     }
 
-    /// Makes one group of two neighbours, if they are small.
+    /// Merges two adjacent groups if they are small.
     fn join(&mut self, first: usize) {
         let Some([one, other]) = self.groups.get(first..first + 2) else { return };
         if one.keys.len() + other.keys.len() > self.width {
@@ -310,7 +312,7 @@ mod tests {
         cutter
     }
 
-    /// Changes both in the same way, and settles the blocks.
+    /// Applies the changes to both the blocks and the model, and settles the blocks.
     fn change(blocks: &mut Blocks, keys: &mut Keys, changes: impl IntoIterator<Item = (Vec<u8>, bool)>) {
         let original = blocks.clone();
         for (key, creates) in changes {
@@ -348,7 +350,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn numbers_are_those_of_the_keys_whatever_changes(
+        fn the_counts_match_the_keys_after_any_changes(
             width in 2usize..6,
             begins_with in prop::collection::btree_set(0u16..500, 0..200),
             turns in prop::collection::vec(
@@ -374,7 +376,7 @@ mod tests {
             }
             let all: Vec<_> = keys.iter().map(|key| (key.clone(), false)).collect();
             change(&mut blocks, &mut keys, all);
-            prop_assert_eq!((blocks.groups.len(), blocks.groups[0].keys.len()), (1, 1), "nothing is left of them");
+            prop_assert_eq!((blocks.groups.len(), blocks.groups[0].keys.len()), (1, 1), "only one empty block remains");
         }
     }
 
@@ -388,7 +390,7 @@ mod tests {
         change(&mut copy, &mut keys, [(key(77), false)]);
         let own = copy.bytes_beside(Some(&original)) - handles;
         assert!(own > 0 && own < whole / 100, "{own} of {whole}");
-        // One block grows too large and is divided, so its group has other starts.
+        // One block grows too large and is split, so its group has new start keys.
         change(&mut copy, &mut keys, (0..40).map(|number| ([&b"5-"[..], &key(number)].concat(), true)));
         check(&copy, &keys);
         let own = copy.bytes_beside(Some(&original)) - handles;
@@ -396,7 +398,7 @@ mod tests {
     }
 
     #[test]
-    fn blocks_are_as_large_as_the_memory_demands() {
+    fn blocks_grow_to_fit_the_memory_limit() {
         let mut cutter = Cutter::new(&[], 16, 10_000);
         let keys: Keys = (0..20_000).map(key).collect();
         keys.iter().for_each(|key| cutter.push(key));
@@ -406,7 +408,7 @@ mod tests {
     }
 
     #[test]
-    fn a_number_that_cannot_be_is_noticed() {
+    fn an_impossible_count_is_detected() {
         let keys: Keys = (0..10).map(key).collect();
         let mut blocks = Blocks::new(cut(&keys, &[], None, 2));
         assert!(blocks.change(b"0", -1) && blocks.change(b"0", -1) && !blocks.change(b"0", -1));
