@@ -1,4 +1,4 @@
-//! Times in the units in which the core, the files and the peers have them.
+//! Converts times to the units used by the core, the files and the peer protocol.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -7,7 +7,8 @@ pub fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// Zero if the machine's clock stands before 1970. A disk then looks old, and its starts are only counted.
+/// Time since the Unix epoch, or zero if the clock is set before 1970. A data directory then looks old, and only its
+/// start count advances.
 pub fn since_1970() -> Duration {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }

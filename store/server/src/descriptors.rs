@@ -1,5 +1,5 @@
-//! Open files: how many this process may have, and who gets them. Clients take what files and peers leave, and wait for it; so no number of
-//! them keeps the log or the database from opening a file.
+//! The file descriptor limit and how it is divided. Clients get what files and peers leave over, and wait when that is
+//! used up, so no number of clients can prevent the WAL or the database from opening a file.
 
 use std::sync::OnceLock;
 
@@ -7,30 +7,32 @@ use nix::errno::Errno;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use nix::sys::stat::{Mode, umask};
 
-/// For the log, snapshots, peers and scrapers; etcd's reserve.
+/// Reserved for the WAL, snapshots, peers and metrics scrapers; the same as etcd's reserve.
 const RESERVED: u64 = 150;
-/// Files of the database that stay open; it opens others anew when it reads them.
+/// Maximum number of database files kept open. Others are reopened when they are read.
 const TABLES_MAX: u64 = 4096;
 
-/// What to do when there is no descriptor left all the same.
+/// The advice for when descriptors run out anyway.
 pub const REMEDY: &str = "raise the limit of open files (LimitNOFILE of a systemd unit, `ulimit -n`)";
 
 static INHERITED_UMASK: OnceLock<Mode> = OnceLock::new();
 
-/// Makes all new files private. RocksDB creates its files by the umask.
+/// Makes all new files private. RocksDB relies on the umask for its file modes.
 pub fn restrict_umask() {
     INHERITED_UMASK.get_or_init(|| umask(Mode::S_IRWXG | Mode::S_IRWXO));
 }
 
-/// The mode of a socket file by the umask that the process was started with, as in etcd; `None` if that still applies.
+/// The mode for a socket file under the umask that the process started with, as in etcd; `None` if that umask still
+/// applies.
 pub(crate) fn socket_mode() -> Option<u32> {
     INHERITED_UMASK.get().map(|mask| 0o777 & !mask.bits())
 }
 
-/// Raises the soft limit to the hard one, as Go's programs do: it is there for programs that cannot count far.
+/// Raises the soft limit to the hard limit, as Go programs do. The soft limit exists for programs that cannot handle
+/// high descriptor numbers.
 ///
 /// # Errors
-/// The kernel's; nothing is changed.
+/// The system call failed; the limit is unchanged.
 pub fn raise() -> Result<(), Errno> {
     let (soft, hard) = getrlimit(Resource::RLIMIT_NOFILE)?;
     if soft == hard { Ok(()) } else { setrlimit(Resource::RLIMIT_NOFILE, hard, hard) }
@@ -40,12 +42,12 @@ fn limit() -> u64 {
     getrlimit(Resource::RLIMIT_NOFILE).map_or(1024, |(soft, _)| soft)
 }
 
-/// Files that the database may keep open.
+/// The number of files that the database may keep open.
 pub fn tables() -> i32 {
-    i32::try_from(tables_of(limit())).expect("there are few")
+    i32::try_from(tables_of(limit())).expect("it is at most TABLES_MAX")
 }
 
-/// Connections that clients may have.
+/// The maximum number of client connections.
 pub fn connections() -> usize {
     let limit = limit();
     usize::try_from(limit.saturating_sub(tables_of(limit) + RESERVED).max(1)).unwrap_or(usize::MAX)
@@ -55,7 +57,7 @@ fn tables_of(limit: u64) -> u64 {
     (limit / 4).min(TABLES_MAX)
 }
 
-/// Whether an error says that the process, or the machine, has no descriptor left.
+/// Whether the error means that the process or the machine is out of file descriptors.
 pub fn is_out(error: &std::io::Error) -> bool {
     matches!(error.raw_os_error().map(Errno::from_raw), Some(Errno::EMFILE | Errno::ENFILE))
 }

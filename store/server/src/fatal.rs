@@ -1,10 +1,10 @@
-//! What ends a member, whichever of its threads meets it.
+//! Fatal errors, which stop the member on whichever thread they occur.
 
 use quorate_core::log::MemberId;
 
 use crate::backend;
 
-/// An error that the member cannot survive. The process ends with this text, and starts again from its durable state.
+/// An unrecoverable error. The process exits with this message, and restarts from its durable state.
 #[derive(Debug, thiserror::Error)]
 pub enum Fatal {
     #[error(transparent)]
@@ -18,12 +18,13 @@ pub enum Fatal {
     #[error(transparent)]
     Loss(#[from] quorate_core::replica::Loss),
     #[error(
-        "{refusal}. If the disk of this member was lost, remove the member (`quoratectl member remove {member:x}`), add it again \
-         (`quoratectl member add`) and start it with an empty --data-dir and --initial-cluster-state=existing; if another directory of \
-         it is left, start it with that one"
+        "{refusal}. If the disk of this member was lost, remove the member (`quoratectl member remove \
+         {member:x}`), add it again (`quoratectl member add`) and start it with an empty --data-dir and \
+         --initial-cluster-state=existing; if its previous data directory still exists, start it with that \
+         directory"
     )]
     OtherDisk { refusal: String, member: MemberId },
-    /// In the words of the thread that found it.
+    /// A message from the thread that hit the error.
     #[error("{0}")]
     Told(String),
 }

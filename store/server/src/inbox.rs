@@ -1,12 +1,13 @@
-//! What waits for the driver's thread: a queue that anyone fills and the driver drains whole, with a wait until the next tick.
+//! The driver's input queue. Any thread adds to it; the driver drains it completely, or waits until the next tick.
 //!
-//! Bounded in items and in bytes, clients and peers each on an account of their own, so that neither keeps the other out: a proposal
-//! that finds no room waits for a bounded time, a peer's connection waits, and so holds the peer back. The driver takes everything at once, into
-//! `node`'s own bounds. What this member's threads report is never refused: each has one thing under way. Reads are a number and
-//! not items, and take no lock.
+//! The queue is bounded in items and bytes, separately for clients and peers, so that neither starves the other. When
+//! it is full, a proposal waits for a bounded time, and a peer connection blocks, which applies backpressure to the
+//! peer. The driver moves everything into `node`, which has its own bounds. Reports from this member's threads are
+//! never rejected: each thread has one operation in flight. Reads are a counter rather than items, and take no lock.
 //!
-//! A wake-up is a system call, even if nobody sleeps. So the driver leaves a waker when it goes to sleep, and the first one who finds it wakes it.
-//! That entries are applied wakes it only if something waits for that (`Awaited`).
+//! A wake-up is a system call even if no thread is asleep. So the driver registers a waker before it sleeps, and only
+//! the first producer to find the waker uses it. A report of applied entries wakes the driver only if something waits
+//! for it (`Awaited`).
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -27,38 +28,42 @@ use tokio::sync::oneshot;
 use crate::backend::Troubles;
 use crate::store::Timers;
 
-/// Who fills the inbox from outside.
+/// An external producer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Source {
     Clients,
     Peers,
 }
 
-/// What one source may have waiting. Something larger than `bytes` waits only alone.
+/// How much one source may have queued. An item larger than `bytes` is accepted only if the source has nothing else
+/// queued.
 #[derive(Debug, Clone, Copy)]
 pub struct Bounds {
     pub items: usize,
     pub bytes: usize,
 }
 
-/// A quarter of the items and half of the bytes that `node`'s queue of proposals holds: what may come while the driver is in one turn.
+/// How much may arrive during one driver iteration: a quarter of the items and half of the bytes of `node`'s proposal
+/// queue.
 const CLIENTS_MAX: Bounds = Bounds { items: 16_384, bytes: 64 << 20 };
-/// As many bytes as a member keeps for one of its peers (`peer/queue`); the rest waits there.
+/// As many bytes as a member queues for one peer (`peer/queue`); the rest waits in that queue.
 const PEERS_MAX: Bounds = Bounds { items: 16_384, bytes: 64 << 20 };
-/// How long a proposal waits for room. This is less than clients wait by default, so that they receive the reason.
-const ROOM_PATIENCE: Duration = Duration::from_secs(3);
-/// Time between two tries of a proposal that waits.
-const ROOM_AGAIN: Duration = Duration::from_millis(1);
+/// How long a proposal waits for space. This is shorter than the default client timeout, so that clients receive the
+/// error.
+const SPACE_TIMEOUT: Duration = Duration::from_secs(3);
+/// Retry interval of a waiting proposal.
+const SPACE_RETRY_INTERVAL: Duration = Duration::from_millis(1);
 
-/// One thing for the driver.
+/// An input for the driver.
 pub enum Input {
     Event(Event),
-    /// A membership change was applied; whoever asked for it is answered when raft hears of it.
+    /// A membership change was applied. Its proposer gets the response once raft has seen the change.
     ChangeApplied {
         index: Index,
         outcome: ChangeOutcome,
     },
-    /// The snapshot of this persist is the state from here on, in a database with these troubles.
+    /// The snapshot of this persist operation is now the state. `troubles` are the background errors of the new
+    /// database.
     Installed {
         number: u64,
         troubles: Troubles,
@@ -67,40 +72,41 @@ pub enum Input {
     Flushed {
         applied: Index,
     },
-    /// The log cannot preallocate its next segments; `None` = it can again.
+    /// The WAL cannot preallocate its next segments; `None` means that it can again.
     LogFull(Option<LogShortage>),
-    /// The log or the database failed: the process ends.
+    /// The WAL or the database failed, so the process exits.
     Failed(String),
-    /// Asks for what only the driver knows.
+    /// Queries the driver's state.
     Inspect(oneshot::Sender<Inspection>),
-    /// Sweep until nothing that is compacted up to this revision is left; a caller that went away stops it.
+    /// Sweeps until all history compacted up to this revision is deleted. The sweep stops if the caller goes away.
     SweepTo {
         revision: i64,
         done: oneshot::Sender<()>,
     },
-    /// The database was rewritten without what was compacted before.
+    /// The database was rewritten without previously compacted history.
     Defragmented(oneshot::Sender<()>),
-    /// Raft's timers change.
+    /// Changes the raft timers.
     SetTimers {
         timers: Timers,
         done: oneshot::Sender<()>,
     },
-    /// Keep this member out of raft, or let it in again; answers whether it was leaderless (`Node::is_leaderless`).
+    /// Fences this member off from raft, or lifts the fence. Responds with whether it was leaderless
+    /// (`Node::is_leaderless`).
     Fence {
         fenced: bool,
         done: oneshot::Sender<bool>,
     },
-    /// Replace this member's state by its leader's.
+    /// Replaces this member's state with the leader's.
     Rebuild(oneshot::Sender<Rebuilt>),
-    /// Shut down: hand leadership over if possible, flush, stop.
+    /// Shuts down: transfers leadership if possible, flushes, and stops.
     Stop,
 }
 
-/// What the log lacks room for.
+/// Describes the WAL's lack of disk space.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogShortage {
     pub reason: String,
-    /// The segments that were ready are used up: what is to be written waits.
+    /// The preallocated segments are used up, so writes are blocked.
     pub is_held: bool,
 }
 
@@ -125,17 +131,17 @@ pub struct Rebuilt {
     pub revision: i64,
 }
 
-/// What became of an event that was offered.
+/// The result of offering an event.
 #[derive(Debug)]
 pub enum Offered {
     Taken,
-    /// There is no room now; it is given back.
+    /// The inbox is full; the event is returned.
     Full(Event),
     /// The driver has stopped.
     Closed,
 }
 
-/// What one source has waiting.
+/// The queued items and bytes of one source.
 #[derive(Debug, Clone, Copy)]
 struct Account {
     max: Bounds,
@@ -148,7 +154,7 @@ impl Account {
         Account { max, items: 0, bytes: 0 }
     }
 
-    /// Counts it, or says no.
+    /// Counts an item if it fits, and returns whether it did.
     fn admit(&mut self, bytes: usize) -> bool {
         let fits = self.items < self.max.items && self.bytes.saturating_add(bytes) <= self.max.bytes;
         let admitted = fits || self.items == 0;
@@ -164,29 +170,30 @@ struct State {
     items: Vec<Input>,
     clients: Account,
     peers: Account,
-    /// `Awaited::applied`, as the driver said it last.
+    /// The driver's most recent `Awaited::applied`.
     awaits_applied: bool,
     closed: bool,
 }
 
 impl State {
-    /// Whether the driver must not sleep any longer. This looks at two items at most, because one batch is applied at a time.
+    /// Whether the driver must wake up. This inspects at most two items, because one batch is applied at a time.
     fn is_due(&self) -> bool {
         let is_due = |input: &Input| self.awaits_applied || !matches!(input, Input::Event(Event::Applied { .. }));
         self.items.iter().any(is_due)
     }
 }
 
-/// What the driver waits for, beside items.
+/// What the driver waits for in addition to items.
 #[derive(Debug, Clone, Copy)]
 pub struct Awaited {
-    /// The last token of a read that it has taken.
+    /// The last read token that the driver has taken.
     pub read_after: u64,
-    /// Whether it has to hear at once that entries are applied. If not, it takes that with whatever comes next, and before it.
+    /// Whether the driver must learn of applied entries immediately. If not, it receives the report together with, and
+    /// ahead of, the next input.
     pub applied: bool,
 }
 
-/// Wakes a thread that is in no runtime.
+/// Wakes a thread that runs outside an async runtime.
 struct Unpark(Thread);
 
 impl Wake for Unpark {
@@ -195,15 +202,15 @@ impl Wake for Unpark {
     }
 }
 
-/// See the module. Shared by all threads.
+/// The driver's input queue, shared by all threads.
 pub struct Inbox {
     state: Mutex<State>,
     /// The highest token of a requested linearizable read.
     read_token: AtomicU64,
-    /// Set while the driver sleeps or is about to, and nobody has woken it yet.
+    /// Set while the driver is asleep or about to sleep, and has not been woken yet.
     driver: AtomicWaker,
-    /// Held by the one proposal that found no room and tries again. The others wait behind it, in order.
-    tries_again: tokio::sync::Mutex<()>,
+    /// Held by the one proposal that is retrying because the inbox was full. The others wait behind it in FIFO order.
+    retry_lock: tokio::sync::Mutex<()>,
 }
 
 impl Default for Inbox {
@@ -212,7 +219,7 @@ impl Default for Inbox {
     }
 }
 
-/// What the driver got.
+/// The contents of a drained inbox.
 pub struct Drained {
     pub items: Vec<Input>,
     pub read_token: u64,
@@ -222,16 +229,16 @@ impl Inbox {
     pub(crate) fn bounded(clients: Bounds, peers: Bounds) -> Inbox {
         let (clients, peers) = (Account::new(clients), Account::new(peers));
         let state = State { items: Vec::new(), clients, peers, awaits_applied: true, closed: false };
-        let (driver, tries_again) = (AtomicWaker::new(), tokio::sync::Mutex::default());
-        Inbox { state: Mutex::new(state), read_token: AtomicU64::new(0), driver, tries_again }
+        let (driver, retry_lock) = (AtomicWaker::new(), tokio::sync::Mutex::default());
+        Inbox { state: Mutex::new(state), read_token: AtomicU64::new(0), driver, retry_lock }
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        // A panic anywhere ends the process, so a poisoned lock is never seen by a healthy one.
+        // Any panic exits the process, so a healthy process never sees a poisoned lock.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Takes what this member itself reports or asks. Returns false when the driver has stopped.
+    /// Adds a report or request from this member itself. Returns false if the driver has stopped.
     pub fn push(&self, input: Input) -> bool {
         let mut state = self.lock();
         if state.closed {
@@ -242,7 +249,7 @@ impl Inbox {
         true
     }
 
-    /// Takes what came from outside and holds about so many bytes, if its source has room.
+    /// Adds an external event of about `bytes` bytes, if its source is within its bounds.
     pub fn offer(&self, source: Source, event: Event, bytes: usize) -> Offered {
         let mut state = self.lock();
         if state.closed {
@@ -260,37 +267,38 @@ impl Inbox {
         Offered::Taken
     }
 
-    /// Takes a proposal of a client. If there is no room, it waits for one of the driver's next turns. A hundred clients that write a megabyte each at
-    /// once fill the inbox while the driver writes the first of them, and etcd refuses none of them either.
+    /// Adds a client proposal. If the inbox is full, waits for the driver to drain it. A hundred clients that
+    /// concurrently write a megabyte each fill the inbox while the driver writes the first proposal, and etcd rejects
+    /// none of them either.
     pub async fn propose(&self, proposal: Proposal) -> Offered {
         let (bytes, patience_ms) = (proposal.bytes(), proposal.patience_ms);
         match self.offer(Source::Clients, Event::Propose(proposal), bytes) {
-            // Boxed, because it happens seldom, and every call would have to hold it.
+            // Boxed because this is rare, and the future of every call would otherwise include it.
             Offered::Full(event) => Box::pin(self.propose_later(event, bytes, patience_ms)).await,
             offered => offered,
         }
     }
 
     async fn propose_later(&self, mut event: Event, bytes: usize, patience_ms: Option<u32>) -> Offered {
-        let began = tokio::time::Instant::now();
-        let Ok(_turn) = tokio::time::timeout_at(began + ROOM_PATIENCE, self.tries_again.lock()).await else {
+        let started = tokio::time::Instant::now();
+        let Ok(_turn) = tokio::time::timeout_at(started + SPACE_TIMEOUT, self.retry_lock.lock()).await else {
             return Offered::Full(event);
         };
         loop {
-            let waited = began.elapsed();
+            let waited = started.elapsed();
             if let Event::Propose(proposal) = &mut event {
                 let waited_ms = u32::try_from(waited.as_millis()).unwrap_or(u32::MAX);
                 proposal.patience_ms = patience_ms.map(|patience_ms| patience_ms.saturating_sub(waited_ms));
             }
             match self.offer(Source::Clients, event, bytes) {
-                Offered::Full(back) if waited < ROOM_PATIENCE => event = back,
+                Offered::Full(back) if waited < SPACE_TIMEOUT => event = back,
                 offered => return offered,
             }
-            tokio::time::sleep(ROOM_AGAIN).await;
+            tokio::time::sleep(SPACE_RETRY_INTERVAL).await;
         }
     }
 
-    /// Wakes the driver for something that was added under this lock.
+    /// Wakes the driver, if necessary, for an item that was added under this lock.
     fn wake_after(&self, state: MutexGuard<'_, State>) {
         let is_due = state.is_due();
         // Otherwise the driver would wake up only to wait for the lock.
@@ -300,7 +308,7 @@ impl Inbox {
         }
     }
 
-    /// Asks for a linearizable read point for `token` and all below.
+    /// Requests a linearizable read index for `token` and all lower tokens.
     pub fn request_read(&self, token: u64) {
         self.read_token.fetch_max(token, Ordering::SeqCst);
         self.driver.wake();
@@ -314,13 +322,14 @@ impl Inbox {
         if state.is_due() || has_reads() {
             return Poll::Ready(());
         }
-        // Invariant: whoever adds an item later finds the waker, because it is left under the lock.
+        // Invariant: a later producer finds the waker, because it is registered under the lock.
         self.driver.register(context.waker());
-        // Reads take no lock, so they are checked again: whoever asked before did not find the waker, and whoever asks later does.
+        // Reads take no lock, so check again: an earlier read missed the waker, and a later one finds it.
         if has_reads() { Poll::Ready(()) } else { Poll::Pending }
     }
 
-    /// For a thread in no runtime: takes everything, waiting until `deadline` for something to come. `seen_read` is the last token that was taken.
+    /// Takes everything, blocking until `deadline` for input. For threads outside an async runtime. `seen_read` is the
+    /// last read token taken.
     pub fn drain(&self, deadline: Instant, seen_read: u64) -> Drained {
         let waker = Waker::from(Arc::new(Unpark(std::thread::current())));
         let awaited = Awaited { read_after: seen_read, applied: true };
@@ -345,7 +354,7 @@ impl Inbox {
         self.lock().closed
     }
 
-    /// Nothing is taken any more. What still stands here is dropped, so that nobody waits for its outcome.
+    /// Rejects further input and drops the queued items, so that no caller keeps waiting for their outcome.
     pub fn close(&self) {
         let mut state = self.lock();
         state.closed = true;
@@ -396,7 +405,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_larger_than_the_bound_waits_alone() {
+    fn an_item_larger_than_the_bound_is_queued_alone() {
         let inbox = Inbox::bounded(FEW, FEW);
         assert!(offer(&inbox, Source::Peers, 1_000) && !offer(&inbox, Source::Peers, 1));
         assert_eq!(drain(&inbox), 1);
@@ -404,7 +413,7 @@ mod tests {
     }
 
     #[test]
-    fn a_driver_that_sleeps_hears_of_each_item_and_of_each_read() {
+    fn a_sleeping_driver_receives_every_item_and_read() {
         const EACH: u64 = 2_000;
         let inbox = Inbox::default();
         let deadline = Instant::now() + Duration::from_secs(60);
@@ -430,7 +439,7 @@ mod tests {
     }
 
     #[test]
-    fn no_wake_up_is_lost_among_many_who_wait_for_what_they_asked() {
+    fn no_wake_up_is_lost_with_many_waiting_producers() {
         const ASKERS: u64 = 4;
         const EACH: u64 = 4_000;
         let inbox = Inbox::default();
@@ -463,7 +472,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn proposals_that_find_no_room_wait_for_the_next_turns_of_the_driver_in_order() {
+    async fn proposals_wait_in_order_while_the_inbox_is_full() {
         let inbox = Inbox::bounded(FEW, FEW);
         let propose = |bytes: usize| {
             let payload = Payload::Command(vec![0; bytes].into());
@@ -487,7 +496,7 @@ mod tests {
     }
 
     #[test]
-    fn applied_entries_wake_only_a_driver_that_awaits_them_and_keep_their_place() {
+    fn applied_entries_wake_only_a_driver_that_awaits_them_and_keep_their_order() {
         #[derive(Default)]
         struct Count(AtomicU64);
         impl Wake for Count {
@@ -518,7 +527,7 @@ mod tests {
     }
 
     #[test]
-    fn a_closed_inbox_takes_nothing_and_keeps_nobody_waiting() {
+    fn a_closed_inbox_rejects_input_and_releases_waiters() {
         let inbox = Inbox::default();
         let (done, mut asked) = oneshot::channel();
         assert!(inbox.push(Input::Fence { fenced: true, done }));

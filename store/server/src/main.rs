@@ -1,4 +1,5 @@
-//! The `quorate` binary: reads flags and environment, runs one member, and says on one line why it cannot.
+//! The `quorate` binary: parses flags and environment variables, runs one member, and reports a fatal error on one
+//! line.
 
 use std::process::ExitCode;
 
@@ -8,7 +9,8 @@ use quorate::{backup, descriptors, logging, member, native, resident, slices, ve
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// What the member is told; the exit code where there is none to run, because only a text was asked for or something is wrong.
+/// Parses the configuration. Returns an exit code instead if the arguments are invalid or only ask for a text such as
+/// the help.
 fn settings(arguments: impl Iterator<Item = String>) -> Result<Config, ExitCode> {
     match config::environment(std::env::vars_os()).and_then(|environment| config::read(arguments, environment)) {
         Ok(Request::Serve(config)) => Ok(*config),
@@ -32,14 +34,15 @@ fn main() -> ExitCode {
     if arguments.next_if(|first| first == "snapshot").is_some() {
         return backup::command(arguments);
     }
-    // The kernel zeroes a huge page when it is first touched, and the thread that serves everybody waits: 7 ms in a virtual machine whose
-    // memory its host has yet to find (`docs/design/memory.md`, "Allocator and scheduler"). The allocator asks for such pages.
+    // The kernel zeroes a huge page on first touch, which stalls the thread that serves all clients: 7 ms in a virtual
+    // machine whose host has not backed that memory yet (`docs/design/memory.md`, "Allocator and scheduler"). The
+    // allocator requests such pages.
     let small_pages = nix::sys::prctl::set_thp_disable(true);
     let limits_native_memory = native::limit();
-    // Before there are threads, which inherit it.
+    // Must run before other threads start, because they inherit the setting.
     let short_slices = slices::shorten();
     let descriptors = descriptors::raise();
-    // Points named in the variable FAILPOINTS make this process fail, in a build that has them (never in a released one).
+    // Activates the failpoints named in the FAILPOINTS variable. Release builds never have failpoints.
     #[cfg(feature = "failpoints")]
     let _points = fail::FailScenario::setup();
     let config = match settings(arguments) {
@@ -64,13 +67,15 @@ fn main() -> ExitCode {
         tracing::info!(variable, "recognized and used environment variable");
     }
     if let Err(error) = small_pages {
-        tracing::warn!(%error, "cannot keep the kernel from using huge pages; the first use of one may hold up requests");
+        tracing::warn!(%error, "cannot disable transparent huge pages; the first use of a huge page may delay requests");
     }
     if !limits_native_memory {
-        tracing::warn!("glibc accepts no limits for the memory that it keeps; the process may grow to twice its need");
+        tracing::warn!(
+            "cannot limit the memory that glibc retains; the process may use up to twice the memory it needs"
+        );
     }
     if let Err(error) = short_slices {
-        tracing::warn!(%error, "cannot ask the kernel for short turns of threads; flushes and compactions may hold up requests");
+        tracing::warn!(%error, "cannot request short scheduler time slices; flushes and compactions may delay requests");
     }
     if let Err(error) = descriptors {
         tracing::warn!(%error, "cannot raise the soft limit of open files; fewer clients can connect");
@@ -79,7 +84,7 @@ fn main() -> ExitCode {
         && let Err(error) = resident::lock()
     {
         log.fatal(
-            "--memory-mlock: give this process CAP_IPC_LOCK, or a higher limit of locked memory (LimitMEMLOCK)",
+            "--memory-mlock: grant this process CAP_IPC_LOCK, or raise its locked memory limit (LimitMEMLOCK)",
             &error,
         );
         return ExitCode::FAILURE;
@@ -98,13 +103,13 @@ fn main() -> ExitCode {
     let code = match ended {
         Ok(()) => 0,
         Err(error) => {
-            log.fatal("the member ended", &error);
+            log.fatal("the member failed", &error);
             1
         }
     };
-    // Everything is durable. The runtime is not waited for, because streams of clients that hang must not keep the process; and
-    // C++ destructors at exit would run under threads that still use RocksDB.
+    // All data is durable. Do not wait for the runtime, because hung client streams must not keep the process alive.
+    // Skip exit handlers, because C++ destructors would run while threads still use RocksDB.
     std::mem::forget(runtime);
-    // SAFETY: ends the process at once; no Rust value is needed any more.
+    // SAFETY: exits the process immediately; no Rust value is needed afterwards.
     unsafe { nix::libc::_exit(code) }
 }

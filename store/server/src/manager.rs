@@ -1,20 +1,20 @@
-//! Tells the service manager that started this process how far it is: systemd, for a unit with `Type=notify`. Without one nothing is
-//! said, as the variable NOTIFY_SOCKET names who listens.
+//! Readiness notifications for systemd units with `Type=notify`. Nothing is sent unless the NOTIFY_SOCKET variable is
+//! set.
 
 use sd_notify::NotifyState;
 
-/// Clients are served from now on.
+/// Reports that the member is ready to serve clients.
 pub fn serves() {
-    tell(NotifyState::Ready);
+    notify_systemd(NotifyState::Ready);
 }
 
-/// The process has begun to stop.
+/// Reports that the process is shutting down.
 pub fn stops() {
-    tell(NotifyState::Stopping);
+    notify_systemd(NotifyState::Stopping);
 }
 
-fn tell(state: NotifyState<'_>) {
+fn notify_systemd(state: NotifyState<'_>) {
     if let Err(error) = sd_notify::notify(&[state]) {
-        tracing::warn!(%error, "cannot tell the service manager how far this member is; it may take it for one that does not start");
+        tracing::warn!(%error, "cannot notify systemd of this member's state; systemd may conclude that the member failed to start");
     }
 }

@@ -1,9 +1,9 @@
-//! Gives each thread a place in which it counts by itself, because processors that write to the same cache line wait for each other. Whoever needs
-//! the sum adds the places up.
+//! Per-thread slots for counters and similar state, because CPUs that write to the same cache line contend with each
+//! other. Readers add up all slots.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// The number of places. With more threads, some share one.
+/// The number of slots. If there are more threads, some share a slot.
 pub(crate) const PLACES: usize = 8;
 
 static THREADS: AtomicUsize = AtomicUsize::new(0);
@@ -12,16 +12,16 @@ thread_local! {
     static PLACE: usize = THREADS.fetch_add(1, Ordering::Relaxed) % PLACES;
 }
 
-/// The place of the calling thread, below [`PLACES`]. Threads that first ask one after the other get different ones.
+/// The calling thread's slot, below [`PLACES`]. Slots are assigned round-robin on first use.
 pub(crate) fn place() -> usize {
     PLACE.with(|place| *place)
 }
 
-/// One of a thing for each place.
+/// One `T` per slot.
 #[derive(Debug, Default)]
 pub(crate) struct Places<T>([Apart<T>; PLACES]);
 
-/// Shares no cache line with anything else.
+/// Pads a value so that it shares no cache line with anything else.
 #[derive(Debug, Default)]
 #[repr(align(64))]
 pub(crate) struct Apart<T>(pub T);
@@ -31,7 +31,7 @@ impl<T> Places<T> {
         Places(std::array::from_fn(|_| Apart(make())))
     }
 
-    /// That of the calling thread.
+    /// The calling thread's value.
     pub fn here(&self) -> &T {
         &self.0[place()].0
     }

@@ -1,5 +1,6 @@
-//! etcd's strict checks before a membership change: it must not take the quorum away, judged by who has started and who has been
-//! connected for a while. They protect users of etcd's own Cluster calls; the operator's guarded changes have rules of their own. Pure.
+//! etcd's strict reconfiguration checks, as pure functions: a membership change must not cause a loss of quorum,
+//! judging by which members have started and which have been connected for a while. The checks protect users of etcd's
+//! Cluster API; the operator's guarded changes have their own rules.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,10 +13,10 @@ fn quorum(voters: usize) -> usize {
     voters / 2 + 1
 }
 
-/// Who has been connected for so long counts (etcd's `HealthInterval`).
+/// A member counts as healthy after being connected this long (etcd's `HealthInterval`).
 const HEALTHY_AFTER: Duration = Duration::from_secs(5);
 
-/// `connected` says for how long this member has been connected with which others.
+/// Checks a change. `connected` maps each connected peer to how long it has been connected.
 ///
 /// # Errors
 /// Not enough started members, or an unhealthy cluster.
@@ -31,7 +32,7 @@ pub fn check(
     let healthy = voters.iter().filter(|member| is_healthy(member.id)).count();
     match change {
         Change::AddVoter(_) | Change::AddLearner(_) => {
-            // The new one is not there yet. One member alone may get a second one all the same.
+            // The new member is not running yet. A single-member cluster may add a second member anyway.
             let (after, is_alone) = (voters.len() + 1, voters.len() == 1);
             if matches!(change, Change::AddVoter(_)) && !is_alone && started < quorum(after) {
                 return Err(ApiError::MemberNotEnoughStarted);
@@ -51,8 +52,8 @@ pub fn check(
     }
 }
 
-/// A joint change needs the majority of the old voters to begin, and of the new ones to end: both must be alive. `active` are the
-/// members that were heard of lately, this one among them.
+/// A joint change needs a majority of the old voters to start and of the new voters to finish, so both must be alive.
+/// `active` holds the recently active members, including this one.
 ///
 /// # Errors
 /// An unhealthy cluster.
@@ -86,7 +87,7 @@ fn check_removal(
     if others == 0 || started < quorum(others) {
         return Err(ApiError::MemberNotEnoughStarted);
     }
-    // One that is down is no part of the quorum that works.
+    // A member that is down is not part of the working quorum.
     if id != this && !connected.contains_key(&id) {
         return Ok(());
     }
@@ -122,7 +123,7 @@ mod tests {
         }
     }
 
-    /// As etcd 3.7 answers.
+    /// The expected results are those of etcd 3.7.
     #[test]
     fn changes_that_could_cost_the_quorum_are_refused() {
         const LONG: u64 = 5_000;

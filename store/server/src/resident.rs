@@ -4,12 +4,12 @@ use std::io;
 
 use nix::libc;
 
-/// From now on no page of this process is swapped out once it was touched.
+/// Locks the process's memory, so that no page is swapped out once it has been touched.
 ///
 /// # Errors
-/// The process may not lock as much memory as it has.
+/// The process is not allowed to lock this much memory.
 pub fn lock() -> io::Result<()> {
-    // SAFETY: it takes flags, and no memory of ours.
+    // SAFETY: the call takes only flags, no pointers.
     match unsafe { libc::mlockall(libc::MCL_CURRENT | libc::MCL_FUTURE | libc::MCL_ONFAULT) } {
         0 => Ok(()),
         _ => Err(io::Error::last_os_error()),

@@ -1,6 +1,8 @@
-//! The handle that every RPC works through. Cheap to clone. Proposals and the look at the state are here; what else it does has files of its own.
+//! `Store`, the handle that every RPC uses. This file covers proposals and access to the state; the submodules cover
+//! the rest.
 //!
-//! It owns no state of its own beyond waiters: the driver owns raft, the storage thread what is applied, and both publish what others may see.
+//! The handle owns no state except waiters. The driver owns raft, the storage thread owns the applied state, and both
+//! publish what other threads may read.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -54,42 +56,44 @@ pub use state::{DiskFull, Identity, Limits, ReadView, Status, Timers};
 /// How much longer than two election timeouts a proposal may take (etcd's `ReqTimeout`).
 const REQUEST_TIMEOUT_BASE: Duration = Duration::from_secs(5);
 
-/// Views that wait for a stream of the change log. Each keeps compacted rows on the disk.
+/// Maximum number of views queued for change log streams. Each one keeps compacted rows on disk.
 pub(crate) const COMPACTED_VIEWS_MAX: usize = 4;
 
-/// Everything that the handle reaches; made once by `member`.
+/// The state behind the handle, created once by `member`.
 pub struct Inner {
     pub identity: Identity,
     pub inbox: Arc<Inbox>,
     pub proposals: Proposals,
     pub read_waiters: ReadWaiters,
     pub status: ArcSwap<Status>,
-    /// Wakes who waits for a change of role, leader or readiness, or for what is applied (`tell_changes`).
+    /// Notified when the role, leader, readiness or applied state changes (`tell_changes`).
     pub changed: watch::Sender<u64>,
     pub standing: watch::Sender<Standing>,
     pub membership: ArcSwap<Membership>,
-    /// The hashes of what is applied, as members compare them.
+    /// The hashes of the applied state, which members compare.
     pub integrity: ArcSwap<Report>,
     pub no_space: NoSpaceAlarm,
-    /// Held by the defragmentation that is under way.
+    /// Held by the running defragmentation.
     pub defragments: Arc<Mutex<()>>,
     /// Replaced when a snapshot is installed.
     pub backend: ArcSwap<Backend>,
     pub limits: ArcSwap<Limits>,
     pub timers: ArcSwap<Timers>,
-    /// Whether the operator keeps this member out of raft (`live`).
+    /// Whether the operator has fenced this member off from raft (`live`).
     pub fenced: AtomicBool,
-    /// What is on this member's disk is known to be damaged (`damage`).
+    /// Whether this member's data is known to be corrupt (`damage`).
     pub damaged: AtomicBool,
-    /// This member waits for its leader's data, and applies nothing before it has them (`damage`).
+    /// Whether this member is waiting for the leader's data, and applies nothing until it has it (`damage`).
     pub rebuilding: AtomicBool,
-    /// Whether clients are served: this member has joined the others, or there is nobody to join (`member/ready`).
+    /// Whether clients are served: this member has joined the cluster, or has stopped waiting for the others
+    /// (`member/ready`).
     pub open: AtomicBool,
     pub strict_reconfig: bool,
     pub learners_max: u32,
     pub watch_hub: WatchHub,
     pub witness: Witness,
-    /// A view from just after each compaction, before its sweep. A stream of the change log that lags slightly reads on from there.
+    /// A view from just after each compaction, before its sweep. A change log stream that lags slightly continues from
+    /// it.
     pub(crate) compacted_views: broadcast::Sender<Arc<Snapshot>>,
     pub lessor: Lessor,
     pub access: Access,
@@ -101,7 +105,7 @@ pub struct Inner {
 }
 
 impl Inner {
-    /// Changes a part of the status: the driver says what raft does, the storage thread what is applied.
+    /// Updates part of the status: the driver reports the raft state, and the storage thread the applied state.
     pub(crate) fn update_status(&self, change: impl Fn(&mut Status)) {
         self.status.rcu(|before| {
             let mut status = Status::clone(before);
@@ -110,14 +114,15 @@ impl Inner {
         });
     }
 
-    /// Answers everybody who waits for raft, also who comes later, that this member stops. What was proposed may still take effect.
+    /// Fails all current and future raft waiters because this member is stopping. Their proposals may still take
+    /// effect.
     pub(crate) fn stop_waiting(&self) {
         self.proposals.close();
         self.read_waiters.close();
     }
 }
 
-/// See the module.
+/// The handle that RPCs use to propose and to read. Cheap to clone.
 #[derive(Clone)]
 pub struct Store(pub(crate) Arc<Inner>);
 
@@ -139,7 +144,7 @@ impl Store {
         self.0.status.load().is_learner
     }
 
-    /// Changes whenever role, leader, term or membership change.
+    /// Notified whenever the role, leader, term or membership changes.
     pub fn changes(&self) -> watch::Receiver<u64> {
         self.0.changed.subscribe()
     }
@@ -148,7 +153,7 @@ impl Store {
         self.0.membership.load_full()
     }
 
-    /// Ascending by id.
+    /// The members, sorted by id.
     pub fn members(&self) -> Vec<pb::Member> {
         self.0.membership.load().members().map(|member| member.to_etcd()).collect()
     }
@@ -161,7 +166,7 @@ impl Store {
         self.0.limits.store(Arc::new(limits));
     }
 
-    /// Heartbeat interval and election timeout in force.
+    /// The current heartbeat interval and election timeout.
     pub fn timers(&self) -> Timers {
         **self.0.timers.load()
     }
@@ -192,7 +197,7 @@ impl Store {
         &self.0.peers
     }
 
-    /// What clients and peers may make this member hold in memory.
+    /// The budget for memory that is held on behalf of clients and peers.
     pub fn budget(&self) -> &Arc<Budget> {
         &self.0.budget
     }
@@ -201,7 +206,7 @@ impl Store {
         self.0.backend.load_full()
     }
 
-    /// Proposals that wait to be applied.
+    /// The number of proposals that wait to be applied.
     pub fn pending_proposals(&self) -> usize {
         self.0.proposals.pending()
     }
@@ -217,21 +222,22 @@ impl Store {
         }
     }
 
-    /// A snapshot of the database now.
+    /// A snapshot of the current database.
     ///
     /// # Errors
-    /// The database's, as etcd shows an internal failure.
+    /// The database failed. This is reported like an internal error in etcd.
     pub fn view(&self) -> Result<ReadView, ApiError> {
         let snapshot = self.0.backend.load().snapshot();
         let state = snapshot.state().map_err(|error| ApiError::Unmapped(error.to_string()))?;
         Ok(ReadView { snapshot, state, room: Room::new(&self.0.budget) })
     }
 
-    /// Replicates a command for the client of the call at hand and waits until this member applied it. It is proposed at most once, and
-    /// not after the caller stopped waiting. What was handed to raft before may still take effect, so after a time-out the outcome is unknown.
+    /// Replicates a command for the current request's client, and waits until this member has applied it. The command
+    /// is proposed at most once, and never after the caller has stopped waiting. Once handed to raft it may still take
+    /// effect, so the outcome is unknown after a timeout.
     ///
     /// # Errors
-    /// The command's own, not permitted, too large, too many requests, no space, or a time-out.
+    /// The command failed, was denied or is too large, there are too many requests or no space, or it timed out.
     pub async fn propose(&self, request: Request) -> Result<Response, ApiError> {
         if self.0.status.load().is_left_behind() || self.is_rebuilding() {
             // This member would not learn the result of the proposal.
@@ -242,7 +248,7 @@ impl Store {
         self.propose_unchecked(caller, request).await
     }
 
-    /// Like `propose`, for what this member does by itself, which needs no permission.
+    /// Like `propose`, for this member's internal commands, which need no permission.
     ///
     /// # Errors
     /// As `propose`.
@@ -250,7 +256,8 @@ impl Store {
         self.propose_unchecked(Caller::MEMBER, request).await
     }
 
-    /// Like `propose`, for a caller whose call has ended. Permissions are checked when the command is applied.
+    /// Like `propose`, for a caller whose request has already finished. Permissions are checked when the command is
+    /// applied.
     ///
     /// # Errors
     /// As `propose`.
@@ -262,7 +269,7 @@ impl Store {
         &self.0.metrics
     }
 
-    /// Not an `async fn`, whose future would have space for the request while its client waits.
+    /// Not an `async fn`, because its future would then hold the request while the client waits.
     fn propose_unchecked(&self, caller: Caller, request: Request) -> impl Future<Output = Result<Response, ApiError>> {
         let timed = request.etcds_name().map(|kind| self.0.metrics.server.request(kind));
         let encoded = self.encode(caller, request);
@@ -319,7 +326,7 @@ impl Store {
         CommandId { member: member_id, boot, counter }
     }
 
-    /// Gives a proposal to the driver. Refused as etcd does when more waits than can be taken: nothing happened to it then.
+    /// Passes a proposal to the driver. As in etcd, the proposal is rejected, with no effect, if too many are queued.
     async fn hand_over(&self, proposal: Proposal) -> Result<(), ApiError> {
         match self.0.inbox.propose(proposal).await {
             Offered::Taken => Ok(()),
@@ -332,7 +339,7 @@ impl Store {
         if self.0.inbox.push(Input::Event(event)) { Ok(()) } else { Err(ApiError::Stopped) }
     }
 
-    /// Waits until `ready` holds of the published status.
+    /// Waits until the published status satisfies `ready`.
     pub async fn wait_status(&self, ready: impl Fn(&Status) -> bool) {
         let mut changes = self.changes();
         while !ready(&self.0.status.load()) {

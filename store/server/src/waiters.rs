@@ -1,4 +1,4 @@
-//! The callers that wait: for proposals by command counter, for linearizable reads by token.
+//! Registries of waiting callers: for proposals by command counter, and for linearizable reads by token.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use crate::inbox::{Inbox, Input};
 use crate::wake_ups::WakeUps;
 
-/// What a proposal's caller gets.
+/// The result of a proposal.
 pub type Answer = Result<Response, ApiError>;
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -29,17 +29,18 @@ fn current_runtime() -> Option<Handle> {
     Handle::try_current().ok()
 }
 
-/// Answers a caller, which may have gone meanwhile.
+/// Responds to a caller, which may have gone away.
 fn send<T>((answer, value): (oneshot::Sender<T>, T)) {
     let _ = answer.send(value);
 }
 
-/// Callers that wait for their command to be applied. A caller that goes away frees its place, and its command is proposed no more.
+/// Callers that wait for their command to be applied. A caller that goes away is removed, and its command is no longer
+/// proposed.
 #[derive(Default)]
 pub struct Proposals {
     waiting: Mutex<HashMap<u64, Waiter<Answer>>>,
     changes: Mutex<HashMap<u64, Waiter<Result<(), Refused>>>>,
-    /// Nobody enters any more. Looked at under the locks.
+    /// No more waiters are accepted. Read under the locks.
     closed: AtomicBool,
 }
 
@@ -49,7 +50,7 @@ struct Waiter<T> {
     until: Instant,
 }
 
-/// Removes the waiter when the caller stops waiting, and withdraws what has no answer yet.
+/// Removes the waiter when the caller stops waiting, and withdraws the proposal if it has no result yet.
 pub struct Waiting<'a> {
     proposals: &'a Proposals,
     inbox: &'a Inbox,
@@ -58,13 +59,13 @@ pub struct Waiting<'a> {
 }
 
 impl Waiting<'_> {
-    /// The caller has its answer, so nothing has to be removed or withdrawn.
+    /// Consumes the guard once the caller has its result, when nothing has to be removed or withdrawn.
     pub fn settled(self) {
         // Dropping it would search for the caller, under locks that other callers need.
         std::mem::forget(self);
     }
 
-    /// How long the caller will wait from now on.
+    /// The caller's remaining timeout.
     pub fn patience_ms(&self) -> u32 {
         left_ms(self.until)
     }
@@ -86,7 +87,7 @@ impl Drop for Waiting<'_> {
 }
 
 impl Proposals {
-    /// Enters a caller that waits until then.
+    /// Registers a caller that waits until `until`.
     pub fn wait<'a>(
         &'a self,
         inbox: &'a Inbox,
@@ -98,7 +99,7 @@ impl Proposals {
         (Waiting { proposals: self, inbox, id, until }, receiver)
     }
 
-    /// As `wait`, for a change of members.
+    /// Like `wait`, for a membership change.
     pub fn wait_change<'a>(
         &'a self,
         inbox: &'a Inbox,
@@ -112,14 +113,15 @@ impl Proposals {
 
     fn enter<T>(&self, callers: &Mutex<HashMap<u64, Waiter<T>>>, id: CommandId, waiter: Waiter<T>) {
         let mut callers = lock(callers);
-        // Who finds the door closed hears it from the channel.
+        // After closing, the waiter is dropped, which the caller sees as a closed channel.
         if !self.closed.load(Ordering::SeqCst) {
             callers.insert(id.counter, waiter);
         }
     }
 
-    /// Drops those of this member's proposals that nobody waits for at this moment, and says of the others for how long somebody does.
-    /// The node knows it to a tick, and not at all of what comes back from a leader. Others' are left as they are.
+    /// Drops this member's proposals that no longer have a waiter, and sets the remaining timeout of the rest. The node
+    /// knows timeouts only to within a tick, and not at all for proposals that a leader returned. Other members'
+    /// proposals are left unchanged.
     pub fn keep_wanted(&self, member: u64, boot: u64, proposals: &mut Vec<Proposal>) {
         let (waiting, changes) = (lock(&self.waiting), lock(&self.changes));
         proposals.retain_mut(|proposal| {
@@ -127,7 +129,7 @@ impl Proposals {
                 return true;
             }
             if proposal.id.boot != boot {
-                // It comes back to the process after the one that made it, which counts from the beginning again.
+                // The proposal was made by the previous process, and the counter has restarted since.
                 return false;
             }
             let counter = &proposal.id.counter;
@@ -138,12 +140,12 @@ impl Proposals {
         });
     }
 
-    /// Commands that wait now.
+    /// The number of waiting commands.
     pub fn pending(&self) -> usize {
         lock(&self.waiting).len()
     }
 
-    /// Wakes the callers of the outcomes that are this boot's.
+    /// Delivers the outcomes of the commands that this process proposed.
     pub fn answer(&self, member: u64, boot: u64, outcomes: Vec<Outcome>) {
         let mut answers = WakeUps::new(send);
         let mut waiting = lock(&self.waiting);
@@ -159,7 +161,7 @@ impl Proposals {
         answers.run();
     }
 
-    /// Answers everybody with this error: this member will not learn what came of their commands.
+    /// Fails all waiters with this error, because this member will not learn the outcome of their commands.
     pub fn give_up(&self, error: &ApiError) {
         let waiting = std::mem::take(&mut *lock(&self.waiting));
         for waiter in waiting.into_values() {
@@ -171,7 +173,7 @@ impl Proposals {
         }
     }
 
-    /// Answers everybody, also who comes later, that this member stops.
+    /// Fails all current and future waiters, because this member is stopping.
     pub fn close(&self) {
         self.closed.store(true, Ordering::SeqCst);
         self.give_up(&ApiError::Stopped);
@@ -183,7 +185,7 @@ impl Proposals {
         }
     }
 
-    /// The command was not handed to raft.
+    /// Fails a command that was not passed to raft.
     pub fn refuse(&self, counter: u64, error: ApiError) {
         if let Some(waiter) = lock(&self.waiting).remove(&counter) {
             let _ = waiter.answer.send(Err(error.clone()));
@@ -194,7 +196,7 @@ impl Proposals {
     }
 }
 
-/// A confirmed read point.
+/// A confirmed read index.
 #[derive(Debug, Clone, Copy)]
 pub struct Confirmed {
     pub term: Term,
@@ -202,7 +204,7 @@ pub struct Confirmed {
     pub leads: bool,
 }
 
-/// Callers that wait for a confirmed read point, and then, if they want to read, for its index to be applied.
+/// Callers that wait for a confirmed read index and then, if they want to read, for that index to be applied.
 #[derive(Default)]
 pub struct ReadWaiters {
     state: Mutex<ReadState>,
@@ -223,17 +225,17 @@ struct ReadState {
     next_token: u64,
     /// Ascending by token.
     unconfirmed: VecDeque<Reader>,
-    /// By index that must be applied.
+    /// Keyed by the index that must be applied.
     unapplied: BTreeMap<u64, Vec<(Reader, Confirmed)>>,
-    /// The highest index that a quorum was heard to have committed; 0 when none was heard.
+    /// The highest commit index that a quorum has confirmed; 0 if there is none.
     heard: u64,
     applied: u64,
     closed: bool,
 }
 
 impl ReadState {
-    /// Forgets callers that gave up, up to the first that still waits; none waits for longer than a request may take. Without this they
-    /// would pile up for as long as there is no quorum, or nothing is applied.
+    /// Removes cancelled callers, up to the first one that still waits. None waits longer than the request timeout.
+    /// Without this they would accumulate while there is no quorum or nothing is applied.
     fn forget_gone(&mut self) {
         while self.unconfirmed.front().is_some_and(|reader| reader.answer.is_closed()) {
             self.unconfirmed.pop_front();
@@ -247,25 +249,26 @@ impl ReadState {
 }
 
 impl ReadWaiters {
-    /// The confirmation that needs no round, while this member is alone in its cluster.
+    /// The confirmation for a single-member cluster, which needs no ReadIndex round.
     pub fn confirmed_alone(&self) -> Option<Confirmed> {
         let term = self.alone.load(Ordering::SeqCst);
         (term > 0).then_some(Confirmed { term, leads: true })
     }
 
-    /// Called by the driver at the end of a turn, with the `Status::alone` of the node.
+    /// Called by the driver at the end of an iteration, with the node's `Status::alone`.
     pub fn set_alone(&self, term: Term) {
         self.alone.store(term, Ordering::SeqCst);
     }
 
-    /// Called by the driver before a turn sends anything. Unless the node is still alone in the same term, callers wait for a round again.
+    /// Called by the driver before an iteration sends anything. Unless the node is still alone in the same term,
+    /// callers need a ReadIndex round again.
     pub fn withdraw_alone(&self, term: Term) {
         if self.alone.load(Ordering::SeqCst) != term {
             self.alone.store(0, Ordering::SeqCst);
         }
     }
 
-    /// Enters a caller; the token is to be requested of the inbox.
+    /// Registers a caller, which must then request the returned token from the inbox.
     pub fn wait(&self, until_applied: bool) -> (u64, oneshot::Receiver<Confirmed>) {
         let ((answer, receiver), runtime) = (oneshot::channel(), current_runtime());
         let mut state = lock(&self.state);
@@ -295,14 +298,14 @@ impl ReadWaiters {
         answers.run();
     }
 
-    /// Sends away everybody who waits until something is applied, without an answer.
+    /// Drops, without a response, all callers that wait for an index to be applied.
     pub fn give_up(&self) {
         let mut state = lock(&self.state);
         state.unconfirmed.retain(|reader| !reader.until_applied);
         state.unapplied.clear();
     }
 
-    /// Sends everybody away without an answer, also who comes later: this member stops.
+    /// Drops all current and future callers without a response, because this member is stopping.
     pub fn close(&self) {
         let mut state = lock(&self.state);
         state.closed = true;
@@ -314,12 +317,12 @@ impl ReadWaiters {
         lock(&self.state).closed
     }
 
-    /// The highest index that a quorum was heard to have committed since this process started.
+    /// The highest commit index that a quorum has confirmed since this process started.
     pub fn heard(&self) -> Option<u64> {
         Some(lock(&self.state).heard).filter(|heard| *heard > 0)
     }
 
-    /// Everything up to `applied` can be read.
+    /// Records that everything up to `applied` is readable, and wakes the callers that waited for it.
     pub fn applied(&self, applied: u64) {
         let mut answers = WakeUps::new(send);
         let mut state = lock(&self.state);
@@ -360,7 +363,7 @@ mod tests {
     }
 
     #[test]
-    fn a_caller_that_goes_without_an_answer_withdraws_its_proposal() {
+    fn a_cancelled_caller_withdraws_its_proposal() {
         let (proposals, inbox) = (Proposals::default(), Inbox::default());
         let until = Instant::now() + Duration::from_secs(60);
         drop(proposals.wait(&inbox, id(1, 1), until));
@@ -376,7 +379,7 @@ mod tests {
     }
 
     #[test]
-    fn of_its_own_proposals_a_member_keeps_those_that_somebody_waits_for() {
+    fn a_member_keeps_only_those_of_its_own_proposals_that_have_a_waiter() {
         let (proposals, inbox) = (Proposals::default(), Inbox::default());
         let (now, minute) = (Instant::now(), Duration::from_secs(60));
         let _late = proposals.wait(&inbox, id(1, 1), now);
@@ -397,7 +400,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_with_nobody_beside_it_confirms_at_once_and_only_in_its_term() {
+    fn a_single_member_confirms_immediately_and_only_in_its_term() {
         let read_waiters = ReadWaiters::default();
         assert!(read_waiters.confirmed_alone().is_none());
         read_waiters.withdraw_alone(4);
@@ -410,7 +413,7 @@ mod tests {
     }
 
     #[test]
-    fn who_waits_for_what_is_not_applied_here_is_sent_away_and_who_only_asks_for_the_index_stays() {
+    fn giving_up_fails_apply_waiters_and_keeps_read_index_waiters() {
         let (proposals, inbox) = (Proposals::default(), Inbox::default());
         let (_waiting, mut answer) = proposals.wait(&inbox, id(1, 1), Instant::now() + Duration::from_secs(60));
         proposals.give_up(&ApiError::TimeoutDueToConnectionLost);
@@ -428,7 +431,7 @@ mod tests {
     }
 
     #[test]
-    fn when_a_member_stops_everybody_hears_of_it_also_who_comes_later() {
+    fn closing_fails_current_and_future_waiters() {
         let (proposals, inbox) = (Proposals::default(), Inbox::default());
         let until = Instant::now() + Duration::from_secs(60);
         let (_waiting, mut before) = proposals.wait(&inbox, id(1, 1), until);

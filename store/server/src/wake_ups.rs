@@ -1,26 +1,27 @@
-//! Wakes many tasks of other runtimes at once. A wake-up from outside takes a lock of the runtime, and a system call if its thread may be
-//! sleeping; a wake-up from inside needs neither. So a single task is sent into the runtime, and wakes the others there.
+//! Batches wake-ups of tasks in other runtimes. A wake-up from outside a runtime takes its lock, and makes a system
+//! call if its thread may be asleep; a wake-up from inside needs neither. So a single task is spawned into the runtime,
+//! and wakes the others there.
 
 use tokio::runtime::Handle;
 
-/// Wake-ups that are collected for each runtime.
+/// Pending wake-ups, grouped by runtime.
 pub struct WakeUps<T> {
     act: fn(T),
     batches: Vec<(Handle, Vec<T>)>,
 }
 
 impl<T: Send + 'static> WakeUps<T> {
-    /// `act` performs a wake-up. It must be quick, because nothing else runs on the thread meanwhile.
+    /// `act` performs one wake-up. It must be fast, because it blocks its thread.
     pub fn new(act: fn(T)) -> WakeUps<T> {
         WakeUps { act, batches: Vec::new() }
     }
 
-    /// `runtime` is the runtime of the task that is woken. If there is none, this happens at once.
+    /// Adds a wake-up for a task in `runtime`. Without a runtime, the task is woken immediately.
     pub fn add(&mut self, runtime: Option<Handle>, thing: T) {
         self.add_in(runtime.as_ref(), thing);
     }
 
-    /// The same for a caller that keeps its handle.
+    /// Like `add`, with a borrowed handle.
     pub fn add_in(&mut self, runtime: Option<&Handle>, thing: T) {
         let Some(runtime) = runtime else {
             (self.act)(thing);
@@ -54,25 +55,25 @@ mod tests {
     use super::*;
 
     /// Reports the runtime in which it is called.
-    fn tell(told: mpsc::Sender<Option<Id>>) {
-        told.try_send(Handle::try_current().ok().map(|here| here.id())).unwrap();
+    fn report(reports: mpsc::Sender<Option<Id>>) {
+        reports.try_send(Handle::try_current().ok().map(|here| here.id())).unwrap();
     }
 
     #[test]
-    fn several_for_one_runtime_are_done_in_it_and_a_single_one_from_where_it_comes() {
+    fn a_batch_runs_in_its_runtime_and_a_single_wake_up_runs_inline() {
         let runtime = || Builder::new_current_thread().build().unwrap();
         let (one, other) = (runtime(), runtime());
-        let (sender, mut told) = mpsc::channel(8);
-        let mut wake_ups = WakeUps::new(tell);
+        let (sender, mut reports) = mpsc::channel(8);
+        let mut wake_ups = WakeUps::new(report);
         wake_ups.add(None, sender.clone());
-        assert_eq!(told.try_recv(), Ok(None), "at once");
+        assert_eq!(reports.try_recv(), Ok(None), "at once");
         for runtime in [&one, &other, &one] {
             wake_ups.add(Some(runtime.handle().clone()), sender.clone());
         }
         wake_ups.run();
-        assert_eq!(told.try_recv(), Ok(None), "the single one");
-        assert!(told.try_recv().is_err());
+        assert_eq!(reports.try_recv(), Ok(None), "the single one");
+        assert!(reports.try_recv().is_err());
         let in_one = Some(Some(one.handle().id()));
-        assert_eq!(one.block_on(async { [told.recv().await, told.recv().await] }), [in_one, in_one]);
+        assert_eq!(one.block_on(async { [reports.recv().await, reports.recv().await] }), [in_one, in_one]);
     }
 }

@@ -1,7 +1,8 @@
-//! What a call brings along to say who makes it: a token in its metadata, or the name in the certificate of its connection.
+//! The credentials of a request: a token in its metadata, or the common name in its connection's client certificate.
 //!
-//! It travels beside the call and not through it, as its deadline does, so that every service obeys it. What runs after a call has
-//! answered, such as the messages of a stream, takes it along by [`Credentials::current`].
+//! Like the deadline, credentials are task-local rather than passed as an argument, so that they apply to every
+//! service. Code that runs after the handler returns, such as a stream, must capture them with
+//! [`Credentials::current`].
 
 use std::future::Future;
 use std::sync::Arc;
@@ -12,7 +13,7 @@ use http::request::Parts;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CommonName(pub Arc<str>);
 
-/// See the module.
+/// The token and the certificate common name that came with a request.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Credentials {
     pub(super) token: Option<Arc<str>>,
@@ -24,22 +25,22 @@ tokio::task_local! {
 }
 
 impl Credentials {
-    /// `None` for a call that brings none.
+    /// Extracts the credentials. Returns `None` if the request has none.
     pub fn of_call(call: &Parts) -> Option<Credentials> {
         let header = |name| call.headers.get(name).map(|value| String::from_utf8_lossy(value.as_bytes()));
-        // The first is what clients of gRPC send, the other what those of HTTP do.
+        // gRPC clients send `token`, HTTP clients send `authorization`.
         let token = header("token").or_else(|| header("authorization"));
         let token = token.map(|token| token.strip_prefix("Bearer ").unwrap_or(&token).into());
         let common_name = call.extensions.get::<CommonName>().map(|name| name.0.clone());
         (token.is_some() || common_name.is_some()).then_some(Credentials { token, common_name })
     }
 
-    /// Those of the call at hand; none outside of one.
+    /// The credentials of the current request; empty outside a request.
     pub fn current() -> Credentials {
         CREDENTIALS.try_with(Clone::clone).unwrap_or_default()
     }
 
-    /// Runs a call with these.
+    /// Runs `call` with these credentials.
     pub fn scope<F: Future>(self, call: F) -> impl Future<Output = F::Output> {
         CREDENTIALS.scope(self, call)
     }
@@ -63,7 +64,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_call_brings_a_token_a_name_or_nothing() {
+    async fn credentials_come_from_the_token_header_or_the_certificate() {
         let some = |text: &str| Some(text.to_owned());
         assert_eq!(of(&[("x", "y")], None), None);
         assert_eq!(of(&[("token", "t.1")], None), Some((some("t.1"), None)));

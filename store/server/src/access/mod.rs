@@ -1,7 +1,7 @@
-//! Who calls and what they may: the users and roles as this member last applied them, their tokens, and their passwords.
+//! Authentication state of a member: users and roles as last applied, tokens, and password hashing.
 //!
-//! The storage thread tells of changes; calls bring [`Credentials`], which `identify` makes a [`Caller`] of. What a caller may is for
-//! `quorate_core::auth`.
+//! The storage thread reports changes. Requests carry [`Credentials`], which `identify` resolves to a [`Caller`].
+//! Permission checks are in `quorate_core::auth`.
 
 mod credentials;
 pub(crate) mod jwt;
@@ -30,13 +30,13 @@ use crate::config;
 use jwt::WebTokens;
 use simple::SimpleTokens;
 
-/// See the module.
+/// The member's authentication state, shared by the storage thread and the request handlers.
 pub struct Access {
     auth: ArcSwap<Auth>,
-    /// Counts the changes of `auth`; for watches, which are looked at again then.
+    /// Counts changes to `auth`, so that watches can recheck their permissions.
     changes: watch::Sender<u64>,
     tokens: Tokens,
-    /// Whether the name in a client's certificate is that of a user.
+    /// Whether the common name of a client certificate is used as the user name.
     certificates: bool,
     hasher: Hasher,
     repair: Repair,
@@ -47,7 +47,7 @@ enum Tokens {
     Jwt(Box<WebTokens>),
 }
 
-/// Whom credentials name.
+/// The result of resolving credentials.
 pub enum Identified {
     Caller(Caller),
     /// A simple token that this member does not know. It may have been assigned at a raft index that was not applied here yet.
@@ -57,10 +57,10 @@ pub enum Identified {
 }
 
 impl Access {
-    /// `replayed`: tokens that were assigned up to this raft index are those of an earlier start, and forgotten.
+    /// `replayed`: tokens assigned up to this raft index belong to an earlier run and are ignored.
     ///
     /// # Errors
-    /// The keys of web tokens.
+    /// The JWT keys cannot be loaded.
     pub fn new(settings: &config::Access, auth: Arc<Auth>, replayed: Index) -> Result<Access, Error> {
         let tokens = match &settings.tokens {
             config::Tokens::Simple { life } => Tokens::Simple(SimpleTokens::new(*life, replayed)),
@@ -76,17 +76,17 @@ impl Access {
         })
     }
 
-    /// Users and roles as they are now.
+    /// The current users and roles.
     pub fn auth(&self) -> Arc<Auth> {
         self.auth.load_full()
     }
 
-    /// Whether authentication is on. Without it, everybody may do everything.
+    /// Whether authentication is enabled. If it is not, every request is permitted.
     pub fn has_users(&self) -> bool {
         self.auth.load().is_enabled()
     }
 
-    /// Whether the name in a client's certificate says who calls.
+    /// Whether callers are identified by the common name of their client certificate.
     pub fn takes_names(&self) -> bool {
         self.certificates && self.auth.load().is_enabled()
     }
@@ -99,25 +99,25 @@ impl Access {
         &self.repair
     }
 
-    /// Tells of every change of users and roles.
+    /// Subscribes to changes of users and roles.
     pub fn changes(&self) -> watch::Receiver<u64> {
         self.changes.subscribe()
     }
 
-    /// The storage thread's: before the rows of the same turn can be read.
+    /// Called by the storage thread, before the rows of the same batch become readable.
     pub fn set(&self, auth: Arc<Auth>) {
         self.auth.store(auth);
         self.changes.send_modify(|changes| *changes += 1);
     }
 
-    /// The storage thread's: before whoever waits for the commands is answered.
+    /// Called by the storage thread, before it responds to the waiters of these commands.
     pub fn apply(&self, changes: Vec<TokenChange>) {
         if let Tokens::Simple(tokens) = &self.tokens {
             tokens.apply(changes, Instant::now());
         }
     }
 
-    /// The storage thread's: the state was replaced by a snapshot.
+    /// Called by the storage thread after a snapshot replaced the state.
     pub fn reset(&self, auth: Arc<Auth>) {
         if let Tokens::Simple(tokens) = &self.tokens {
             tokens.forget();
@@ -126,7 +126,7 @@ impl Access {
         self.set(auth);
     }
 
-    /// A signed token for a user whose password was checked; `None` where tokens are assigned through the log.
+    /// Issues a JWT for an authenticated user. Returns `None` with simple tokens, which are assigned through the log.
     ///
     /// # Errors
     /// There is no key to sign with.
@@ -147,7 +147,8 @@ impl Access {
         let auth_revision = auth.revision();
         let caller = match (&credentials.token, &credentials.common_name) {
             (Some(token), _) => match &self.tokens {
-                // What it was permitted when it was made does not count: it only says who it is.
+                // A simple token only identifies the user. The current permissions apply, not those at the time of
+                // issue.
                 Tokens::Simple(tokens) => match tokens.user(token, Instant::now()) {
                     Some(user) => Caller { user, auth_revision },
                     None => return Ok(Identified::Unknown { assigned_at: assigned_at(token) }),
@@ -157,7 +158,7 @@ impl Access {
             (None, Some(name)) if self.certificates => Caller { user: name.to_string(), auth_revision },
             (None, _) => Caller::default(),
         };
-        // No user has such a name, and no command could carry it.
+        // No user can have such a long name, and it would not fit in a command.
         if caller.user.len() > NAME_BYTES_MAX {
             Err(ApiError::InvalidAuthToken)
         } else {

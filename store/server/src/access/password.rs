@@ -1,4 +1,4 @@
-//! Passwords: hashed with bcrypt on threads of their own, because one hash takes as long as thousands of requests.
+//! Password hashing with bcrypt. It runs on blocking threads, because one hash takes as long as thousands of requests.
 
 use std::sync::Arc;
 
@@ -6,13 +6,13 @@ use bcrypt::{BcryptError, Version};
 use quorate_api::Error;
 use tokio::sync::Semaphore;
 
-/// bcrypt reads no more of a password; what is longer is refused, as by etcd.
+/// bcrypt ignores bytes beyond this length, so longer passwords are rejected, as in etcd.
 const BYTES_MAX: usize = 72;
-/// Passwords that wait for a thread, a thread: with the usual cost the last one is looked at after some ten seconds, which is longer than
+/// Maximum queued passwords per thread. At the usual cost the last one waits about ten seconds, which is longer than
 /// clients wait.
 const WAITING_MAX: usize = 128;
 
-/// Hashes on half of the processors at a time; the others wait in order.
+/// Hashes on at most half of the CPUs at a time. Further requests wait in FIFO order.
 #[derive(Clone)]
 pub struct Hasher {
     cost: u32,
@@ -22,16 +22,16 @@ pub struct Hasher {
 
 impl Hasher {
     pub fn new(cost: u32) -> Hasher {
-        let processors = std::thread::available_parallelism().map_or(1, usize::from);
-        let threads = (processors / 2).max(1);
+        let cpus = std::thread::available_parallelism().map_or(1, usize::from);
+        let threads = (cpus / 2).max(1);
         let waiting = Arc::new(Semaphore::new(threads * WAITING_MAX));
         Hasher { cost, threads: Arc::new(Semaphore::new(threads)), waiting }
     }
 
-    /// The text to keep of a password.
+    /// Returns the hash to store for a password.
     ///
     /// # Errors
-    /// It is too long, too many wait here, or the server is stopping.
+    /// The password is too long, the queue is full, or the server is stopping.
     pub async fn hash(&self, password: String) -> Result<String, Error> {
         if password.len() > BYTES_MAX {
             return Err(Error::Unmapped("bcrypt: password length exceeds 72 bytes".to_owned()));
@@ -41,25 +41,25 @@ impl Hasher {
         hashed.map(|parts| parts.format_for_version(Version::TwoA)).map_err(|error| failed(&error))
     }
 
-    /// Whether it is the password of which this text was kept.
+    /// Whether the password matches the stored hash.
     ///
     /// # Errors
-    /// Too many wait here, or the server is stopping.
+    /// The queue is full, or the server is stopping.
     pub async fn is_right(&self, password: String, hash: bytes::Bytes) -> Result<bool, Error> {
-        // A text that is no hash has no password.
+        // An invalid hash matches no password.
         let verify =
             move || std::str::from_utf8(&hash).is_ok_and(|hash| bcrypt::verify(password, hash).unwrap_or(false));
         self.run(verify).await
     }
 
     async fn run<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> Result<T, Error> {
-        // After this error a client in Go asks the next member. After another one it would give up the watch that it logs in for, and when a member
-        // is restarted, all its clients log in anew.
+        // This error makes a Go client try the next member. Any other error would make it abandon the watch that it is
+        // logging in for, and all clients of a member log in again when that member restarts.
         let _waits = self.waiting.try_acquire().map_err(|_| Error::NoConnection)?;
         let thread = self.threads.clone().acquire_owned().await.map_err(|_| Error::Stopped)?;
         let task = tokio::task::spawn_blocking(move || {
             let done = work();
-            // Also when nobody waits for it any more.
+            // The permit is held until the work is done, even if the caller has gone.
             drop(thread);
             done
         });
@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_hash_is_of_its_password_alone_and_of_etcds_form() {
+    async fn a_hash_has_etcds_format_and_matches_only_its_password() {
         let hasher = Hasher::new(4);
         let hash = hasher.hash("secret".to_owned()).await.unwrap();
         assert!(hash.starts_with("$2a$04$") && hash.len() == 60, "{hash}");
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_finds_too_many_waiting_is_sent_to_another_member() {
+    async fn a_full_queue_sends_the_client_to_another_member() {
         let hasher = Hasher::new(4);
         let all = u32::try_from(hasher.waiting.available_permits()).unwrap();
         let others = hasher.waiting.acquire_many(all).await.unwrap();

@@ -1,11 +1,12 @@
-//! The way in to a member that applies no more of the log, because its rows are damaged. It hears of no token any more and knows users as
-//! they were, perhaps with a password that is no longer valid: so what it gives out is good for nothing but to have it rebuilt.
+//! Repair tokens, for logging in to a member that has stopped applying the log because its data is corrupt. Such a
+//! member sees no new tokens and has stale users, perhaps with outdated passwords. The token that it issues therefore
+//! only authorizes a rebuild.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use super::{Credentials, draw};
 
-/// See the module.
+/// Whether the member needs repair, and its current repair token.
 #[derive(Default)]
 pub struct Repair(Mutex<State>);
 
@@ -13,17 +14,17 @@ pub struct Repair(Mutex<State>);
 enum State {
     #[default]
     NotNeeded,
-    /// With the token that was given out last.
+    /// Holds the most recently issued token.
     Needed(Option<String>),
 }
 
 impl Repair {
-    /// The storage thread's: it applies nothing more.
+    /// Called by the storage thread when it stops applying entries.
     pub fn begin(&self) {
         *self.lock() = State::Needed(None);
     }
 
-    /// The state was replaced, and the log goes on.
+    /// Called when the state was replaced and entries are applied again.
     pub(super) fn end(&self) {
         *self.lock() = State::NotNeeded;
     }
@@ -32,7 +33,8 @@ impl Repair {
         matches!(*self.lock(), State::Needed(_))
     }
 
-    /// A token for a root whose password was checked; the one before it is forgotten. `None` when it is not needed any more.
+    /// Issues a token for an authenticated root user, replacing the previous token. Returns `None` if no repair is
+    /// needed.
     pub fn let_in(&self) -> Option<String> {
         match &mut *self.lock() {
             State::NotNeeded => None,
@@ -48,7 +50,7 @@ impl Repair {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        // A panic ends the process; until then what the lock holds is as good as it was.
+        // A panic exits the process. Until then, the guarded state remains usable.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -58,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_for_repairs_is_good_until_the_next_one_or_the_end_of_the_repair() {
+    fn a_repair_token_is_valid_until_the_next_one_or_the_end_of_the_repair() {
         let repair = Repair::default();
         let of = |token: &str| Credentials { token: Some(token.into()), common_name: None };
         assert_eq!((repair.is_needed(), repair.let_in()), (false, None));

@@ -1,5 +1,5 @@
-//! The signatures of JSON web tokens (RFC 7518, 3.1) by every algorithm that etcd knows. ring makes and checks them, except for the keys
-//! that it lacks: P-521, and RSA keys of more than 4096 bits.
+//! JWT signatures (RFC 7518, 3.1) for every algorithm that etcd supports. ring signs and verifies, except for the keys
+//! that it does not support: P-521, and RSA keys of more than 4096 bits.
 
 use std::path::{Path, PathBuf};
 
@@ -17,19 +17,19 @@ use x509_parser::x509::SubjectPublicKeyInfo;
 
 use crate::config::{Jwt, SignMethod};
 
-/// Why there are no keys for tokens.
+/// Why the JWT keys cannot be loaded.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("--auth-token: cannot read {}: {source}", .path.display())]
     Read { path: PathBuf, source: std::io::Error },
     #[error(
-        "--auth-token: {} holds no {what} for {method} in PEM: give one that was made for that sign-method",
+        "--auth-token: {} holds no {what} for {method} in PEM format: use a key that matches the sign-method",
         .path.display()
     )]
     Key { path: PathBuf, what: &'static str, method: SignMethod },
-    #[error("--auth-token: no key is given: {method} needs {needed}")]
+    #[error("--auth-token: missing key: {method} needs {needed}")]
     Missing { method: SignMethod, needed: &'static str },
-    #[error("--auth-token: priv-key and pub-key do not belong together")]
+    #[error("--auth-token: priv-key and pub-key do not match")]
     Mismatch,
 }
 
@@ -41,11 +41,11 @@ enum Private {
     Ed25519(Ed25519KeyPair),
 }
 
-/// Signs, when it has a private key, and verifies.
+/// Verifies signatures, and signs if it has a private key.
 pub struct Keys {
     method: SignMethod,
     private: Option<Private>,
-    /// As the algorithm has it: the point of a curve, or RSA's two numbers in DER; empty for HMAC.
+    /// The public key in the algorithm's format: a curve point, or the RSA modulus and exponent in DER. Empty for HMAC.
     public: Vec<u8>,
 }
 
@@ -53,7 +53,7 @@ fn read(path: &Path) -> Result<Vec<u8>, Error> {
     std::fs::read(path).map_err(|source| Error::Read { path: path.to_owned(), source })
 }
 
-/// The first thing in the file that is not the name of a curve, which openssl writes before a key.
+/// The first PEM block other than `EC PARAMETERS`, which openssl writes before a key.
 fn pem(text: &[u8]) -> Option<Vec<u8>> {
     let mut parts = Pem::iter_from_buffer(text).filter_map(Result::ok);
     parts.find(|part| part.label != "EC PARAMETERS").map(|part| part.contents)
@@ -83,7 +83,7 @@ impl Private {
             _ => None,
         };
         if let Some(digest) = digest {
-            // The file as it is, a last newline included.
+            // The secret is the whole file, including a trailing newline.
             return (!file.is_empty()).then(|| Private::Hmac(hmac::Key::new(digest, file)));
         }
         let der = pem(file)?;
@@ -107,7 +107,8 @@ impl Private {
     }
 }
 
-/// Of a certificate, a public key, or RSA's own form of one; `None` when it is none for this method.
+/// Extracts the key from a certificate, a public key, or a PKCS#1 RSA public key. Returns `None` if it does not suit
+/// this method.
 fn public(method: SignMethod, file: &[u8]) -> Option<Vec<u8>> {
     let der = pem(file)?;
     let bits = |info: &SubjectPublicKeyInfo<'_>| info.subject_public_key.data.to_vec();
@@ -133,10 +134,10 @@ fn public(method: SignMethod, file: &[u8]) -> Option<Vec<u8>> {
 }
 
 impl Keys {
-    /// Reads the files.
+    /// Reads the key files.
     ///
     /// # Errors
-    /// One that cannot be read or holds no such key, two that do not belong together, or none.
+    /// A file is unreadable or holds no suitable key, the two keys do not match, or no key is configured.
     pub fn load(settings: &Jwt) -> Result<Keys, Error> {
         let method = settings.method;
         let wrong = |path: &Path, what| Error::Key { path: path.to_owned(), what, method };
@@ -156,7 +157,9 @@ impl Keys {
         let public = match (given, private.as_ref().map(Private::public)) {
             (Some(given), Some(own)) if given != own => return Err(Error::Mismatch),
             (Some(public), _) | (None, Some(public)) => public,
-            (None, None) => return Err(Error::Missing { method, needed: "priv-key, or pub-key to verify alone" }),
+            (None, None) => {
+                return Err(Error::Missing { method, needed: "priv-key, or pub-key for verification only" });
+            }
         };
         Ok(Keys { method, private, public })
     }
@@ -202,7 +205,7 @@ fn rsa_scheme(method: SignMethod) -> Option<SignatureScheme> {
     })
 }
 
-/// How ring verifies what was signed with a private key.
+/// ring's verification algorithm for an asymmetric method.
 fn verification(method: SignMethod) -> Option<&'static dyn VerificationAlgorithm> {
     Some(match method {
         SignMethod::RS256 => &signature::RSA_PKCS1_2048_8192_SHA256,

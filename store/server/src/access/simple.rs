@@ -1,5 +1,5 @@
-//! Simple tokens: random texts that every member keeps in memory from when it applied their assignment until they were not used for
-//! their time. A restart forgets them; clients then ask for another.
+//! Simple tokens: random strings that every member keeps in memory, from applying their assignment until they have been
+//! unused for their TTL. A restart discards them, and clients then authenticate again.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -9,15 +9,15 @@ use quorate_core::apply::TokenChange;
 use quorate_core::log::Index;
 use rand::seq::IndexedRandom;
 
-/// Letters of the random part, as etcd's.
+/// Length of the random part, as in etcd.
 const LETTERS: usize = 16;
 const ALPHABET: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
 
-/// See the module.
+/// The simple tokens that this member knows.
 pub struct SimpleTokens {
-    /// Without use.
+    /// How long an unused token stays valid.
     life: Duration,
-    /// Assignments up to here belong to the time before this start.
+    /// Assignments up to this index predate this run and are ignored.
     after: Index,
     tokens: Mutex<HashMap<String, Token>>,
 }
@@ -33,7 +33,7 @@ pub fn draw() -> String {
     (0..LETTERS).filter_map(|_| ALPHABET.choose(&mut random)).map(|letter| char::from(*letter)).collect()
 }
 
-/// The raft index at which a token was assigned; `None` when it is no simple token.
+/// The raft index at which a token was assigned; `None` if it is not a simple token.
 pub fn assigned_at(token: &str) -> Option<Index> {
     let (_, index) = token.split_once('.')?;
     index.parse().ok()
@@ -44,7 +44,7 @@ impl SimpleTokens {
         SimpleTokens { life, after, tokens: Mutex::default() }
     }
 
-    /// The user of a token, which lives on for its whole time.
+    /// Returns the token's user and resets the token's TTL.
     pub fn user(&self, token: &str, now: Instant) -> Option<String> {
         let mut tokens = self.lock();
         let known = tokens.get_mut(token).filter(|known| known.until > now)?;
@@ -52,7 +52,7 @@ impl SimpleTokens {
         Some(known.user.clone())
     }
 
-    /// Follows what was applied.
+    /// Applies token assignments and revocations.
     pub fn apply(&self, changes: Vec<TokenChange>, now: Instant) {
         if changes.is_empty() {
             return;
@@ -63,7 +63,8 @@ impl SimpleTokens {
                 TokenChange::Assigned { index, .. } if index <= self.after => {}
                 TokenChange::Assigned { user, token, .. } => {
                     if tokens.len() == tokens.capacity() {
-                        // Before it grows, so that it is never more than twice as large as the living need.
+                        // Drop expired tokens before the map grows, so that it never exceeds twice the size of the live
+                        // tokens.
                         tokens.retain(|_, known| known.until > now);
                     }
                     tokens.insert(token, Token { user, until: now + self.life });
@@ -74,13 +75,13 @@ impl SimpleTokens {
         }
     }
 
-    /// The state was replaced by a snapshot: who was revoked on the way to it is unknown.
+    /// Discards all tokens after a snapshot replaced the state, because the revocations that it covers are unknown.
     pub fn forget(&self) {
         self.lock().clear();
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<String, Token>> {
-        // A panic ends the process; until then what the lock holds is as good as it was.
+        // A panic exits the process. Until then, the guarded state remains usable.
         self.tokens.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -112,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn what_died_does_not_pile_up() {
+    fn expired_tokens_do_not_accumulate() {
         let tokens = SimpleTokens::new(Duration::from_secs(1), 0);
         let start = Instant::now();
         for index in 1..=10_000 {
@@ -122,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn a_drawn_token_is_sixteen_letters_and_says_later_where_it_was_assigned() {
+    fn a_token_has_sixteen_random_letters_and_carries_its_assignment_index() {
         let drawn = draw();
         assert!(drawn.len() == LETTERS && drawn.bytes().all(|byte| byte.is_ascii_alphabetic()), "{drawn}");
         assert_ne!(drawn, draw());

@@ -1,4 +1,4 @@
-//! The leader's task that proposes the end of leases whose time is over.
+//! The leader's task that proposes the revocation of expired leases.
 
 use std::time::Duration;
 
@@ -14,24 +14,25 @@ use tokio::task::{JoinError, JoinSet};
 use super::{Lessor, now_ms};
 use crate::store::Store;
 
-/// How long the task sleeps at most while this member leads: it is not woken for a lease that is granted meanwhile, and expires before those
-/// that it knew of.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+/// Maximum sleep while this member is the leader. The task is not woken when a new lease is granted that expires before
+/// those it knew of.
+const CHECK_INTERVAL_MAX: Duration = Duration::from_millis(500);
 
-/// Leases that expire within this time go together, so that many small ones share an entry and a sync.
-const LOOK_NOT_BEFORE: Duration = Duration::from_millis(20);
+/// Leases that expire within this interval are batched, so that many small ones share a log entry and a sync.
+const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(20);
 
-/// Leases and their keys that end by expiries which are proposed and not yet applied. The driver makes one entry out of what waits, and the writes
-/// of others wait until that is applied: about 10 ms for so many. A hundred thousand leases still end within seconds.
+/// Maximum number of leases and keys in expiries that are proposed but not yet applied. The driver batches pending
+/// proposals into one entry, and other writes wait until it is applied: about 10 ms at this limit. A hundred thousand
+/// leases still expire within seconds.
 const IN_FLIGHT_MAX: usize = 256;
 
-/// How long an expiry whose outcome is unknown, or leadership that could not be confirmed, waits to be tried again.
+/// Delay before a retry, after an expiry with an unknown outcome or a failed leadership confirmation.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
 
 /// The expiries that are proposed and not yet applied.
 #[derive(Default)]
 struct InFlight {
-    /// Each returns the number of leases and keys that it has ended.
+    /// Each task returns the number of leases and keys that its expiry covers.
     proposals: JoinSet<usize>,
     changes: usize,
 }
@@ -49,14 +50,14 @@ impl InFlight {
         });
     }
 
-    /// Forgets those that have ended.
+    /// Removes finished proposals.
     fn forget_ended(&mut self) {
         while let Some(ended) = self.proposals.try_join_next() {
             self.forget(ended);
         }
     }
 
-    /// Waits until one more has ended, if there is any.
+    /// Waits for one more proposal to finish, if any is in flight.
     async fn wait_for_one(&mut self) {
         if let Some(ended) = self.proposals.join_next().await {
             self.forget(ended);
@@ -64,13 +65,14 @@ impl InFlight {
     }
 
     fn forget(&mut self, ended: Result<usize, JoinError>) {
-        // A panic has ended the process.
+        // A panic would already have exited the process.
         self.changes -= ended.unwrap_or_default();
     }
 }
 
-/// Returns the first of these leases that have room together, each with the number of changes that its end makes: itself and its keys. While
-/// nothing is in flight (`alone`), the first one has room however many keys it has, because it can only end as a whole.
+/// Returns the longest prefix of `due` that fits into `room`, each lease with the number of changes that revoking it
+/// makes: the lease plus its keys. If nothing is in flight (`alone`), the first lease fits regardless of its key count,
+/// because a revocation is atomic.
 fn choose(view: &dyn View, due: &[Due], room: usize, alone: bool) -> Result<Vec<(Due, usize)>, mvcc::Error> {
     let (mut chosen, mut left) = (Vec::new(), room);
     for due in due {
@@ -91,18 +93,18 @@ fn choose(view: &dyn View, due: &[Due], room: usize, alone: bool) -> Result<Vec<
     Ok(chosen)
 }
 
-/// As `choose`, by the present rows, on a thread for blocking work. `None` if they cannot be read.
+/// Runs `choose` on the current data, on a blocking thread. Returns `None` if the data cannot be read.
 async fn choose_now(store: &Store, due: Vec<Due>, room: usize, alone: bool) -> Option<Vec<(Due, usize)>> {
     let view = store.0.backend.load().snapshot();
     match tokio::task::spawn_blocking(move || choose(&view, &due, room, alone)).await {
         Ok(Ok(chosen)) => Some(chosen),
         Ok(Err(error)) => {
             if !store.report_damage_of(&error) {
-                tracing::warn!(%error, "the keys of expired leases cannot be read, trying again");
+                tracing::warn!(%error, "cannot read the keys of expired leases; retrying");
             }
             None
         }
-        // The member stops.
+        // The member is stopping.
         Err(_) => None,
     }
 }
@@ -123,11 +125,11 @@ impl Lessor {
         loop {
             in_flight.forget_ended();
             if in_flight.room() < IN_FLIGHT_MAX / 2 {
-                // Half of the places are awaited, so that a confirmation of leadership serves many expiries.
+                // Wait until half of the capacity is free, so that one leadership confirmation serves many expiries.
                 in_flight.wait_for_one().await;
                 continue;
             }
-            let Some(sleep) = self.until_next_look() else {
+            let Some(sleep) = self.until_next_check() else {
                 self.0.promoted.notified().await;
                 continue;
             };
@@ -145,14 +147,14 @@ impl Lessor {
                 continue;
             };
             if chosen.is_empty() {
-                // The next one has many keys, and waits until it is alone.
+                // The next lease has many keys and must wait until nothing else is in flight.
                 in_flight.wait_for_one().await;
                 more_are_due = true;
                 continue;
             }
             let is_full = count == room || chosen.len() < count;
-            // If renewals wait until something is applied, expiry waits, too. A lease whose time has passed only because of that is not
-            // over (`Leases::stand_still`).
+            // When renewals wait for entries to be applied, expiry waits too. A lease whose TTL elapsed only because of
+            // that wait does not expire (`Leases::stand_still`).
             let Ok(term) = store.confirm_leadership().await else {
                 tokio::time::sleep(RETRY_AFTER).await;
                 continue;
@@ -168,21 +170,21 @@ impl Lessor {
         }
     }
 
-    /// `None` while this member does not lead.
-    fn until_next_look(&self) -> Option<Duration> {
+    /// Time until the next check; `None` while this member is not the leader.
+    fn until_next_check(&self) -> Option<Duration> {
         let state = self.lock();
         state.leases.term()?;
         let next_ms = state.leases.next_due_ms().map(|next_ms| next_ms.saturating_sub(now_ms()));
-        let sleep = next_ms.map_or(LOOK_EVERY, Duration::from_millis);
-        Some(sleep.clamp(LOOK_NOT_BEFORE, LOOK_EVERY))
+        let sleep = next_ms.map_or(CHECK_INTERVAL_MAX, Duration::from_millis);
+        Some(sleep.clamp(CHECK_INTERVAL_MIN, CHECK_INTERVAL_MAX))
     }
 
-    /// Proposes one expiry until it has an outcome. Proposing it again is harmless: it names the lease by its grant, and the
-    /// term in which alone it has effect.
+    /// Proposes one expiry until it has an outcome. Retrying is safe: the proposal identifies the lease by its grant
+    /// index, and takes effect only in the given term.
     async fn propose(self, store: Store, term: Term, due: Due) {
         let expiry = Some(Expiry { grant_index: due.grant_index, term });
         loop {
-            // This alarm stops all writes. Until somebody ends it, tries would only fill the log.
+            // This alarm blocks all writes. Until it is disarmed, retries would only fill the log.
             store.wait_status(|status| !status.alarms.is_raised(AlarmType::Corrupt)).await;
             if !self.waits_for_outcome(term, due) {
                 return;
@@ -192,10 +194,10 @@ impl Lessor {
                     store.metrics().lease.expired.inc();
                     return;
                 }
-                // Another member leads, and ends it. There may be thousands.
+                // The new leader expires the lease. Not logged, because there may be thousands.
                 Err(_) if !self.waits_for_outcome(term, due) => return,
-                Ok(_) => tracing::warn!(lease = due.id, term, "an expiry had no effect, trying again"),
-                Err(error) => tracing::warn!(lease = due.id, term, %error, "cannot propose an expiry, trying again"),
+                Ok(_) => tracing::warn!(lease = due.id, term, "a lease expiry had no effect; retrying"),
+                Err(error) => tracing::warn!(lease = due.id, term, %error, "cannot propose a lease expiry; retrying"),
             }
             tokio::time::sleep(RETRY_AFTER).await;
         }
@@ -213,9 +215,9 @@ mod tests {
 
     use super::*;
 
-    /// Writers wait for what ends together.
+    /// Writes have to wait while a batch of expiries is applied.
     #[test]
-    fn leases_with_many_keys_end_in_smaller_groups_and_the_largest_ones_alone() {
+    fn leases_with_many_keys_expire_in_smaller_batches_and_the_largest_alone() {
         let mut batch = WriteBatch::default();
         for (id, keys) in [(2_i64, 10), (3, 300)] {
             for key in 0..keys {

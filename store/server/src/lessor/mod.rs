@@ -1,9 +1,9 @@
-//! The leases of this member: the storage thread tells of grants and revocations, the driver of leadership, a leader's task proposes what
-//! expires, and renewals are answered from memory once leadership is confirmed (`docs/design/services.md`, "Leases"). The times themselves are kept by
-//! `quorate_core::lease`.
+//! The lessor, which tracks this member's leases. The storage thread reports grants and revocations, and the driver
+//! reports leadership changes. On the leader, a task proposes expiries, and renewals are served from memory once
+//! leadership is confirmed (`docs/design/services.md`, "Leases"). `quorate_core::lease` keeps the deadlines.
 //!
-//! Invariant: nothing is renewed or proposed without a confirmation of leadership, in the very term of this lessor, that began
-//! after the request for it: a leader that was stopped must not promise what its successor never saw.
+//! Invariant: every renewal or proposal requires a leadership confirmation, in this lessor's term, that started after
+//! the request. A leader that was paused must not promise what its successor never saw.
 
 mod clock;
 mod expiry;
@@ -23,32 +23,33 @@ use tokio_util::sync::CancellationToken;
 use crate::clock::millis;
 use clock::now_ms;
 
-/// The most that counts for leases of the time that a turn is being applied. Some renewals wait during that time, unless the member is alone
-/// (`renewal`). So without this limit, a long turn would end leases that are renewed in time. If none of the time counted, leases would never
-/// end on a member that is always behind.
-const TURN_COUNTS_MAX: Duration = Duration::from_millis(500);
+/// How much of the time spent applying one batch counts against leases, at most. Some renewals wait during that time,
+/// unless the cluster has a single member (`renewal`), so without this limit a long batch would expire leases that were
+/// renewed in time. If none of the time counted, leases would never expire on a member that is always behind.
+const APPLY_TIME_COUNTED_MAX: Duration = Duration::from_millis(500);
 
-/// Leases that are listed before others get their turn. What is applied waits for the same lock, and a cluster may have a hundred thousand leases.
-const LISTED_AT_ONCE: usize = 1_024;
+/// Leases listed per lock acquisition. Applying entries needs the same lock, and a cluster may have a hundred thousand
+/// leases.
+const LIST_CHUNK: usize = 1_024;
 
-/// What a client asked about a lease.
+/// The result of a time-to-live query.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TimeToLive {
     /// Whole seconds left; −1 = no such lease.
     pub ttl_seconds: i64,
     pub granted_seconds: i64,
-    /// Those attached to it, if asked for.
+    /// The attached keys, if requested.
     pub keys: Vec<bytes::Bytes>,
 }
 
-/// See the module. Clones share it.
+/// A handle to the member's leases. Clones share the same state.
 #[derive(Clone)]
 pub struct Lessor(Arc<Shared>);
 
 struct Shared {
     minimum_ttl_s: AtomicI64,
     state: Mutex<State>,
-    /// Wakes the expiry task: this member leads now.
+    /// Wakes the expiry task when this member becomes the leader.
     promoted: Notify,
     stopped: CancellationToken,
 }
@@ -56,7 +57,7 @@ struct Shared {
 #[derive(Default)]
 struct State {
     leases: Leases,
-    /// Who waits for the outcome of a proposed expiry, by lease. Dropping a sender wakes.
+    /// Waiters for the outcome of a proposed expiry, by lease. Dropping a sender wakes its waiter.
     waiting: HashMap<i64, Vec<oneshot::Sender<()>>>,
 }
 
@@ -74,13 +75,13 @@ impl Lessor {
         lessor
     }
 
-    /// Grants from now on get at least what outlives an election by this timeout.
+    /// Sets the minimum TTL of future grants, so that they outlive an election with this timeout.
     pub fn set_election_timeout(&self, election_timeout: Duration) {
         self.0.minimum_ttl_s.store(minimum_ttl_s(millis(election_timeout)), Ordering::Relaxed);
     }
 
-    /// The storage thread's: the store was replaced by a snapshot that holds these leases. This member does not lead, though the driver may come to
-    /// saying so later.
+    /// Called by the storage thread after installing a snapshot with these leases. This member is not the leader,
+    /// although the driver may report that only later.
     pub fn reset(&self, leases: impl IntoIterator<Item = (i64, i64, Index)>) {
         let now_ms = now_ms();
         let mut known = Leases::default();
@@ -90,9 +91,10 @@ impl Lessor {
         state.waiting.clear();
     }
 
-    /// The storage thread's: these changes were applied, in order, in a turn that took so long; before whoever waits for that is answered.
+    /// Called by the storage thread with the changes of one batch, in order, and the time that the batch took, before
+    /// it responds to the waiters.
     pub fn apply(&self, changes: &[LeaseChange], took: Duration) {
-        let held_up = took.saturating_sub(TURN_COUNTS_MAX);
+        let held_up = took.saturating_sub(APPLY_TIME_COUNTED_MAX);
         if changes.is_empty() && held_up.is_zero() {
             return;
         }
@@ -112,8 +114,8 @@ impl Lessor {
         }
     }
 
-    /// The driver's: this member leads `term` and has committed an entry of it. Every grant and revocation was followed; those that are applied
-    /// later are followed as they come.
+    /// Called by the driver when this member leads `term` and has committed an entry in it. All applied grants and
+    /// revocations are already tracked, and later ones are tracked as they are applied.
     pub fn promote(&self, term: Term, election_timeout: Duration) {
         let mut state = self.lock();
         state.leases.promote(now_ms(), term, millis(election_timeout));
@@ -122,14 +124,14 @@ impl Lessor {
         self.0.promoted.notify_one();
     }
 
-    /// The driver's: this member does not lead any more.
+    /// Called by the driver when this member loses leadership.
     pub fn demote(&self) {
         let mut state = self.lock();
         state.leases.demote();
         state.waiting.clear();
     }
 
-    /// Ends the expiry task and the streams of renewals, as when the server stops.
+    /// Stops the expiry task and the keep-alive streams, for example on shutdown.
     pub fn stop(&self) {
         self.0.stopped.cancel();
     }
@@ -139,17 +141,18 @@ impl Lessor {
         self.0.stopped.cancelled().await;
     }
 
-    /// The least TTL that is granted.
+    /// The minimum TTL of a grant.
     pub fn minimum_ttl_s(&self) -> i64 {
         self.0.minimum_ttl_s.load(Ordering::Relaxed)
     }
 
-    /// The ids of all leases by the time they have left; where that is not known (on a follower) by their TTL.
+    /// The ids of all leases, sorted by remaining time, or by TTL on a follower, which does not know the remaining
+    /// time.
     pub fn list(&self) -> Vec<i64> {
         let mut rows: Vec<Listed> = Vec::new();
         loop {
-            let piece = self.lock().leases.list_after(rows.last().map(|row| row.id), LISTED_AT_ONCE);
-            let is_last = piece.len() < LISTED_AT_ONCE;
+            let piece = self.lock().leases.list_after(rows.last().map(|row| row.id), LIST_CHUNK);
+            let is_last = piece.len() < LIST_CHUNK;
             rows.extend(piece);
             if is_last {
                 break;
@@ -169,7 +172,7 @@ impl Lessor {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        // A panic ends the process; until then what the lock holds is as good as it was.
+        // A panic exits the process. Until then, the guarded state remains usable.
         self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -181,8 +184,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_leases_are_listed_however_many_pieces_that_takes() {
-        let count = 2 * LISTED_AT_ONCE as i64;
+    fn all_leases_are_listed_across_chunks() {
+        let count = 2 * LIST_CHUNK as i64;
         let lessor = Lessor::new((0..count).map(|id| (id - 9, 60, 5)), Duration::ZERO);
         let mut listed = lessor.list();
         listed.sort_unstable();
@@ -190,16 +193,16 @@ mod tests {
     }
 
     #[test]
-    fn a_request_that_takes_long_to_be_applied_costs_no_lease_more_than_a_moment() {
+    fn a_slow_apply_costs_a_lease_only_a_bounded_time() {
         let lessor = Lessor::new([(7, 60, 5)], Duration::ZERO);
         lessor.promote(3, Duration::ZERO);
         let left_ms = || match lessor.lock().leases.time_to_live(now_ms(), 3, 7) {
             Ok(Found::Known(remaining)) => remaining.remaining_ms,
             other => panic!("{other:?}"),
         };
-        lessor.apply(&[], TURN_COUNTS_MAX);
+        lessor.apply(&[], APPLY_TIME_COUNTED_MAX);
         assert!(left_ms() <= 60_000, "usually time passes");
-        // It did not really pass here, so there is more of it.
+        // That time did not really pass in this test, so the lease gains it.
         lessor.apply(&[], Duration::from_secs(40));
         assert!(left_ms() > 90_000);
     }

@@ -1,4 +1,5 @@
-//! Keep-alives and the time that is left: answered by the leader from memory, asked of it by the others.
+//! Lease keep-alive and time-to-live requests. The leader serves them from memory, and other members forward them to
+//! it.
 
 use std::future::Future;
 use std::pin::pin;
@@ -14,14 +15,14 @@ use super::{Lessor, State, TimeToLive, now_ms};
 use crate::peer::{Call, Reply};
 use crate::store::Store;
 
-/// How long a request waits for a leader before it looks for one again, until its own time-out. Asking again is harmless:
-/// nothing here is replicated.
-const ASK_AGAIN_AFTER: Duration = Duration::from_millis(50);
-/// How long a renewal waits until everything committed is applied here. A request that changes millions of keys takes longer than most leases
-/// live, and clients give up a lease whose renewal is not answered within its time.
+/// Delay before a request looks for a leader again, until it times out. Retrying is safe, because nothing here is
+/// replicated.
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
+/// How long a renewal waits for all committed entries to be applied locally. A request that changes millions of keys
+/// takes longer than most TTLs, and clients abandon a lease whose renewal gets no response within its TTL.
 const APPLIED_WITHIN: Duration = Duration::from_millis(500);
-/// Keys of a lease that another member is told: far fewer than a frame may hold.
-const KEYS_TOLD_MAX: usize = 65_536;
+/// Maximum number of a lease's keys sent to another member: far fewer than fit in a frame.
+const KEYS_FORWARDED_MAX: usize = 65_536;
 
 impl State {
     fn wait(&mut self, id: i64) -> oneshot::Receiver<()> {
@@ -34,10 +35,10 @@ impl State {
 }
 
 impl Lessor {
-    /// Renews a lease; its TTL in seconds, or 0 when there is none (any more).
+    /// Renews a lease. Returns its TTL in seconds, or 0 if the lease does not exist.
     ///
     /// # Errors
-    /// A time-out without a leader, or the server is stopping.
+    /// The request timed out without a leader, or the server is stopping.
     pub async fn keep_alive(&self, store: &Store, id: i64) -> Result<i64, Error> {
         let here = || self.keep_alive_here(store, id);
         let there = |reply| match reply {
@@ -47,8 +48,9 @@ impl Lessor {
         ask(store, here, Call::KeepAlive { id }, there).await
     }
 
-    /// Renews leases while this member is alone in its cluster, so that nobody has to be asked. Tells the id of each and its TTL in seconds, or 0
-    /// when there is no such lease. Stops before one that `keep_alive` has to wait for, and returns how many were told.
+    /// Renews leases in a single-member cluster, where leadership needs no confirmation. Calls `tell` with each id and
+    /// its TTL in seconds, or 0 if there is no such lease. Stops at the first lease that has to wait in `keep_alive`,
+    /// and returns how many were reported.
     pub fn keep_alive_alone(&self, store: &Store, ids: &[i64], mut tell: impl FnMut(i64, i64)) -> usize {
         let now_ms = now_ms();
         let Some(term) = store.leads_alone() else { return 0 };
@@ -70,10 +72,10 @@ impl Lessor {
         told
     }
 
-    /// The time that a lease has left; its keys are not asked for, as a lease may have more than fit into a frame.
+    /// The remaining time of a lease. Does not request its keys, because they may not fit in a frame.
     ///
     /// # Errors
-    /// A time-out without a leader, or the server is stopping.
+    /// The request timed out without a leader, or the server is stopping.
     pub async fn time_to_live(&self, store: &Store, id: i64) -> Result<TimeToLive, Error> {
         let here = || self.time_to_live_here(store, id, false);
         let there = |reply| match reply {
@@ -85,10 +87,10 @@ impl Lessor {
         ask(store, here, Call::TimeToLive { id, keys: false }, there).await
     }
 
-    /// As `keep_alive`, on the leader.
+    /// The leader's side of `keep_alive`.
     ///
     /// # Errors
-    /// Not the leader, or a time-out without a quorum.
+    /// This member is not the leader, or the request timed out without a quorum.
     pub async fn keep_alive_here(&self, store: &Store, id: i64) -> Result<i64, Error> {
         let arrived_ms = now_ms();
         let renew = |state: &mut State, term| state.leases.keep_alive(now_ms(), arrived_ms, term, id);
@@ -106,35 +108,37 @@ impl Lessor {
         Ok(renewed.unwrap_or(0))
     }
 
-    /// Renews a lease without waiting until everything committed is applied; `None` if only that can tell.
+    /// Renews a lease without waiting for all committed entries to be applied. Returns `None` if the result depends on
+    /// them.
     async fn keep_alive_early(&self, store: &Store, arrived_ms: u64, id: i64) -> Option<i64> {
         let term = store.confirm_leadership_early().await.ok()?;
         self.lock().leases.keep_alive_early(now_ms(), arrived_ms, term, id)
     }
 
-    /// As `time_to_live`, on the leader, and with the keys if they are asked for.
+    /// The leader's side of `time_to_live`, optionally with the attached keys.
     ///
     /// # Errors
-    /// Not the leader, a time-out without a quorum, more keys than a frame may hold, or the database's.
+    /// This member is not the leader, the request timed out without a quorum, the keys do not fit in a frame, or the
+    /// database failed.
     pub async fn time_to_live_here(&self, store: &Store, id: i64, keys: bool) -> Result<TimeToLive, Error> {
         let look = |state: &mut State, term| state.leases.time_to_live(now_ms(), term, id);
         let Some(Remaining { granted_s, remaining_ms }) = self.confirmed(store, id, look).await? else {
             return Ok(TimeToLive { ttl_seconds: -1, granted_seconds: 0, keys: Vec::new() });
         };
         let ttl_seconds = i64::try_from(remaining_ms / 1000).unwrap_or(granted_s);
-        // Members of before ask for them too.
+        // Older members also request the keys.
         let keys = match keys {
             true => attached_keys(&store.served_view()?, id).map_err(|error| store.told(error))?,
             false => Vec::new(),
         };
-        if keys.len() > KEYS_TOLD_MAX {
+        if keys.len() > KEYS_FORWARDED_MAX {
             return Err(Error::Unmapped(format!("lease {id:x} has {} keys: ask the leader", keys.len())));
         }
         Ok(TimeToLive { ttl_seconds, granted_seconds: granted_s, keys })
     }
 
-    /// Asks the memory after a confirmation of leadership that began after this call, in the term that was confirmed, with everything
-    /// applied that was committed by then. `None` when there is no such lease.
+    /// Looks up the lease in memory after a leadership confirmation that started after this call, in the confirmed
+    /// term, and with all entries committed by then applied. Returns `None` if there is no such lease.
     async fn confirmed<T>(
         &self,
         store: &Store,
@@ -157,7 +161,7 @@ impl Lessor {
     }
 }
 
-/// Answers here if this member leads, else asks the leader, until someone can tell.
+/// Serves the request locally on the leader, or forwards it to the leader. Retries until it succeeds or times out.
 async fn ask<T, F: Future<Output = Result<T, Error>>>(
     store: &Store,
     here: impl Fn() -> F,
@@ -177,9 +181,10 @@ async fn ask<T, F: Future<Output = Result<T, Error>>>(
             };
             match answer {
                 Ok(known) => return Ok(known),
-                // Only of this member: a leader that stops says so, too, and soon there is another one.
+                // Give up only if this member is stopping. A stopping leader returns the same error, but soon has a
+                // successor.
                 Err(_) if store.0.read_waiters.is_closed() => return Err(Error::Stopped),
-                Err(_) => tokio::time::sleep(ASK_AGAIN_AFTER).await,
+                Err(_) => tokio::time::sleep(RETRY_INTERVAL).await,
             }
         }
     };

@@ -1,5 +1,6 @@
-//! What a member advertises that listens on every address and was told nothing better than `localhost`: as in etcd, its address on the network that
-//! the default route leads to. Clients on other machines that ask for the members, as Patroni and Vault do, could not follow `localhost`.
+//! Default advertised URLs. As in etcd, a member that listens on all addresses and would advertise `localhost`
+//! advertises its address on the default route's interface instead. Remote clients that use the member list, such as
+//! Patroni and Vault, cannot connect to `localhost`.
 
 use std::net::Ipv4Addr;
 
@@ -7,14 +8,14 @@ use nix::ifaddrs::getifaddrs;
 
 use crate::config::{Config, Founding, Url};
 
-/// What the flags say by default.
-const TO_CLIENTS: &str = "http://localhost:2379";
-const TO_PEERS: &str = "http://localhost:2380";
+/// The flags' default values.
+const DEFAULT_CLIENT_URL: &str = "http://localhost:2379";
+const DEFAULT_PEER_URL: &str = "http://localhost:2380";
 
-/// The routes of IPv4, as the kernel lists them.
+/// The kernel's IPv4 routing table.
 const ROUTES: &str = "/proc/net/route";
 
-/// Replaces `localhost` where others could not follow it. A machine without a default route keeps it.
+/// Replaces `localhost` in the default advertised URLs, unless the machine has no default route.
 pub fn beyond_localhost(config: &mut Config) {
     if let Some(host) = default_host() {
         advertise(config, host);
@@ -22,11 +23,11 @@ pub fn beyond_localhost(config: &mut Config) {
 }
 
 fn advertise(config: &mut Config, host: Ipv4Addr) {
-    if let Some(url) = reachable(&config.advertise_client_urls, TO_CLIENTS, &config.listen_client_urls, host) {
-        tracing::info!(%url, "listens on all addresses; clients are told that of the default route instead of localhost");
+    if let Some(url) = reachable(&config.advertise_client_urls, DEFAULT_CLIENT_URL, &config.listen_client_urls, host) {
+        tracing::info!(%url, "listening on all addresses; advertising the default route's address to clients instead of localhost");
         config.advertise_client_urls = vec![url];
     }
-    if let Some(url) = reachable(&config.advertise_peer_urls, TO_PEERS, &config.listen_peer_urls, host) {
+    if let Some(url) = reachable(&config.advertise_peer_urls, DEFAULT_PEER_URL, &config.listen_peer_urls, host) {
         advertise_to_peers(config, vec![url]);
     }
 }
@@ -36,7 +37,7 @@ fn advertise_to_peers(config: &mut Config, urls: Vec<Url>) {
         let has_others = members.len() > 1;
         let own = members.iter_mut().find(|member| member.name == config.name);
         match own.filter(|own| own.peer_urls == config.advertise_peer_urls) {
-            // The others have it in their lists, too: they all run on this machine.
+            // The other members list this URL too, so they all run on this machine.
             Some(_) if has_others => return,
             Some(own) => own.peer_urls.clone_from(&urls),
             None => {}
@@ -45,11 +46,11 @@ fn advertise_to_peers(config: &mut Config, urls: Vec<Url>) {
     config.advertise_peer_urls = urls;
 }
 
-/// The URL to advertise instead of the default, if that is advertised and connections to every address are taken.
+/// The URL to advertise instead of the default, if the default is in use and the member listens on all addresses.
 fn reachable(advertised: &[Url], default: &str, listened: &[Url], host: Ipv4Addr) -> Option<Url> {
     let is_default = matches!(advertised, [only] if only.to_string() == default);
     let (_, port) = listened.iter().filter_map(Url::host_port).find(|(address, _)| *address == "0.0.0.0")?;
-    is_default.then(|| format!("http://{host}:{port}").parse().expect("it has an address and a port"))
+    is_default.then(|| format!("http://{host}:{port}").parse().expect("an address and a port form a valid URL"))
 }
 
 fn default_host() -> Option<Ipv4Addr> {
@@ -57,11 +58,11 @@ fn default_host() -> Option<Ipv4Addr> {
     let interface = default_interface(&routes)?;
     let own = getifaddrs().ok()?.filter(|found| found.interface_name == interface);
     let mut addresses = own.filter_map(|found| Some(found.address?.as_sockaddr_in()?.ip()));
-    // One of the link alone is not reached through a router.
+    // A link-local address is not routable.
     addresses.find(|address| !address.is_link_local())
 }
 
-/// The interface of the default route; of several the one that the kernel prefers.
+/// The interface of the default route with the lowest metric.
 fn default_interface(routes: &str) -> Option<&str> {
     let defaults = routes.lines().filter_map(|line| {
         let fields: Vec<&str> = line.split_whitespace().collect();
@@ -81,7 +82,7 @@ mod tests {
     use crate::config::{Request, read};
 
     #[test]
-    fn who_listens_on_all_addresses_advertises_one_that_others_reach() {
+    fn a_member_that_listens_on_all_addresses_advertises_a_reachable_one() {
         let near = ["http://localhost:2379", "http://localhost:2380"];
         let far = ["http://192.0.2.7:79", "http://192.0.2.7:80"];
         let listed = "--initial-cluster=a=http://192.0.2.7:80,b=http://192.0.2.8:80";
@@ -110,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn the_default_route_is_the_one_that_the_kernel_takes() {
+    fn the_default_route_with_the_lowest_metric_is_chosen() {
         let routes = "Iface\tDestination\tGateway \tFlags\tRefCnt\tUse\tMetric\tMask\t\tMTU\tWindow\tIRTT\n\
             wlan0\t00000000\t0100A8C0\t0003\t0\t0\t600\t00000000\t0\t0\t0\n\
             eth0\t00000000\t010200C0\t0003\t0\t0\t100\t00000000\t0\t0\t0\n\

@@ -1,5 +1,6 @@
-//! A member with an empty directory asks the other members of `--initial-cluster` for their configuration, and whether they know this
-//! member already. A member whose disk was lost lacks what it has acknowledged, so it must not return under its old id.
+//! Before it bootstraps or joins, a member with an empty data directory queries the other members of
+//! `--initial-cluster` for their configuration, and checks whether they already know it. A member that lost its data
+//! lacks entries that it acknowledged, so it must not return under its old id.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -14,29 +15,29 @@ use crate::directory::Directory;
 use crate::peer;
 use crate::tls::Plane;
 
-/// How long to wait for a newer configuration after the first answer.
-const MORE: Duration = Duration::from_secs(1);
+/// How long to wait for a newer configuration after the first response.
+const GRACE_PERIOD: Duration = Duration::from_secs(1);
 
-/// What the others answered.
+/// The responses of the other members.
 #[derive(Debug, Default)]
 pub struct Answers {
-    /// The newest first. An older one still shows which members there were.
+    /// Newest first. Older configurations still show which members existed.
     pub configurations: Vec<admin::Configuration>,
-    /// Why the others did not answer.
+    /// The errors for the members that did not respond.
     pub failures: Vec<String>,
 }
 
-/// Asks all other members at the same time, and waits at most for `patience`.
-pub async fn ask(config: &Config, members: &[InitialMember], tls: Option<&Plane>, patience: Duration) -> Answers {
+/// Queries all other members concurrently, and waits at most `timeout`.
+pub async fn ask(config: &Config, members: &[InitialMember], tls: Option<&Plane>, timeout: Duration) -> Answers {
     let others = members.iter().filter(|member| member.name != config.name);
     let mut asked: FuturesUnordered<_> = others.map(|member| ask_one(member, tls, config.peer_local_address)).collect();
     let mut answers = Answers::default();
-    let mut end = tokio::time::Instant::now() + patience;
+    let mut end = tokio::time::Instant::now() + timeout;
     while let Ok(Some(answer)) = tokio::time::timeout_at(end, asked.next()).await {
         match answer {
             Ok(configuration) => {
                 if answers.configurations.is_empty() {
-                    end = end.min(tokio::time::Instant::now() + MORE);
+                    end = end.min(tokio::time::Instant::now() + GRACE_PERIOD);
                 }
                 answers.configurations.push(configuration);
             }
@@ -44,13 +45,13 @@ pub async fn ask(config: &Config, members: &[InitialMember], tls: Option<&Plane>
         }
     }
     if !asked.is_empty() {
-        answers.failures.push(format!("{} of them did not answer in time", asked.len()));
+        answers.failures.push(format!("{} of them did not respond in time", asked.len()));
     }
     answers.configurations.sort_by_key(|configuration| std::cmp::Reverse(configuration.index));
     answers
 }
 
-/// Asks one member, at its first URL that answers.
+/// Queries one member, trying its URLs in order.
 async fn ask_one(
     member: &InitialMember,
     tls: Option<&Plane>,
@@ -66,10 +67,10 @@ async fn ask_one(
     Err(failures.join("; "))
 }
 
-/// Refuses to start on an empty directory as a member that has already run on another one.
+/// Prevents a member that has already run with another data directory from starting with an empty one.
 ///
 /// # Errors
-/// `Bootstrapped`, when one of the others knows its client URLs or its disk.
+/// `Bootstrapped`, if another member knows its client URLs or a different disk id for it.
 pub fn refuse_second_start(
     config: &Config,
     directory: &Directory,
@@ -77,7 +78,7 @@ pub fn refuse_second_start(
     member_id: u64,
 ) -> Result<(), Error> {
     let own_disk = directory.member().disk_id;
-    // A member that was added with this very disk, and has not run, may start.
+    // A member that was added with this disk id and has never run may start.
     let has_run = |member: &admin::Member| {
         !member.client_urls.is_empty() || !(member.disk_id.is_empty() || member.disk_id == own_disk)
     };

@@ -1,5 +1,5 @@
-//! How a member with an empty directory finds the others when no flag lists them: by SRV records, or at another cluster where all of them
-//! register.
+//! Cluster discovery for a member with an empty data directory and no `--initial-cluster`: through DNS SRV records, or
+//! through a discovery cluster at which all members register.
 
 mod dns;
 mod registry;
@@ -9,35 +9,36 @@ pub use registry::registered;
 
 use crate::config::{self, url};
 
-/// Why the others are not found; the texts are etcd's where it has them.
+/// Why discovery failed. The messages are etcd's where etcd has one.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("error querying DNS SRV records: {secure}; {plain}")]
     Records { secure: Box<quorate_dns::LookupError>, plain: Box<quorate_dns::LookupError> },
-    #[error("a target of the SRV records is no host: {0}")]
+    #[error("an SRV record's target is not a valid host: {0}")]
     Target(url::Error),
     #[error(
-        "cannot find local etcd member {0:?} in SRV records: none of them leads to an --initial-advertise-peer-urls of this member"
+        "cannot find local etcd member {0:?} in SRV records: no record resolves to one of this member's \
+         --initial-advertise-peer-urls"
     )]
     NotNamed(String),
     #[error("discovery: size key not found; put the number of members under {0}")]
     SizeMissing(String),
-    #[error("discovery: size key is bad: {0:?} is no number of members")]
+    #[error("discovery: size key is bad: {0:?} is not a valid number of members")]
     Size(String),
     #[error("discovery: cluster is full; {0} members have registered before this one")]
     Full(usize),
     #[error("discovery: invalid peer URL: {0}")]
     Registered(config::Error),
-    #[error("discovery: this member registered, and {0:?} is not among the members; give each its own --name")]
+    #[error("discovery: this member registered, but {0:?} is not among the members; give each member a unique --name")]
     NotRegistered(String),
     #[error(
-        "discovery: the cluster at --discovery-endpoints refuses this member: {0}; give --discovery-user and --discovery-password of a user \
-         who may read and write below /_etcd/registry/"
+        "discovery: the cluster at --discovery-endpoints rejects this member: {0}; set --discovery-user and \
+         --discovery-password to a user with read and write permission on /_etcd/registry/"
     )]
     Refused(String),
     #[error(transparent)]
     Tls(#[from] crate::tls::Error),
-    /// Worth another try.
+    /// A transient error that is retried.
     #[error("{0}")]
     Unavailable(String),
 }

@@ -1,5 +1,5 @@
-//! Founds a cluster as etcd does: every member starts with the same `--initial-cluster` and an empty directory, and writes the same first
-//! entries to its log. So they need no agreement.
+//! Static bootstrap, as in etcd: every member starts with the same `--initial-cluster` and an empty data directory, and
+//! writes the same first entries to its log, so no consensus is needed.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -14,45 +14,47 @@ use crate::config::{Config, Founding, InitialMember, Url, url::Scheme};
 use crate::directory::Directory;
 use crate::tls::Plane;
 
-/// How long to wait for other members to say that they know this member already; as in etcd. A member that does not run yet refuses the
-/// connection at once, so this does not delay founding.
-const PATIENCE: Duration = Duration::from_secs(1);
-/// How long a host may be without an address, as in etcd: Kubernetes publishes that of a pod some time after it was started.
-const NAMED_WITHIN: Duration = Duration::from_secs(30);
-/// Between two questions for it.
-const ASK_AGAIN: Duration = Duration::from_secs(1);
+/// How long to wait for other members to report that they already know this member, as in etcd. A member that is not
+/// running yet refuses the connection immediately.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long to wait for a host name to resolve, as in etcd. Kubernetes publishes a pod's address some time after the
+/// pod starts.
+const RESOLVE_TIMEOUT: Duration = Duration::from_secs(30);
+/// Interval between DNS lookups.
+const RESOLVE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Whether `--initial-cluster` has this member at the addresses that it advertises, although the URLs differ: one may name the host, and the other its
-/// address. As in etcd, the list is what the others go by.
+/// Whether this member's URLs in `--initial-cluster` resolve to the addresses that it advertises, even though the URLs
+/// differ: one may use a host name and the other an IP address. As in etcd, the other members use the URLs from the
+/// list.
 pub async fn is_at_its_place(config: &Config) -> bool {
     let Founding::New { members, .. } = &config.founding else { return false };
     let Some(own) = members.iter().find(|member| member.name == config.name) else { return false };
     if own.peer_urls.len() != config.advertise_peer_urls.len() {
         return false;
     }
-    let until = Instant::now() + NAMED_WITHIN;
+    let until = Instant::now() + RESOLVE_TIMEOUT;
     let mut advertised = Vec::new();
     for url in &config.advertise_peer_urls {
         advertised.extend(places(url, until).await);
     }
     for url in &own.peer_urls {
-        if !places(url, until).await.iter().any(|place| advertised.contains(place)) {
+        if !places(url, until).await.iter().any(|address| advertised.contains(address)) {
             return false;
         }
     }
     true
 }
 
-/// The addresses of a URL. Until this time one is waited for.
+/// Resolves a URL to its addresses, retrying until `until`.
 async fn places(url: &Url, until: Instant) -> Vec<(Scheme, SocketAddr)> {
     match url.host_port() {
-        Some(_) => awaited(until, ASK_AGAIN, async || discovery::places(url).await).await,
+        Some(_) => poll_until_found(until, RESOLVE_INTERVAL, async || discovery::places(url).await).await,
         None => Vec::new(),
     }
 }
 
-/// What is found until this time, with such a pause between two looks.
-async fn awaited<T>(until: Instant, pause: Duration, look: impl AsyncFn() -> Vec<T>) -> Vec<T> {
+/// Repeats `look` every `pause` until it finds something or `until` is reached.
+async fn poll_until_found<T>(until: Instant, pause: Duration, look: impl AsyncFn() -> Vec<T>) -> Vec<T> {
     loop {
         let found = look().await;
         if !found.is_empty() || Instant::now() + pause > until {
@@ -62,10 +64,11 @@ async fn awaited<T>(until: Instant, pause: Duration, look: impl AsyncFn() -> Vec
     }
 }
 
-/// Binds an empty directory to the cluster that the flags describe.
+/// Binds an empty data directory to the cluster that the flags describe.
 ///
 /// # Errors
-/// This member has already run on another directory, the others expect it in another cluster, or the disk.
+/// This member has already run with another data directory, the others expect it in another cluster, or a disk error
+/// occurred.
 pub async fn found(
     config: &Config,
     members: &[InitialMember],
@@ -78,16 +81,16 @@ pub async fn found(
         .map(|member| (member.name.clone(), member.peer_urls.iter().map(ToString::to_string).collect(), String::new()))
         .collect();
     let founding = membership::founding(&named, token);
-    let own = founding.by_name(&config.name).expect("it was checked that this member is in the list");
-    // After a power failure, a member with data starts listening later than those that have lost theirs.
-    let deadline = tokio::time::Instant::now() + PATIENCE;
+    let own = founding.by_name(&config.name).expect("validation ensures that this member is in the list");
+    // After a power failure, a member with data starts listening later than members that lost their data.
+    let deadline = tokio::time::Instant::now() + QUERY_TIMEOUT;
     let answers = loop {
-        let answers = ask::ask(config, members, tls, PATIENCE).await;
+        let answers = ask::ask(config, members, tls, QUERY_TIMEOUT).await;
         ask::refuse_second_start(config, directory, &answers, own.id)?;
         if answers.failures.is_empty() || tokio::time::Instant::now() >= deadline {
             break answers;
         }
-        tokio::time::sleep(PATIENCE / 10).await;
+        tokio::time::sleep(QUERY_TIMEOUT / 10).await;
     };
     if let Some(cluster) = expecting(&answers.configurations, (founding.cluster_id, own.id), &own.peer_urls) {
         return Err(Error::Expected { cluster, urls: own.peer_urls.join(",") });
@@ -96,22 +99,25 @@ pub async fn found(
     Ok(())
 }
 
-/// Warns a member that is a cluster of its own although its flags list others. A directory with data ignores these flags, as in etcd. So each of several
-/// such members looks healthy, and has other data.
+/// Warns if the member forms a single-member cluster although its flags list others. As in etcd, these flags are
+/// ignored once the data directory has data, so several such members would each look healthy while holding different
+/// data.
 pub fn warn_if_alone(founding: &Founding, membership: &Membership) {
     let (Founding::New { members, .. } | Founding::Existing { members, .. }) = founding else { return };
     if members.len() > 1 && membership.members().count() == 1 {
         tracing::warn!(
-            "--initial-cluster lists {} members, but this one is a cluster of its own, because its data directory says so. If it is to be one of \
-             them, stop it, and delete its data or restore them with that list. If not, remove the others from the list",
+            "--initial-cluster lists {} members, but according to its data directory this member is a \
+             single-member cluster. To make it one of the listed members, stop it, then delete its data or \
+             restore it with that list. Otherwise, remove the other members from the list",
             members.len()
         );
     }
 }
 
-/// A cluster that runs and has a member with these URLs, which is not the one to be founded: that cluster is another one, or added the member
-/// anew. A directory keeps the cluster and the id that it was founded for, so a wrong flag must be found before that. A cluster that has never had
-/// a quorum does not count: its own flags may be the wrong ones.
+/// Finds a running cluster that has a member with these URLs other than the member being bootstrapped: either it is a
+/// different cluster, or it has re-added the member. A data directory keeps its cluster and member ids, so a wrong flag
+/// must be detected before bootstrap. A cluster that has never had a quorum is ignored, because its own flags may be
+/// the wrong ones.
 fn expecting(configurations: &[admin::Configuration], founded: (u64, MemberId), peer_urls: &[String]) -> Option<u64> {
     let urls = |urls: &[String]| urls.iter().cloned().collect::<BTreeSet<String>>();
     let expects = |configuration: &&admin::Configuration| {
@@ -131,7 +137,7 @@ mod tests {
     use crate::config::{Request, read};
 
     #[tokio::test]
-    async fn a_member_may_be_listed_by_the_name_of_its_host() {
+    async fn a_member_may_be_listed_by_host_name() {
         for (advertised, expected) in [
             ("http://127.0.0.1:2380", true),
             ("http://127.0.0.1:2381", false),
@@ -146,14 +152,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_host_that_has_no_address_yet_is_waited_for() {
+    async fn resolution_is_retried_until_the_host_has_an_address() {
         let (asked, now, pause) = (Cell::new(0), Instant::now(), Duration::from_millis(1));
         let look = async || {
             asked.set(asked.get() + 1);
             if asked.get() < 3 { Vec::new() } else { vec![asked.get()] }
         };
-        assert_eq!(awaited(now + Duration::from_secs(60), pause, look).await, [3]);
-        assert!(awaited(now, pause, async || Vec::<u32>::new()).await.is_empty());
+        assert_eq!(poll_until_found(now + Duration::from_secs(60), pause, look).await, [3]);
+        assert!(poll_until_found(now, pause, async || Vec::<u32>::new()).await.is_empty());
     }
 
     #[test]

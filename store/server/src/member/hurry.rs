@@ -1,4 +1,5 @@
-//! Ends a stop that takes too long. All acknowledged writes are in the log, so the process may end at any time.
+//! Forces the process to exit when a graceful shutdown takes too long. All acknowledged writes are in the WAL, so
+//! exiting is safe at any time.
 
 use std::time::Duration;
 
@@ -6,35 +7,36 @@ use nix::libc;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::Instant;
 
-/// Longest time of a stop. Handing leadership over, ending requests and the last flush take a few seconds each. A kubelet kills the process
-/// after 30 s.
+/// Maximum duration of a shutdown. The leadership transfer, draining requests and the final flush take a few seconds
+/// each. The kubelet kills the process after 30 s.
 const STOP_MAX: Duration = Duration::from_secs(20);
-/// A second signal does not end the process before so much time has passed since the first. This is enough for a usual stop, and a single
-/// Ctrl-C may arrive twice: from the terminal, and from a script that runs there.
-const ONE_SIGNAL: Duration = Duration::from_secs(1);
+/// A second signal forces the exit no sooner than this after the first. That is enough for a normal shutdown, and a
+/// single Ctrl-C may arrive twice: from the terminal, and from a script running in it.
+const SECOND_SIGNAL_DELAY: Duration = Duration::from_secs(1);
 
-/// Ends the process when another signal arrives, or after `STOP_MAX`.
+/// Exits the process when another signal arrives, or after `STOP_MAX`.
 pub fn end_in_time() {
-    // Without a handler for signals, only the time ends it.
+    // If the signal handlers cannot be installed, only the timeout applies.
     let [terminate, interrupt] = [SignalKind::terminate(), SignalKind::interrupt()].map(|kind| signal(kind).ok());
     tokio::spawn(end(terminate, interrupt));
 }
 
 async fn end(terminate: Option<Signal>, interrupt: Option<Signal>) {
-    let began = Instant::now();
-    let told_again = async {
+    let started = Instant::now();
+    let second_signal = async {
         tokio::select! {
             () = next(terminate) => {}
             () = next(interrupt) => {}
         }
-        tokio::time::sleep_until(began + ONE_SIGNAL).await;
+        tokio::time::sleep_until(started + SECOND_SIGNAL_DELAY).await;
     };
     let reason = tokio::select! {
-        () = told_again => "told to stop again",
-        () = tokio::time::sleep(STOP_MAX) => "stopping takes too long",
+        () = second_signal => "received a second signal",
+        () = tokio::time::sleep(STOP_MAX) => "shutdown timed out",
     };
-    tracing::warn!(reason, "ending at once; the next start replays from the log what is not flushed");
-    // SAFETY: ends the process at once; no Rust value is needed any more. C++ destructors must not run under RocksDB's threads.
+    tracing::warn!(reason, "exiting immediately; the next start replays unflushed entries from the WAL");
+    // SAFETY: exits the process immediately; no Rust value is needed afterwards. C++ destructors must not run while
+    // RocksDB's threads do.
     unsafe { libc::_exit(0) }
 }
 

@@ -1,5 +1,5 @@
-//! Joins a cluster as in etcd: the member was added by `MemberAdd`, and starts with `--initial-cluster-state=existing`. It asks the other
-//! members for its id.
+//! Joins an existing cluster, as in etcd: the member was added by `MemberAdd` and starts with
+//! `--initial-cluster-state=existing`. It learns its id from the other members.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -12,31 +12,31 @@ use crate::config::{Config, InitialMember, Url, url::Scheme};
 use crate::directory::{Admission, Directory, Identity, Origin, Seed};
 use crate::tls::Plane;
 
-/// How long the others may take to answer: each of their URLs is given up after 5 s.
-const PATIENCE: Duration = Duration::from_secs(15);
-/// How long a name of a peer URL may take to become an address.
-const LOOK_UP: Duration = Duration::from_secs(2);
+/// How long to wait for the other members to respond. Each of their URLs times out after 5 s.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(15);
+/// Timeout for resolving the host name of a peer URL.
+const RESOLVE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Binds an empty directory to the cluster of the other members, under the id with which this member was added.
+/// Binds an empty data directory to the other members' cluster, under the id with which this member was added.
 ///
 /// # Errors
-/// None of the others answers, none knows a member with this one's peer URLs, it has already run on another directory, or
-/// `--initial-cluster` is not the list of their members.
+/// No other member responds, the cluster has no member with these peer URLs, this member has already run with another
+/// data directory, or `--initial-cluster` does not match the cluster's members.
 pub async fn join(
     config: &Config,
     members: &[InitialMember],
     tls: Option<&Plane>,
     directory: &Directory,
 ) -> Result<(), Error> {
-    let answers = ask::ask(config, members, tls, PATIENCE).await;
+    let answers = ask::ask(config, members, tls, QUERY_TIMEOUT).await;
     let Some(newest) = answers.configurations.first() else {
         let failures = match &answers.failures[..] {
-            [] => "it names nobody but this member".to_owned(),
+            [] => "it lists only this member".to_owned(),
             failures => failures.join("; "),
         };
         return Err(Error::NoPeer { failures });
     };
-    // As in etcd the list says where this member is, whatever it advertises.
+    // As in etcd, the URLs in the list take precedence over the advertised ones.
     let own = members.iter().find(|member| member.name == config.name);
     let urls = own.map_or(&config.advertise_peer_urls, |own| &own.peer_urls);
     let own = find(&newest.members, urls).await;
@@ -49,12 +49,13 @@ pub async fn join(
     Ok(())
 }
 
-/// Refuses an `--initial-cluster` that does not match the cluster's members, as etcd does: the flag may be meant for another cluster.
+/// Rejects an `--initial-cluster` that does not match the cluster's members, as etcd does: the flag may be meant for
+/// another cluster.
 async fn check_list(members: &[InitialMember], configuration: &admin::Configuration) -> Result<(), Error> {
     let misfit = |reason: String| Error::Misfit { reason, cluster: configuration.cluster_id };
     let (listed, known) = (members.len(), configuration.members.len());
     if listed != known {
-        return Err(misfit(format!("member count is unequal: it has {listed}, the cluster {known}")));
+        return Err(misfit(format!("member count is unequal: the flag lists {listed}, the cluster has {known}")));
     }
     let mut matched = BTreeSet::new();
     for member in members {
@@ -77,11 +78,11 @@ async fn find<'a>(members: &'a [admin::Member], urls: &[Url]) -> Option<&'a admi
     {
         return Some(same);
     }
-    let places = places(urls).await?;
+    let addresses = addresses(urls).await?;
     for member in members {
         let parsed: Result<Vec<Url>, _> = member.peer_urls.iter().map(|url| url.parse()).collect();
         if let Ok(parsed) = parsed
-            && self::places(&parsed).await.as_ref() == Some(&places)
+            && self::addresses(&parsed).await.as_ref() == Some(&addresses)
         {
             return Some(member);
         }
@@ -89,13 +90,14 @@ async fn find<'a>(members: &'a [admin::Member], urls: &[Url]) -> Option<&'a admi
     None
 }
 
-/// The addresses of these URLs; `None` if a host name has none now.
-async fn places(urls: &[Url]) -> Option<BTreeSet<(Scheme, SocketAddr)>> {
-    let mut places = BTreeSet::new();
+/// Resolves these URLs to addresses; `None` if a host name does not currently resolve.
+async fn addresses(urls: &[Url]) -> Option<BTreeSet<(Scheme, SocketAddr)>> {
+    let mut addresses = BTreeSet::new();
     for url in urls {
-        let found = tokio::time::timeout(LOOK_UP, tokio::net::lookup_host(url.host_port()?)).await.ok()?.ok()?;
+        let found =
+            tokio::time::timeout(RESOLVE_TIMEOUT, tokio::net::lookup_host(url.host_port()?)).await.ok()?.ok()?;
         // One address is enough: a name may have an IPv4 and an IPv6 address.
-        places.insert((url.scheme(), found.min()?));
+        addresses.insert((url.scheme(), found.min()?));
     }
-    Some(places)
+    Some(addresses)
 }

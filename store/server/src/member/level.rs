@@ -1,5 +1,6 @@
-//! Raises the feature level of the cluster. It follows the versions of the members by itself, as etcd's cluster version does, unless
-//! `--raise-feature-level=false` leaves that to `Admin.RaiseFeatureLevel`. While a downgrade is enabled it does not change.
+//! Raises the cluster's feature level. Like etcd's cluster version, the level follows the members' versions
+//! automatically, unless `--raise-feature-level=false` leaves that to `Admin.RaiseFeatureLevel`. It does not change
+//! while a downgrade is enabled.
 
 use std::time::Duration;
 
@@ -10,19 +11,20 @@ use quorate_core::feature;
 use crate::store::{Status, Store};
 use crate::version;
 
-/// Time between two checks whether the level can be raised.
-const LOOK_AGAIN: Duration = Duration::from_millis(500);
+/// Interval between checks of whether the level can be raised.
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Why the level stays as it is.
+/// Why the level was not raised.
 #[derive(Debug, thiserror::Error)]
 pub enum NotRaised {
     #[error(
-        "feature level {level} is unknown to this version, which knows up to {}: upgrade all members first",
+        "feature level {level} is unknown to this version, which supports up to {}: upgrade all members first",
         feature::KNOWN
     )]
     Unknown { level: u32 },
     #[error(
-        "members {members} do not know feature level {level}, or are not connected to this member: upgrade or start them first"
+        "members {members} do not support feature level {level}, or are not connected to this member: upgrade or \
+         start them first"
     )]
     Behind { level: u32, members: String },
     #[error("a downgrade is enabled: cancel it first (`quoratectl downgrade cancel`)")]
@@ -31,10 +33,11 @@ pub enum NotRaised {
     Api(#[from] ApiError),
 }
 
-/// Raises the level, if every member is connected and knows the new one. An older member could not read newer commands and would stop.
+/// Raises the level if every member is connected and supports it. An older member could not decode newer commands and
+/// would stop.
 ///
 /// # Errors
-/// A member, or this one, does not know the level; or the proposal's.
+/// A member does not support the level, or the proposal failed.
 pub async fn raise(store: &Store, level: u32) -> Result<(), NotRaised> {
     if level > feature::KNOWN {
         return Err(NotRaised::Unknown { level });
@@ -50,7 +53,7 @@ pub async fn raise(store: &Store, level: u32) -> Result<(), NotRaised> {
     Ok(())
 }
 
-/// Members that do not know this level, or that are not connected: these may return as an older version.
+/// Members that do not support this level, or are disconnected and so may return with an older version.
 fn behind(store: &Store, level: u32) -> Vec<String> {
     let (links, this) = (store.peers().all_links(), store.identity().member_id);
     let knows = |id| {
@@ -60,27 +63,28 @@ fn behind(store: &Store, level: u32) -> Vec<String> {
     store.membership().members().filter(|member| !knows(member.id)).map(|member| format!("{:x}", member.id)).collect()
 }
 
-/// The level of a new cluster: the highest that all connected members know. An older version that joins later is refused with a clear
-/// error.
+/// The level for a new cluster: the highest that all connected members support. An older version that joins later is
+/// rejected with a clear error.
 pub fn of_new_cluster(store: &Store) -> u32 {
     let links = store.peers().all_links();
     let known = links.values().map(|link| link.feature_level).filter(|level| *level > 0);
     known.fold(feature::KNOWN, u32::min)
 }
 
-/// Cancels a downgrade. It uses a command that every version knows, and that raises the level.
+/// Cancels a downgrade, using the command that raises the level, which every version understands.
 ///
 /// # Errors
-/// The proposal's.
+/// The proposal failed.
 pub async fn cancel_downgrade(store: &Store) -> Result<(), ApiError> {
     store.propose_own(Request::FeatureLevel(feature::BEFORE)).await.map(drop)
 }
 
-/// Runs while the member does. On the leader, it raises the level as soon as all members are connected and know a higher one.
+/// Runs until the member stops. On the leader, raises the level as soon as all members are connected and support a
+/// higher one.
 pub async fn follow_versions(store: Store) {
     let may_rise = |status: &Status| status.feature_level < status.known_feature_level();
     while !store.0.inbox.is_closed() {
-        // Each write wakes this wait, so it ends when there is no level to raise: that is so for most of a member's life.
+        // Every write wakes this wait, so it returns when there is no level to raise, which is the usual case.
         store.wait_status(|status| status.is_leader() || !may_rise(status)).await;
         let is_due = |status: &Status| status.is_leader() && may_rise(status);
         // A former leader may not know all members, so leadership is confirmed first.
@@ -90,25 +94,23 @@ pub async fn follow_versions(store: Store) {
             && may_rise(&store.status())
             && raise(&store, feature::KNOWN).await.is_ok()
         {
-            tracing::info!(
-                level = feature::KNOWN,
-                "all members know this feature level: the cluster uses it from now on"
-            );
+            tracing::info!(level = feature::KNOWN, "all members support this feature level; the cluster now uses it");
         }
-        tokio::time::sleep(LOOK_AGAIN).await;
+        tokio::time::sleep(CHECK_INTERVAL).await;
     }
 }
 
-/// Ends a downgrade when every member runs the target version. Only the leader does this; it checks once in every `look`.
-pub async fn end_downgrade(store: Store, look: Duration) {
+/// Finishes a downgrade once every member runs the target version. Only the leader does this, checking once per
+/// `interval`.
+pub async fn end_downgrade(store: Store, interval: Duration) {
     while !store.0.inbox.is_closed() {
-        tokio::time::sleep(look).await;
+        tokio::time::sleep(interval).await;
         let status = store.status();
         let Some(downgrade) = status.downgrade.as_ref().filter(|_| status.is_downgrading()) else { continue };
         let (links, target) = (store.peers().all_links(), &downgrade.target);
         if status.is_leader()
             && are_all_connected(&store)
-            && is_carried_out(target, links.values().map(|link| link.feature_level))
+            && is_downgrade_complete(target, links.values().map(|link| link.feature_level))
         {
             tracing::info!(cluster_version = target, "the cluster has been downgraded");
             if let Err(error) = cancel_downgrade(&store).await {
@@ -118,8 +120,8 @@ pub async fn end_downgrade(store: Store, look: Duration) {
     }
 }
 
-/// Whether the downgrade has reached this version, judged by the levels that the other members know.
-fn is_carried_out(target: &str, mut levels: impl Iterator<Item = u32>) -> bool {
+/// Whether the downgrade to `target` is complete, judging by the levels that the other members support.
+fn is_downgrade_complete(target: &str, mut levels: impl Iterator<Item = u32>) -> bool {
     target == version::ETCD_CLUSTER && levels.all(|level| level <= feature::KNOWN)
 }
 
@@ -135,7 +137,7 @@ mod tests {
 
     #[test]
     fn a_downgrade_ends_when_no_member_is_of_a_later_version() {
-        let ended = |target, levels: [u32; 2]| is_carried_out(target, levels.into_iter());
+        let ended = |target, levels: [u32; 2]| is_downgrade_complete(target, levels.into_iter());
         let (known, later) = (feature::KNOWN, feature::KNOWN + 1);
         assert!(ended(version::ETCD_CLUSTER, [known, known]));
         assert!(!ended(version::ETCD_CLUSTER, [known, later]), "one has yet to go back");

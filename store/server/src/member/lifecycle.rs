@@ -1,5 +1,6 @@
-//! The lifecycle of a member outside of raft: its phase, and how an empty data directory becomes that of a member. All rules about disk ids
-//! are here: an empty disk is never admitted under the id of a member that was added with another disk.
+//! A member's lifecycle outside of raft: its phase, and how an empty data directory is bound to a member. All disk id
+//! rules are here: an empty data directory is never admitted under the id of a member that was added with another disk
+//! id.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
@@ -27,29 +28,33 @@ pub enum Phase {
     Starting,
     Running,
     Removed,
-    /// The data directory cannot be used; raft does not run.
+    /// The data directory is unusable, and raft does not run.
     Refused,
     Fenced,
 }
 
-/// Why a founding, an admission or an adoption is refused. Nothing was changed.
+/// Why a bootstrap, admission or adoption was rejected. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
 pub enum Refused {
-    #[error("this directory has disk id {actual}, the request is for {expected}: it was meant for another disk")]
+    #[error("this data directory has disk id {actual}, but the request is for disk id {expected}")]
     Disk { expected: String, actual: String },
-    #[error("cluster id {actual:x} would be founded, the caller expects {expected:x}: owner, name or peer URLs differ")]
+    #[error(
+        "bootstrap would create cluster id {actual:x}, but the caller expects {expected:x}: the owner, name or peer \
+        URLs differ"
+    )]
     ClusterId { expected: u64, actual: u64 },
     #[error("the given configuration has no member {0:x}")]
     NotInConfiguration(u64),
     #[error(
-        "member {member:x} was added with disk {added}, this directory is disk {actual}: add this disk as a new learner"
+        "member {member:x} was added with disk {added}, but this data directory is disk {actual}: add this disk \
+         as a new learner"
     )]
     OtherDisk { member: u64, added: String, actual: String },
-    #[error("this directory holds no cluster to adopt")]
+    #[error("this data directory holds no cluster to adopt")]
     Empty,
-    #[error("this pod belongs to {}, UID {}, the request is of {}, UID {}", .own.name, .own.uid, .given.name, .given.uid)]
+    #[error("this pod belongs to {}, UID {}, but the request is from {}, UID {}", .own.name, .own.uid, .given.name, .given.uid)]
     Owner { own: Owner, given: Owner },
-    #[error("the data directory is refused, and nothing is done with it: {0}")]
+    #[error("the data directory is unusable and is left untouched: {0}")]
     Refusal(String),
     #[error(transparent)]
     Directory(#[from] directory::Error),
@@ -59,18 +64,18 @@ pub enum Refused {
 
 /// Shared by the Admin service and the code that runs the member.
 pub struct Lifecycle {
-    /// Invariant: `None` only if there is a refusal.
+    /// Invariant: `None` only if `refusal` is set.
     directory: Option<Directory>,
-    /// Why the directory is refused.
+    /// Why the data directory is unusable.
     refusal: OnceLock<String>,
     pub log: logging::Handle,
     /// The token that the operator must send if the Admin service has no TLS.
     token: Option<String>,
     bound: watch::Sender<bool>,
-    /// Whether this process has to end, so that the next one carries out a recovery.
+    /// Whether this process must exit so that the next one performs a recovery.
     recovers: watch::Sender<bool>,
     store: ArcSwapOption<Store>,
-    /// One founding or admission at a time.
+    /// Serializes bootstrap and admission.
     binding: Mutex<()>,
     member_name: String,
     /// The custom resource that this process was started for; `None` if the flags name none.
@@ -81,7 +86,7 @@ pub struct Lifecycle {
     awaits_room: AtomicBool,
 }
 
-/// TLS of the listeners; `None` without TLS.
+/// The TLS configuration of each listener; `None` for a listener without TLS.
 #[derive(Clone)]
 pub struct Planes {
     pub client: Option<Plane>,
@@ -90,7 +95,7 @@ pub struct Planes {
 }
 
 impl Planes {
-    /// Those with TLS, by name.
+    /// The planes that use TLS, with their names.
     pub fn all(&self) -> Vec<(&'static str, Plane)> {
         let all = [("client", &self.client), ("peer", &self.peer), ("admin", &self.admin)];
         all.into_iter().filter_map(|(name, plane)| Some((name, plane.clone()?))).collect()
@@ -98,10 +103,11 @@ impl Planes {
 }
 
 impl Lifecycle {
-    /// Restores the log level that was set last through the Admin service. Without a directory, `refuse` must be called next.
+    /// Restores the log level that was last set through the Admin service. If `directory` is `None`, call `refuse`
+    /// next.
     ///
     /// # Errors
-    /// The admin token's file or a TLS file cannot be used.
+    /// The admin token file or a TLS file is unusable.
     pub fn new(directory: Option<Directory>, config: &Config, log: logging::Handle) -> Result<Lifecycle, Error> {
         let token = match config.admin.as_ref().map(|admin| &admin.access) {
             Some(AdminAccess::Token { file, .. }) => {
@@ -147,20 +153,20 @@ impl Lifecycle {
         })
     }
 
-    /// Whether the member waits for room on its disk before it starts.
+    /// Whether the member is waiting for free disk space before it starts.
     pub fn awaits_room(&self) -> bool {
         self.awaits_room.load(Ordering::Relaxed)
     }
 
-    /// Notes whether the member waits for room on its disk.
+    /// Records whether the member is waiting for free disk space.
     pub fn set_awaits_room(&self, awaits_room: bool) {
         self.awaits_room.store(awaits_room, Ordering::Relaxed);
     }
 
-    /// The directory, if it may be used.
+    /// The data directory.
     ///
     /// # Errors
-    /// It is refused.
+    /// The data directory is unusable.
     pub fn directory(&self) -> Result<&Directory, Refused> {
         match (&self.directory, self.refusal.get()) {
             (Some(directory), None) => Ok(directory),
@@ -173,12 +179,12 @@ impl Lifecycle {
         self.directory.as_ref().map(Directory::member)
     }
 
-    /// Why the directory is refused; `None` while it is not.
+    /// Why the data directory is unusable; `None` if it is usable.
     pub fn refusal(&self) -> Option<&str> {
         self.refusal.get().map(String::as_str)
     }
 
-    /// From now on the directory is neither changed nor read.
+    /// Marks the data directory as unusable. From now on it is neither read nor modified.
     pub(super) fn refuse(&self, error: &Error) {
         self.refusal.get_or_init(|| error.to_string());
         self.store.store(None);
@@ -230,14 +236,15 @@ impl Lifecycle {
         }
     }
 
-    /// Whether this directory belongs to another owner than the one that this process was started for. Either the custom resource was
-    /// deleted and created again while its volumes were kept, or the volume is from another cluster.
+    /// Whether the data directory's owner differs from the one that this process was started for. Either the custom
+    /// resource was recreated while its volumes were retained, or the volume is from another cluster.
     fn awaits_adoption(&self, member: &directory::Member) -> bool {
         member.identity.is_some() && self.owner.is_some() && member.owner != self.owner
     }
 
-    /// Waits until this directory may be opened: it is bound to a cluster, belongs to this owner, and its member was not removed. A fenced
-    /// member is opened, too: it can show its state, and takes part again as soon as the fence is lifted.
+    /// Waits until the data directory may be opened: it is bound to a cluster, belongs to this owner, and its member
+    /// was not removed. A fenced member is opened too: it can report its state, and rejoins as soon as the fence is
+    /// lifted.
     pub async fn bound(&self) {
         let mut bound = self.bound.subscribe();
         loop {
@@ -247,7 +254,7 @@ impl Lifecycle {
             if self.member().as_ref().is_some_and(is_open) {
                 return;
             }
-            // The sender lives as long as this does.
+            // The sender lives as long as `self`.
             if bound.changed().await.is_err() {
                 return;
             }
@@ -258,16 +265,16 @@ impl Lifecycle {
         self.bound.send_modify(|value| *value = !*value);
     }
 
-    /// The id of this disk, if it is the expected one.
+    /// Returns the disk id, if it is the expected one.
     ///
     /// # Errors
-    /// Another disk, or a directory that is refused.
+    /// The disk id differs, or the data directory is unusable.
     pub fn check_disk(&self, expected: &str) -> Result<String, Refused> {
         let actual = self.directory()?.member().disk_id;
         if expected == actual { Ok(actual) } else { Err(Refused::Disk { expected: expected.to_owned(), actual }) }
     }
 
-    /// Refuses to bind or adopt a directory for another owner than the one that this process was started for.
+    /// Rejects an owner other than the one that this process was started for.
     fn check_owner(&self, given: &Owner) -> Result<(), Refused> {
         match &self.owner {
             Some(own) if own != given => Err(Refused::Owner { own: own.clone(), given: given.clone() }),
@@ -275,10 +282,10 @@ impl Lifecycle {
         }
     }
 
-    /// Founds a cluster of this one member. A repeated call with the same content gives the same answer.
+    /// Bootstraps a single-member cluster. Idempotent.
     ///
     /// # Errors
-    /// Another disk, another cluster id than expected, or a directory that belongs to a cluster already.
+    /// The disk id or cluster id is not the expected one, or the data directory already belongs to a cluster.
     pub fn found(
         &self,
         owner: Owner,
@@ -301,10 +308,10 @@ impl Lifecycle {
         Ok(identity)
     }
 
-    /// Binds this directory to a member that the cluster has added with this very disk.
+    /// Binds the data directory to a member that the cluster has added with this disk id.
     ///
     /// # Errors
-    /// Another disk, a configuration without the member, or a directory that belongs to a cluster already.
+    /// The disk id differs, the configuration lacks the member, or the data directory already belongs to a cluster.
     pub fn admit(
         &self,
         owner: Owner,
@@ -327,11 +334,11 @@ impl Lifecycle {
         Ok(())
     }
 
-    /// Gives the directory to another owner, when the custom resource was deleted and created again and its volumes were kept. A process
-    /// that was started for the new owner then starts raft.
+    /// Transfers the data directory to a new owner, after the custom resource was recreated with retained volumes. A
+    /// process that was started for the new owner then starts raft.
     ///
     /// # Errors
-    /// No cluster, another one than the caller means, or another owner than this process was started for.
+    /// The data directory holds no cluster or a different one, or this process was started for another owner.
     pub fn adopt(&self, cluster_id: u64, owner: Owner) -> Result<(), Refused> {
         let _one = self.binding.lock().unwrap_or_else(PoisonError::into_inner);
         let directory = self.directory()?;
@@ -348,11 +355,10 @@ impl Lifecycle {
         Ok(())
     }
 
-    /// Stores the intent of a recovery and ends this process; the next process carries the recovery out. A repeated call gives the same
-    /// answer.
+    /// Persists a recovery request and makes this process exit. The next process performs the recovery. Idempotent.
     ///
     /// # Errors
-    /// Why this member must not be recovered so, or the disk.
+    /// The recovery is not allowed for this member, or a disk error occurred.
     pub fn recover(&self, request: &RecoverRequest) -> Result<Recovery, Refused> {
         let _one = self.binding.lock().unwrap_or_else(PoisonError::into_inner);
         let directory = self.directory()?;
@@ -374,22 +380,22 @@ impl Lifecycle {
         Ok(recovery)
     }
 
-    /// Completes when this process has to end for a recovery.
+    /// Completes when this process must exit for a recovery.
     pub async fn recovers(&self) {
         let mut recovers = self.recovers.subscribe();
-        // The sender lives as long as this does.
+        // The sender lives as long as `self`.
         let _ = recovers.wait_for(|recovers| *recovers).await;
     }
 
-    /// Writes the tombstone: this member was removed.
+    /// Writes the tombstone that marks this member as removed.
     ///
     /// # Errors
-    /// The disk.
+    /// A disk error occurred.
     pub fn bury(&self) -> Result<(), directory::Error> {
         let Some(directory) = &self.directory else { return Ok(()) };
         let Some(identity) = directory.member().identity else { return Ok(()) };
         let index = self.store().map_or(0, |store| store.membership().index());
-        tracing::warn!("this member was removed; its directory is kept, and will not run raft again");
+        tracing::warn!("this member was removed; its data directory is kept, but will not run raft again");
         directory.bury(Tombstone {
             cluster_id: identity.cluster_id,
             member_id: identity.member_id,
@@ -399,7 +405,7 @@ impl Lifecycle {
     }
 }
 
-/// Binds a directory to the cluster that these members found under a token.
+/// Binds a data directory to the cluster that these members bootstrap with `token`.
 ///
 /// # Errors
 /// The directory belongs to another cluster or member.
@@ -411,7 +417,7 @@ pub fn bind_founded(
     owner: Option<Owner>,
 ) -> Result<Identity, directory::Error> {
     let founding = membership::founding(members, token);
-    let own = founding.by_name(name).expect("the caller found itself among the members");
+    let own = founding.by_name(name).expect("the caller checked that this member is in the list");
     let identity = Identity { cluster_id: founding.cluster_id, member_id: own.id, name: name.to_owned() };
     let seeds = founding
         .members

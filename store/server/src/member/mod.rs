@@ -1,5 +1,5 @@
-//! Runs a member: opens its directory, founds or joins a cluster or waits for the operator, serves, and stops. Only this module connects
-//! all the parts.
+//! Runs a member: opens its data directory, bootstraps or joins a cluster or waits for the operator, serves, and shuts
+//! down. This is the only module that wires all components together.
 
 mod advertise;
 mod ask;
@@ -37,7 +37,7 @@ use crate::fatal::Fatal;
 use crate::snapshot::StartError;
 use crate::{backend, listen, logging, manager, tls, wal};
 
-/// Why a member cannot start or go on; each text names file or flag and the remedy.
+/// Why a member cannot start or continue. Each message names the file or flag, and the remedy.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error(transparent)]
@@ -69,8 +69,9 @@ pub enum Error {
     #[error("discovery failed: {0}")]
     Discovery(#[from] discovery::Error),
     #[error(
-        "cannot learn the cluster from the members of --initial-cluster: {failures}; start this member while they run. It joins only members \
-         of Quorate; docs/migration.md says how to move from etcd"
+        "cannot get the cluster configuration from the members of --initial-cluster: {failures}; start this \
+         member while they are running. It can only join Quorate members; see docs/migration.md to migrate from \
+         etcd"
     )]
     NoPeer { failures: String },
     #[error(
@@ -79,27 +80,30 @@ pub enum Error {
     )]
     NotAdded { urls: String, cluster: u64 },
     #[error(
-        "--initial-cluster is not the list of the members of cluster {cluster:x}: {reason}; write it anew from `quoratectl member list`, \
-         with this member under its own --name"
+        "--initial-cluster does not match the members of cluster {cluster:x}: {reason}; rewrite it from \
+         `quoratectl member list`, with this member under its own --name"
     )]
     Misfit { reason: String, cluster: u64 },
     #[error(
-        "cluster {cluster:x} runs and has a member with the peer URLs {urls}, but this one's flags found a cluster instead of joining that: if \
-         it was added with `quoratectl member add`, give it --initial-cluster-state=existing, else the --initial-cluster and \
-         --initial-cluster-token of the others. If that cluster was restored from a snapshot, restore this member from the same one"
+        "cluster {cluster:x} is running and has a member with the peer URLs {urls}, but this member's flags \
+         bootstrap a new cluster instead of joining it: if the member was added with `quoratectl member add`, set \
+         --initial-cluster-state=existing; otherwise use the --initial-cluster and --initial-cluster-token of \
+         the other members. If that cluster was restored from a snapshot, restore this member from the same \
+         snapshot"
     )]
     Expected { cluster: u64, urls: String },
     #[error(
-        "member {member:x} has already been bootstrapped: cluster {cluster:x} knows it with another disk, and {} is empty. Start it on \
-         its old data directory; if that is lost, give it a new place: `quoratectl member remove {member:x}`, `quoratectl member add \
-         {name} --peer-urls={urls}`, then start it with --initial-cluster-state=existing. If the others are too few for that, start one \
-         that has its data with --force-new-cluster first",
+        "member {member:x} has already been bootstrapped: cluster {cluster:x} knows it with another data \
+         directory, and {} is empty. Start it with its old data directory; if that is lost, replace the member: \
+         `quoratectl member remove {member:x}`, `quoratectl member add {name} --peer-urls={urls}`, then start it \
+         with --initial-cluster-state=existing. If the other members have no quorum, first start one that still \
+         has its data with --force-new-cluster",
         .path.display()
     )]
     Bootstrapped { member: u64, cluster: u64, path: PathBuf, name: String, urls: String },
-    #[error("the admin token file {}: {source}", .path.display())]
+    #[error("cannot read the admin token file {}: {source}", .path.display())]
     Token { path: PathBuf, source: std::io::Error },
-    #[error("this member cannot go on alone: {0}")]
+    #[error("cannot recover this member as a single-member cluster: {0}")]
     Recover(#[from] recovery::alone::Error),
     #[error("this member stopped: {0}")]
     Fatal(#[from] Fatal),
@@ -128,7 +132,7 @@ impl Error {
         )
     }
 
-    /// Whether the data directory cannot be used, so that every further start would fail in the same way.
+    /// Whether the data directory is unusable, so that every restart would fail in the same way.
     fn is_refusal(&self) -> bool {
         match self {
             Error::Directory(error) => error.is_refusal(),
@@ -144,15 +148,15 @@ impl Error {
     }
 }
 
-/// Runs a member until it is told to stop, is removed, or fails.
+/// Runs a member until it receives a shutdown signal, is removed, or fails.
 ///
 /// # Errors
-/// Why it cannot start or go on.
+/// The member cannot start or continue.
 pub async fn run(mut config: Config, log: logging::Handle) -> Result<(), Error> {
     advertise::beyond_localhost(&mut config);
     let mut terminate = signal(SignalKind::terminate()).map_err(Error::Signal)?;
     let mut interrupt = signal(SignalKind::interrupt()).map_err(Error::Signal)?;
-    // Without a handler these signals would end the process. etcd ignores them.
+    // Without a handler these signals would terminate the process. etcd ignores them.
     let _ignored = [SignalKind::user_defined1(), SignalKind::user_defined2()].map(signal);
     let stop = async {
         let signal = tokio::select! {
@@ -182,7 +186,7 @@ pub async fn run(mut config: Config, log: logging::Handle) -> Result<(), Error> 
     if let Some(tombstone) = directory.member().tombstone
         && !config.is_for_operator()
     {
-        // Without an operator nobody would act on a waiting member.
+        // Exit rather than wait, because there is no operator to act on a waiting member.
         directory.check_cluster(tombstone.cluster_id)?;
     }
     let lifecycle = Arc::new(Lifecycle::new(Some(directory.clone()), &config, log)?);
@@ -204,10 +208,11 @@ pub async fn run(mut config: Config, log: logging::Handle) -> Result<(), Error> 
         Ok(serving) => serving,
         Err(error) => return refusal::hold(error, &config, &lifecycle, early, stop).await,
     };
-    let is_told_to_stop = tokio::select! {
+    let stop_requested = tokio::select! {
         () = serving.ended() => false,
         () = lifecycle.recovers() => {
-            tracing::warn!("this process ends, to be started anew: then this member is made the only one of a new cluster, as was asked for");
+            tracing::warn!("exiting for the requested recovery; after the restart this member becomes the only member of a new \
+                cluster");
             true
         }
         () = &mut stop => true,
@@ -226,14 +231,14 @@ pub async fn run(mut config: Config, log: logging::Handle) -> Result<(), Error> 
             return if let Ended::Removed = ended { lifecycle.bury().map_err(Error::from) } else { Ok(()) };
         }
     };
-    if error.is_refusal() && !is_told_to_stop {
+    if error.is_refusal() && !stop_requested {
         return refusal::hold(error, &config, &lifecycle, early, stop).await;
     }
     early.stop().await;
     Err(error)
 }
 
-/// Opens the data, when the disk has room for that, and starts raft.
+/// Opens the data once the disk has enough free space, and starts raft.
 async fn start(
     config: &Config,
     directory: &Directory,
@@ -243,7 +248,7 @@ async fn start(
     let full = &early.metrics().disk.full;
     // This runs on another thread, because it may take long (undoing a large request, or applying the whole log) and signals must still be
     // handled.
-    let open_beside = async || -> Result<Opened, Error> {
+    let open_blocking = async || -> Result<Opened, Error> {
         let (config, directory) = (config.clone(), directory.clone());
         let opened = tokio::task::spawn_blocking(move || open(&config, &directory)).await;
         opened.unwrap_or_else(|panicked| std::panic::resume_unwind(panicked.into_panic()))
@@ -252,13 +257,14 @@ async fn start(
         full.set(i64::from(is_full));
         lifecycle.set_awaits_room(is_full);
     };
-    // A process of a version before this one lets go of the directory before it has closed the database.
-    let open_unlocked = async || wait::for_lock(&open_beside).await;
+    // A process of an older version releases the directory lock before it has closed the database.
+    let open_unlocked = async || wait::for_lock(&open_blocking).await;
     let opened = wait::for_room(open_unlocked, note).await?;
     serve::Serving::start(config, opened, lifecycle, early.metrics().clone()).await
 }
 
-/// Binds an empty directory to the cluster that the flags describe, a new or an existing one. A directory with data ignores these flags.
+/// Binds an empty data directory to the new or existing cluster that the flags describe. The flags are ignored if the
+/// directory has data.
 async fn bind_by_flags(config: &Config, lifecycle: &Lifecycle, directory: &Directory) -> Result<(), Error> {
     if directory.member().identity.is_some() {
         return Ok(());

@@ -1,4 +1,5 @@
-//! Opens the data of a member: the database, the log and, from both, the state machine. Founding writes the first entries of the log.
+//! Opens a member's data: the database, the WAL and, from both, the state machine. On bootstrap, it also writes the
+//! first log entries.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,22 +29,24 @@ pub struct Opened {
     pub wal: Wal,
     pub machine: Machine,
     pub node: Node,
-    /// The configuration in which to look up peers: the applied one or, if nothing is applied yet, the one from founding or admission.
+    /// The configuration for looking up peers: the applied one or, if nothing is applied yet, the one from bootstrap or
+    /// admission.
     pub membership: Membership,
-    /// Clients are not served before this index is applied, because the member may have answered requests up to it before.
+    /// Clients are not served until this index is applied, because the member may already have responded to requests up
+    /// to it.
     pub serve_from: Index,
     pub timers: Timers,
 }
 
-/// The log keeps this many times as many bytes for connected followers as for disconnected ones.
+/// The WAL retains this many times more bytes for connected followers than for disconnected ones.
 const KEEP_WANTED_TIMES: u64 = 16;
-/// Bytes of the log that are read at once.
+/// Bytes of the WAL that are read per batch.
 const REPLAY_BYTES: u64 = 4 << 20;
 
-/// Opens a directory that is bound to a cluster.
+/// Opens a data directory that is bound to a cluster.
 ///
 /// # Errors
-/// What is on disk must not be used; the text names the remedy.
+/// The data on disk is unusable. The message names the remedy.
 pub fn open(config: &Config, directory: &Directory) -> Result<Opened, Error> {
     let (keep_bytes, keep_wanted_bytes) = match config.wal_keep_bytes {
         Some(bytes) => (bytes, bytes.saturating_mul(KEEP_WANTED_TIMES)),
@@ -55,17 +58,17 @@ pub fn open(config: &Config, directory: &Directory) -> Result<Opened, Error> {
     let OnDisk { backend, mut wal, log_state } =
         OnDisk::open(directory, backend::Options::for_budget(config.memory_budget_bytes), options)?;
     if log_state.last_group == 0 {
-        let admission = directory.member().admission.expect("a member is opened after it was founded or admitted");
+        let admission = directory.member().admission.expect("a member is opened only after bootstrap or admission");
         begin_log(&mut wal, admission.origin, &admission.members)?;
     }
-    // Also if an earlier start began the log but could not note that.
+    // Also needed if an earlier start created the WAL but crashed before recording that.
     directory.note_log_begun()?;
     let backend = recovery::alone::carry_out(config, directory, backend, &mut wal, log_state.last_group > 0)?;
-    // After it: if a crash interrupts it, the next start repeats it.
+    // Marked after the recovery, so that the next start repeats a recovery that a crash interrupted.
     directory.mark_forced(config.force_new_cluster)?;
     let member = directory.member();
-    let bound = member.identity.expect("a member is opened after it was founded or admitted");
-    let admission = member.admission.expect("it stands beside the identity");
+    let bound = member.identity.expect("a member is opened only after bootstrap or admission");
+    let admission = member.admission.expect("the admission is stored together with the identity");
     let machine = Machine::open(&backend.live())?;
     let reader = wal.reader();
     let truncated = reader.first_index() - 1;
@@ -92,7 +95,7 @@ pub fn open(config: &Config, directory: &Directory) -> Result<Opened, Error> {
         _ => machine.membership().clone(),
     };
     note_disks(&wal.reader(), machine.applied().index + 1, &mut membership)?;
-    // As in etcd a member may be renamed; an operator's has the name that it was founded or admitted with.
+    // As in etcd, a member may be renamed. An operator-managed member keeps the name from its bootstrap or admission.
     let name = if config.is_for_operator() { bound.name } else { config.name.clone() };
     let identity = Identity { cluster_id: bound.cluster_id, member_id: bound.member_id, name, boot: member.boot };
     let backend = Arc::new(backend);
@@ -100,7 +103,7 @@ pub fn open(config: &Config, directory: &Directory) -> Result<Opened, Error> {
     Ok(Opened { directory, identity, backend, wal, machine, node, membership, serve_from, timers })
 }
 
-/// Timers that were set through the Admin service replace those of the flags.
+/// Timers set through the Admin service override the flags.
 fn timers(config: &Config, pushed: Option<&directory::Setting<directory::Timers>>) -> Timers {
     match pushed {
         Some(setting) => Timers {
@@ -116,8 +119,8 @@ fn member_of(seed: &Seed) -> Member {
     Member { id, name, peer_urls, learner, disk_id, ..Default::default() }
 }
 
-/// Reads from the entries after `next`, which are not applied yet, which disks members have registered. Otherwise another disk could
-/// connect under the id of a member, and help to elect this one, before they are applied.
+/// Reads the members' disk id registrations from the unapplied entries, starting at `next`. Otherwise, before those
+/// entries are applied, another disk could connect under a member's id and help to elect this member.
 fn note_disks(log: &WalReader, mut next: Index, membership: &mut Membership) -> Result<(), Error> {
     let end = log.last_index() + 1;
     while next < end {
@@ -132,13 +135,14 @@ fn note_disks(log: &WalReader, mut next: Index, membership: &mut Membership) -> 
     Ok(())
 }
 
-/// Writes the first group: the members of a founded cluster as committed entries of term 1, or nothing for one that joins.
+/// Writes the first WAL group: on bootstrap, the members as committed entries of term 1; for a joining member, no
+/// entries.
 fn begin_log(wal: &mut Wal, origin: Origin, members: &[Seed]) -> Result<(), Error> {
-    let founded = match origin {
+    let initial_members = match origin {
         Origin::Founded => members,
         Origin::Admitted => &[],
     };
-    let (hard_state, entries) = replica::first_group(founded.iter().map(member_of));
+    let (hard_state, entries) = replica::first_group(initial_members.iter().map(member_of));
     let (number, commit) = (wal.last_group() + 1, hard_state.commit);
     wal.append(Group { number, commit, hard_state: Some(hard_state), entries: &entries, marker: None })?;
     Ok(())

@@ -1,7 +1,8 @@
-//! A member publishes data about itself through raft: its disk id, its name and its client URLs.
+//! Publishes a member's attributes through raft: its disk id, name and client URLs.
 //!
-//! The disk id comes first. Every member that knows it refuses another disk under the same id (`peer/handshake`). Otherwise an empty disk
-//! would vote as if it held everything that this member has acknowledged, and the cluster could lose data.
+//! The disk id is published first. Every member that knows it rejects any other disk under the same member id
+//! (`peer/handshake`). Otherwise a member with an empty data directory would vote as if it still held everything that
+//! it had acknowledged, and the cluster could lose data.
 
 use std::time::Duration;
 
@@ -13,7 +14,7 @@ use quorate_core::membership::Membership;
 use super::level;
 use crate::store::Store;
 
-/// Between two tries to publish when one failed.
+/// Delay before retrying a failed proposal.
 const RETRY: Duration = Duration::from_millis(200);
 
 /// The data to publish.
@@ -28,13 +29,14 @@ struct Own {
 #[derive(Debug, PartialEq)]
 enum Next {
     Propose(Request),
-    /// Until this member has applied more.
+    /// Wait until this member has applied more entries.
     Wait,
     Done,
 }
 
 impl Own {
-    /// The next thing that the configuration lacks. `level` is the feature level of the cluster; 0 while it is being founded.
+    /// The next attribute that the configuration lacks. `level` is the cluster's feature level, which is 0 during
+    /// bootstrap.
     fn next(&self, membership: &Membership, level: u32) -> Next {
         let Own { id, disk_id, name, client_urls } = self.clone();
         let Some(known) = membership.get(id).filter(|_| level > 0) else { return Next::Wait };
@@ -48,8 +50,8 @@ impl Own {
     }
 }
 
-/// Publishes this member's disk, name and client URLs through raft, and gives a cluster that was just founded its feature level; returns
-/// once everything is applied here.
+/// Publishes this member's disk id, name and client URLs through raft, and sets the feature level of a newly
+/// bootstrapped cluster. Returns once all of it is applied locally.
 pub async fn publish(store: &Store, client_urls: &[String]) {
     let identity = store.identity();
     let own = Own {
@@ -62,9 +64,9 @@ pub async fn publish(store: &Store, client_urls: &[String]) {
         let mut changes = store.changes();
         let status = store.status();
         let next = match own.next(&store.membership(), status.feature_level) {
-            // Also a member that has published everything before is ready only when the cluster has a leader.
+            // Even a member that has already published everything is ready only once the cluster has a leader.
             _ if status.leader == 0 => Next::Wait,
-            Next::Wait if status.feature_level == 0 && status.is_leader() => found_level(store).await,
+            Next::Wait if status.feature_level == 0 && status.is_leader() => initial_level(store).await,
             next => next,
         };
         match next {
@@ -83,32 +85,32 @@ pub async fn publish(store: &Store, client_urls: &[String]) {
     }
 }
 
-/// On the leader: proposes the feature level of a new cluster, after it has made sure that there is none. A member that is still applying
-/// its log has not seen it yet, either.
-async fn found_level(store: &Store) -> Next {
+/// On the leader: returns the proposal for a new cluster's feature level. It first confirms that no level is set,
+/// because a member that is still applying its log has not seen the level yet either.
+async fn initial_level(store: &Store) -> Next {
     if store.linearizable().await.is_err() || store.status().feature_level > 0 {
         return Next::Wait;
     }
     Next::Propose(Request::FeatureLevel(level::of_new_cluster(store)))
 }
 
-/// What a leader does about the feature level by itself.
+/// How a leader manages the feature level automatically.
 #[derive(Debug, Clone, Copy)]
 pub struct Levels {
-    /// Whether it raises the level as soon as all members know a higher one.
+    /// Whether it raises the level as soon as all members support a higher one.
     pub raises: bool,
-    /// Time between two checks whether a downgrade is finished; `None` = never.
+    /// Interval between checks of whether a downgrade has finished; `None` disables them.
     pub downgrade_check: Option<Duration>,
 }
 
-/// Continues after the member has published its data and serves: watches the feature level, and registers the disk as soon as all members
-/// know such commands.
+/// Runs once the member has published its attributes and is serving. Starts the feature level tasks, and registers the
+/// disk id as soon as all members support that command.
 pub async fn follow_up(store: &Store, client_urls: &[String], levels: Levels) {
     if levels.raises {
         tokio::spawn(level::follow_versions(store.clone()));
     }
-    if let Some(look) = levels.downgrade_check {
-        tokio::spawn(level::end_downgrade(store.clone(), look));
+    if let Some(interval) = levels.downgrade_check {
+        tokio::spawn(level::end_downgrade(store.clone(), interval));
     }
     store.wait_status(|status| status.feature_level >= feature::MEMBER_DISKS).await;
     publish(store, client_urls).await;
@@ -135,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn the_disk_is_registered_before_clients_hear_of_the_member() {
+    fn the_disk_id_is_registered_before_the_client_urls() {
         let Own { id: member, disk_id, name, client_urls } = own();
         let disk = Next::Propose(Request::MemberDisk { member, disk_id });
         let attributes = || {

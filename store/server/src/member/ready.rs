@@ -1,9 +1,9 @@
-//! When a member serves clients.
+//! Decides when a member starts serving clients.
 //!
-//! A restarted member has old data and knows no leader. Clients that have seen newer data would read old ones, and their resumed watches
-//! would end because there is no leader. So, as in etcd, the member serves clients only after it has joined the others. After a crash,
-//! nothing on its disk shows how old its data are. So without a quorum it serves no clients, unless `--wait-cluster-ready-timeout` allows
-//! it or the disk is full.
+//! A restarted member has stale data and no leader. Clients that have seen newer data would read stale data, and their
+//! resumed watches would fail for lack of a leader. So, as in etcd, the member serves clients only after it has joined
+//! the cluster. After a crash, nothing on disk shows how stale the data is, so without a quorum the member serves no
+//! clients, unless `--wait-cluster-ready-timeout` allows it or the disk is full.
 
 use std::time::Duration;
 
@@ -12,15 +12,15 @@ use quorate_core::log::Index;
 use super::publish::publish;
 use crate::store::{DiskFull, Store};
 
-/// Between two tries to reach a quorum.
+/// Delay between attempts to reach a quorum.
 const RETRY: Duration = Duration::from_millis(200);
-/// How long a member with a full disk tries to join the others before it serves its old data.
-const FULL_DISK_PATIENCE: Duration = Duration::from_secs(5);
+/// How long a member with a full disk tries to join the cluster before it serves its stale data.
+const FULL_DISK_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Time between two log lines that explain why clients are not served yet.
+/// Interval between log lines that explain why clients are not served yet.
 const EXPLAIN_EVERY: Duration = Duration::from_secs(10);
 
-/// Logs now and then why clients are not served yet; never returns.
+/// Periodically logs why clients are not served yet. Never returns.
 pub async fn explain(store: &Store, serve_from: Index) {
     loop {
         tokio::time::sleep(EXPLAIN_EVERY).await;
@@ -32,40 +32,42 @@ pub async fn explain(store: &Store, serve_from: Index) {
         }
         if status.leader == 0 {
             tracing::warn!(
-                "clients are not served yet: no quorum is there; start the other members, or see why they do not reach each other"
+                "clients are not served yet: there is no quorum; start the other members, or check why they \
+                 cannot reach each other"
             );
         } else if applied < serve_from {
             tracing::warn!(
                 applied,
                 committed = serve_from,
-                "clients are not served yet: entries that this member knew to be committed have not come back; if that stays so, the others \
-                 have lost what was acknowledged, and this directory may be the only one that holds it: keep a copy before you remove it"
+                "clients are not served yet: entries that this member knew to be committed have not been \
+                 committed again; if this persists, the other members have lost acknowledged writes, and this \
+                 data directory may hold the only copy: back it up before you remove it"
             );
         } else {
             tracing::warn!(
                 leader = format!("{:x}", status.leader),
                 applied,
-                "clients are not served yet: joining the others takes long"
+                "clients are not served yet: joining the cluster is taking a long time"
             );
         }
     }
 }
 
-/// Returns when this member knows a leader, has published its data, and has applied everything that any member acknowledged before the
-/// call.
+/// Returns when this member knows a leader, has published its attributes, and has applied everything that any member
+/// acknowledged before the call.
 pub async fn joined(store: &Store, serve_from: Index, client_urls: &[String]) {
     caught_up(store, serve_from).await;
     while let Err(error) = store.linearizable().await {
-        tracing::debug!(%error, "no quorum has confirmed yet what this member has to apply");
+        tracing::debug!(%error, "no quorum has confirmed the read index yet");
         tokio::time::sleep(RETRY).await;
     }
     publish(store, client_urls).await;
 }
 
-/// Returns when it is useless to wait for the others: the disk is too full to apply their entries or, if `patience` is set, no quorum has
-/// answered for that long, or there is no leader any more.
-pub async fn left_alone(store: &Store, serve_from: Index, patience: Option<Duration>) {
-    // A fenced member hears nothing from the others, so its silence means nothing.
+/// Returns when waiting for the other members is pointless: the disk is too full to apply their entries or, if
+/// `timeout` is set, that time has passed and no quorum has responded or there is no leader any more.
+pub async fn left_alone(store: &Store, serve_from: Index, timeout: Option<Duration>) {
+    // A fenced member receives nothing from the others, so the silence means nothing.
     store.unfenced().await;
     let caught_up_or_stuck = async {
         tokio::select! {
@@ -73,18 +75,18 @@ pub async fn left_alone(store: &Store, serve_from: Index, patience: Option<Durat
             () = store.wait_status(|status| status.disk_full.as_ref().is_some_and(|full| full.is_stuck)) => {}
         }
     };
-    tokio::join!(caught_up_or_stuck, tokio::time::sleep(patience.unwrap_or(FULL_DISK_PATIENCE)));
-    let is_enough = patience.is_some();
+    tokio::join!(caught_up_or_stuck, tokio::time::sleep(timeout.unwrap_or(FULL_DISK_TIMEOUT)));
+    let is_enough = timeout.is_some();
     let is_alone = |leader| is_enough && (leader == 0 || !store.has_heard());
     let is_full = |full: &DiskFull| full.refuses_growth;
     store.wait_status(|status| status.disk_full.as_ref().is_some_and(is_full) || is_alone(status.leader)).await;
 }
 
-/// Waits until all entries are applied for which this member may have answered clients. A sole voter also waits until it leads: only then
-/// it knows that the end of its log is committed.
+/// Waits until every entry that this member may have acknowledged to clients is applied. A sole voter also waits until
+/// it is the leader, because only then does it know that the end of its log is committed.
 pub async fn caught_up(store: &Store, serve_from: Index) {
     store.wait_status(|status| status.applied >= serve_from).await;
-    // A learner beside the only voter does not wait: it never leads.
+    // A learner of a single-voter cluster does not wait, because it never becomes the leader.
     let votes = store.membership().get(store.identity().member_id).is_some_and(|member| !member.learner);
     if votes && store.membership().voters() == 1 {
         store.wait_status(|status| status.is_leader() || store.membership().voters() > 1).await;

@@ -1,11 +1,12 @@
-//! Decides whether this member may become the only voter of a new cluster, with all its data, because its cluster has lost its quorum for
-//! ever (`Admin.Recover`). Pure; `alone` carries it out at the next start.
+//! Decides whether this member may become the only voter of a new cluster, keeping all its data, after a permanent loss
+//! of quorum (`Admin.Recover`). The decision is a pure function; `alone` performs the recovery at the next start.
 //!
-//! This member checks what it can know. The request must name this cluster, member, disk and owner. The member must be a voter beside
-//! others, and its data not known to be wrong. It must be fenced, so that it neither votes nor acknowledges anything meanwhile. And it must
-//! have heard no leader for an election timeout before the fence, which is never true while a leader can reach it. It cannot know that the
-//! other members are lost for ever: the caller must have evidence for each of them. A copy of a member's disk need not have looked for a leader,
-//! because the cluster of the original may go on without it.
+//! The member checks what it can know. The request must name this cluster, member, disk and owner. The member must be
+//! one of several voters, and its data must not be known to be corrupt. It must be fenced, so that it neither votes nor
+//! acknowledges anything until the recovery. It must have heard from no leader for an election timeout before the
+//! fence, which never holds while a leader can reach it. The member cannot know that the other members are permanently
+//! lost: the caller must have evidence for each of them. The leader check is skipped for a copy of a member's disk,
+//! because the original's cluster may still be running.
 
 pub(super) mod alone;
 
@@ -16,78 +17,81 @@ use quorate_core::membership::{Membership, recovered_cluster_id};
 use super::Phase;
 use crate::directory::{Member, Recovery};
 
-/// Longest name of an incident, in bytes.
+/// Maximum length of an incident name, in bytes.
 pub const INCIDENT_BYTES_MAX: usize = 256;
 
 /// The state of the running member.
 #[derive(Debug, Clone, Copy)]
 pub struct Held<'a> {
-    /// As applied.
+    /// The applied membership.
     pub membership: &'a Membership,
-    /// Its data are known to be wrong.
+    /// Whether the member's data is known to be corrupt.
     pub is_wrong: bool,
 }
 
 /// The result of an accepted request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Decision {
-    /// A new recovery, to be stored and then carried out.
+    /// A new recovery, to be stored and then performed.
     Begin(Recovery),
     /// A repeated request for a recovery that is already stored or done.
     Known(Recovery),
 }
 
-/// Why a recovery is refused. Nothing was changed.
+/// Why a recovery was rejected. Nothing was changed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Refused {
-    #[error("this directory is in no cluster: there is nothing to recover")]
+    #[error("this data directory belongs to no cluster: there is nothing to recover")]
     NoCluster,
-    #[error("member {member_id:x} was removed from cluster {cluster_id:x}: recover a member that was not")]
+    #[error("member {member_id:x} was removed from cluster {cluster_id:x}: recover a member that was not removed")]
     Removed { cluster_id: u64, member_id: MemberId },
-    #[error("this member is of cluster {own:x}, the request is for {given:x}: read its state again (MemberState)")]
+    #[error(
+        "this member belongs to cluster {own:x}, but the request is for {given:x}: read its state again (MemberState)"
+    )]
     Cluster { own: u64, given: u64 },
-    #[error("this is member {own:x}, the request is for {given:x}: it was meant for another member")]
+    #[error("this is member {own:x}, but the request is for member {given:x}")]
     Member { own: MemberId, given: MemberId },
-    #[error("this directory has disk id {own}, the request is for {given}: it was meant for another disk")]
+    #[error("this data directory has disk id {own}, but the request is for disk id {given}")]
     Disk { own: String, given: String },
-    #[error("this directory is owned by {own:?}, the request is of {given:?}: adopt it first")]
+    #[error("this data directory is owned by {own:?}, but the request is from {given:?}: adopt it first")]
     Owner { own: String, given: String },
     #[error(
-        "incident {given:?} is not {known:?}, for which cluster {from:x} is recovered here as {into:x}: \
-         a further recovery must name cluster {into:x}, once it is there"
+        "the request is for incident {given:?}, but cluster {from:x} is already being recovered as {into:x} for \
+         incident {known:?}: a further recovery must name cluster {into:x}, once that cluster exists"
     )]
     OtherIncident { given: String, known: String, from: u64, into: u64 },
     #[error(
-        "the cluster would be recovered as {made:x}, the request expects {expected:x}: cluster, member or incident differ"
+        "the cluster would be recovered as {made:x}, but the request expects {expected:x}: the cluster, member \
+         or incident differs"
     )]
     NewCluster { made: u64, expected: u64 },
-    #[error(
-        "raft does not run (phase {0:?}), so nobody can tell what this member holds: try again when it is in phase Fenced"
-    )]
+    #[error("raft is not running (phase {0:?}), so this member's state is unknown: retry when it is in phase Fenced")]
     NotRunning(Phase),
-    #[error("this member takes part in its cluster: fence it first (Fence), so that it votes for nobody meanwhile")]
+    #[error(
+        "this member still participates in its cluster: fence it first (Fence), so that it cannot vote during the \
+        recovery"
+    )]
     NotFenced,
     #[error(
-        "within an election timeout before its fence this member heard of a leader, led, or did not run: its cluster may have a quorum; \
-         lift the fence, and fence it again when it has heard of no leader for an election timeout"
+        "within an election timeout before it was fenced, this member heard from a leader, was the leader, or \
+         was not running, so its cluster may have a quorum; lift the fence, and fence it again after it has heard \
+         from no leader for an election timeout"
     )]
     Leader,
     #[error(
-        "member {0:x} is no voter of the configuration that it applied: it may lack what was acknowledged, recover a voter"
+        "member {0:x} is not a voter in its applied configuration and may lack acknowledged writes: recover a voter"
     )]
     NotVoter(MemberId),
-    #[error("member {0:x} is the only voter of its cluster and needs no other: lift its fence")]
+    #[error("member {0:x} is the only voter of its cluster and needs no recovery: lift its fence")]
     SoleVoter(MemberId),
-    #[error(
-        "the data of member {0:x} are known to be wrong (alarm CORRUPT): recover another voter, or restore a backup"
-    )]
+    #[error("the data of member {0:x} is corrupt (alarm CORRUPT): recover another voter, or restore a backup")]
     Corrupt(MemberId),
 }
 
-/// Decides what to do with a request. `held` is `None` while raft does not run.
+/// Decides what to do with a request. `held` is `None` while raft is not running.
 ///
 /// # Errors
-/// Why it is refused, with the remedy.
+/// The request is rejected. The message includes the remedy.
 pub fn decide(
     member: &Member,
     phase: Phase,
@@ -120,7 +124,7 @@ pub fn decide(
     Ok(Decision::Begin(Recovery { incident, from_cluster_id, cluster_id, done: false }))
 }
 
-/// Checks that the request means this directory, and finds what it repeats.
+/// Checks that the request is for this data directory, and returns the stored recovery if the request repeats it.
 fn repeated(member: &Member, request: &RecoverRequest) -> Result<Option<Recovery>, Refused> {
     if let Some(tombstone) = &member.tombstone {
         return Err(Refused::Removed { cluster_id: tombstone.cluster_id, member_id: tombstone.member_id });
@@ -172,7 +176,7 @@ mod tests {
     const OLD: u64 = 0xc1;
     const DISK: &str = "00112233445566778899aabbccddeeff";
 
-    /// Member 1 of voters 1 to 3, fenced when it had heard of no leader for long.
+    /// Member 1 of voters 1 to 3, fenced after a long time without a leader.
     fn member() -> Member {
         Member {
             identity: Some(Identity { cluster_id: OLD, member_id: 1, name: "m1".into() }),
@@ -207,7 +211,7 @@ mod tests {
         decide(member, Phase::Fenced, Some(Held { membership, is_wrong: false }), request)
     }
 
-    /// The member after the recovery that the request asks for.
+    /// The member after the requested recovery.
     fn recovered() -> (Member, Recovery) {
         let mut member = member();
         let Ok(Decision::Begin(recovery)) = decided(&member, &voters(&[1, 2, 3]), &request()) else { panic!() };
@@ -228,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_that_means_anything_else_is_refused() {
+    fn a_request_with_any_mismatching_field_is_rejected() {
         let refusals = [
             (RecoverRequest { cluster_id: 9, ..request() }, Refused::Cluster { own: OLD, given: 9 }),
             (RecoverRequest { member_id: 2, ..request() }, Refused::Member { own: 1, given: 2 }),
@@ -276,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn a_repeat_is_answered_alike_before_and_after_it_is_done_and_without_raft() {
+    fn a_repeated_request_gets_the_same_response_before_and_after_recovery_without_raft() {
         let (done, recovery) = recovered();
         let pending = Member { recovery: Some(recovery.clone()), ..member() };
         for (member, done) in [(pending, false), (done, true)] {
@@ -303,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn the_fence_of_a_member_that_is_to_be_recovered_stays_up() {
+    fn the_fence_cannot_be_lifted_while_a_recovery_is_pending() {
         let (_, recovery) = recovered();
         let mut pending = Member { recovery: Some(recovery), ..member() };
         let refused = pending.set_fence(2, false).unwrap_err().to_string();

@@ -1,6 +1,7 @@
-//! What a process does with a data directory that can never be used, if an operator has started it (`--initial-cluster-state=await` with an
-//! Admin listener). Instead of exiting and being restarted again and again, it keeps running and tells the reason. Raft does not run, and
-//! the directory is not touched. It serves only the metrics listener and `Admin.MemberState`.
+//! Handles a permanently unusable data directory in a process that the operator started
+//! (`--initial-cluster-state=await` with an Admin listener). Instead of crash-looping, the process keeps running and
+//! reports the reason. Raft does not run, and the directory is left untouched. Only the metrics listener and
+//! `Admin.MemberState` are served.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -10,36 +11,37 @@ use super::{Error, Lifecycle};
 use crate::config::Config;
 use crate::logging;
 
-/// Whether an operator will ask for the reason.
-fn is_asked_for(error: &Error, config: &Config) -> bool {
+/// Whether to keep running so that the operator can query this error.
+fn is_reported_to_operator(error: &Error, config: &Config) -> bool {
     error.is_refusal() && config.is_for_operator()
 }
 
-/// Reports a directory that could not even be opened, until `stop`.
+/// Reports a data directory that could not be opened, until `stop` completes.
 ///
 /// # Errors
-/// The given error, if there is no operator, or an error of the listeners.
+/// Returns `error` if there is no operator, or an error from the listeners.
 pub async fn tell(
     error: Error,
     config: &Config,
     log: logging::Handle,
     stop: Pin<&mut impl Future<Output = ()>>,
 ) -> Result<(), Error> {
-    if !is_asked_for(&error, config) {
+    if !is_reported_to_operator(&error, config) {
         return Err(error);
     }
     let lifecycle = Arc::new(Lifecycle::new(None, config, log)?);
-    // Refuse before the listeners start, so that no other phase is ever visible.
+    // Set the phase before the listeners start, so that no other phase is ever visible.
     lifecycle.refuse(&error);
     let early = Early::start(config, &lifecycle).await?;
     wait(&error, early, stop).await;
     Ok(())
 }
 
-/// Reports that the content of an open directory cannot be used, or that the other members refuse its disk, until `stop`.
+/// Reports that an open data directory is unusable, or that the other members reject its disk id, until `stop`
+/// completes.
 ///
 /// # Errors
-/// The given error, if there is no operator.
+/// Returns `error` if there is no operator.
 pub async fn hold(
     error: Error,
     config: &Config,
@@ -47,7 +49,7 @@ pub async fn hold(
     early: Early,
     stop: Pin<&mut impl Future<Output = ()>>,
 ) -> Result<(), Error> {
-    if !is_asked_for(&error, config) {
+    if !is_reported_to_operator(&error, config) {
         return Err(error);
     }
     lifecycle.refuse(&error);
@@ -56,7 +58,7 @@ pub async fn hold(
 }
 
 async fn wait(error: &Error, early: Early, stop: Pin<&mut impl Future<Output = ()>>) {
-    tracing::error!(%error, "the data directory is refused; raft does not run, and Admin.MemberState tells why");
+    tracing::error!(%error, "the data directory is unusable; raft is not running, and Admin.MemberState reports the reason");
     stop.await;
     early.stop().await;
 }

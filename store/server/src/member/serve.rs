@@ -43,31 +43,32 @@ use crate::tls::Lives;
 use crate::watch_hub::{Settings as WatchSettings, WatchHub};
 use crate::witness::Witness;
 
-/// How long running requests may take when the member stops; streams are told to end at once.
+/// How long in-flight requests may run during shutdown. Streams are closed immediately.
 const STOP_GRACE: Duration = Duration::from_secs(2);
-/// How long the others may then take to hear that the member stops.
-const FAREWELL: Duration = Duration::from_millis(500);
+/// Additional time for the requests that are still pending to receive the shutdown error.
+const CLOSE_GRACE: Duration = Duration::from_millis(500);
 
-/// The listeners that also serve while raft does not run.
+/// The listeners that serve even while raft is not running.
 pub struct Early {
     server: Server,
     metrics: Arc<Metrics>,
 }
 
-/// Data for the pages. Before raft runs they say that there is no cluster; afterwards they ask the store.
-struct Life(Arc<Lifecycle>);
+/// The data source of the health and metrics pages. It reports no cluster until raft runs, and queries the store
+/// afterwards.
+struct LifecycleProbe(Arc<Lifecycle>);
 
-impl Life {
-    /// Why nothing can be read.
+impl LifecycleProbe {
+    /// The error for reads while raft is not running.
     fn idle(&self) -> ApiError {
         ApiError::Unmapped(match self.0.refusal() {
-            Some(refusal) => format!("raft does not run, the data directory is refused: {refusal}"),
-            None => format!("raft does not run: {:?}", self.0.phase()),
+            Some(refusal) => format!("raft is not running, the data directory is unusable: {refusal}"),
+            None => format!("raft is not running: phase {:?}", self.0.phase()),
         })
     }
 }
 
-impl Probe for Life {
+impl Probe for LifecycleProbe {
     fn facts(&self) -> Facts {
         self.0.store().map_or_else(Facts::default, |store| store.facts())
     }
@@ -90,10 +91,10 @@ impl Probe for Life {
         .boxed()
     }
 
-    fn lag(&self, patience: Duration) -> BoxFuture<'_, Result<Option<u64>, ApiError>> {
+    fn lag(&self, wait_timeout: Duration) -> BoxFuture<'_, Result<Option<u64>, ApiError>> {
         async move {
             match self.0.store() {
-                Some(store) => store.lag(patience).await,
+                Some(store) => store.lag(wait_timeout).await,
                 None if self.0.refusal().is_some() => Err(self.idle()),
                 None => Ok(None),
             }
@@ -123,14 +124,14 @@ fn settings(config: &Config) -> Settings {
 
 impl Early {
     /// # Errors
-    /// An address that cannot be had, or TLS files that cannot be used.
+    /// An address cannot be bound, or the TLS files are unusable.
     pub async fn start(config: &Config, lifecycle: &Arc<Lifecycle>) -> Result<Early, Error> {
         let metrics = Arc::new(Metrics::new(config.metrics_extensive));
         metrics.server.show_gates(config.gates.iter().map(|gate| (gate.name, gate.stage, gate.is_on)));
         metrics.add(Disks::new(&directory::volume_of(&config.data_dir), config.wal_dir.as_deref()));
         metrics.add(Lives::new(lifecycle.planes().all()));
         let server = Server::new(settings(config), metrics.clone());
-        let pages = Arc::new(Pages::new(Arc::new(Life(lifecycle.clone())), metrics.clone()));
+        let pages = Arc::new(Pages::new(Arc::new(LifecycleProbe(lifecycle.clone())), metrics.clone()));
         let client = lifecycle.planes().client.as_ref();
         for url in listen::in_order(&config.listen_metrics_urls) {
             let listener = Listener::bind(url, client, config.socket_reuse_port).await?;
@@ -157,11 +158,11 @@ impl Early {
     }
 }
 
-/// What serves a member's clients and peers, from the start of its raft on.
+/// The servers and tasks for a member's clients and peers, from the time raft starts.
 pub struct Serving {
     store: Store,
     server: Arc<Server>,
-    /// Tells gRPC's health service and the streams that the member is stopping.
+    /// Notifies the gRPC health service and the streams that the member is stopping.
     stopping: CancellationToken,
     ended: watch::Receiver<bool>,
     driver: tokio::task::JoinHandle<Ended>,
@@ -169,10 +170,10 @@ pub struct Serving {
 }
 
 impl Serving {
-    /// Starts raft, then serves clients once this member has joined the others.
+    /// Starts raft, then serves clients once this member has joined the cluster.
     ///
     /// # Errors
-    /// An address that cannot be had, or no thread.
+    /// An address cannot be bound, or a thread cannot be started.
     pub async fn start(
         config: &Config,
         opened: Opened,
@@ -210,7 +211,7 @@ impl Serving {
         Ok(serving)
     }
 
-    /// Serves clients as soon as this member has joined the others (`ready`); until then their connections wait.
+    /// Serves clients as soon as this member has joined the cluster (`ready`). Until then, their connections wait.
     fn serve_clients(
         &self,
         config: &Config,
@@ -228,14 +229,14 @@ impl Serving {
         let both = http.is_empty();
         let server = self.server.clone();
         let advertised: Vec<String> = config.advertise_client_urls.iter().map(Url::to_string).collect();
-        let (patience, founding) = (config.wait_cluster_ready, config.founding.clone());
+        let (wait_timeout, founding) = (config.wait_cluster_ready, config.founding.clone());
         let levels = publish::Levels { raises: config.raise_feature_level, downgrade_check: config.downgrade_check };
         let serving = async move {
             let opened = async {
                 tokio::select! {
                     () = ready::joined(&store, serve_from, &advertised) => {}
-                    () = ready::left_alone(&store, serve_from, patience) => {
-                        tracing::warn!("no quorum is there: serving what can be served without one");
+                    () = ready::left_alone(&store, serve_from, wait_timeout) => {
+                        tracing::warn!("there is no quorum: serving only requests that do not need one");
                     }
                     () = ready::explain(&store, serve_from) => {}
                 }
@@ -246,7 +247,7 @@ impl Serving {
                 () = &mut opened => true,
                 // A fenced member cannot join; clients get the reason as an error.
                 () = store.fenced() => false,
-                // Nor can a member with damaged data, and it must be reachable to be repaired.
+                // Nor can a member with corrupt data, which must be reachable to be repaired.
                 () = store.quarantined() => false,
             };
             let with_json = |service: Service| {
@@ -266,43 +267,44 @@ impl Serving {
                 opened.await;
             }
             manager::serves();
-            // Returns at once if the member has joined already.
+            // Returns immediately if the member has already joined.
             ready::joined(&store, serve_from, &advertised).await;
             tracing::info!(cluster = format!("{:x}", store.identity().cluster_id), "ready to serve client requests");
             found::warn_if_alone(&founding, &store.membership());
             publish::follow_up(&store, &advertised, levels).await;
         };
-        // A member that stops before it has joined the others must not go on trying.
+        // A member that stops before it has joined the cluster must stop trying.
         let stopping = self.stopping.clone();
         tokio::spawn(async move { stopping.run_until_cancelled(serving).await });
     }
 
-    /// Answers requests that wait in vain, while the server waits for them to end. Never completes.
-    async fn give_up_waiting(&self) {
+    /// During shutdown, fails the pending requests that can no longer complete. Never returns.
+    async fn fail_pending_requests(&self) {
         let no_leader_comes = async {
             loop {
                 self.store.until_standing(|now| now.leader == 0).await;
-                // The last leader may have stopped, too. Then the next one soon answers what waits.
+                // The previous leader may have stopped too. In that case its successor soon serves the pending
+                // requests.
                 let elected = self.store.until_standing(|now| now.leader != 0);
                 if tokio::time::timeout(self.store.election_timeout(), elected).await.is_err() {
                     break;
                 }
             }
         };
-        // What waits for longer hears of it in any case.
+        // Requests that are still pending after the grace period fail in any case.
         let _ = tokio::time::timeout(STOP_GRACE, no_leader_comes).await;
         self.store.0.stop_waiting();
         std::future::pending().await
     }
 
-    /// Completes when the driver has ended by itself.
+    /// Completes when the driver has stopped without being asked to.
     pub async fn ended(&self) {
         let mut ended = self.ended.clone();
-        // An error means that the task is gone, which is an end, too.
+        // An error means that the task is gone, so the driver has stopped too.
         let _ = ended.wait_for(|ended| *ended).await;
     }
 
-    /// Stops in this order: hands leadership over, ends streams, lets requests finish, makes the state durable.
+    /// Shuts down in this order: transfers leadership, closes streams, drains requests, and makes the state durable.
     ///
     /// # Errors
     /// The driver's thread cannot be joined.
@@ -310,17 +312,17 @@ impl Serving {
         if self.store.status().role == Role::Leader
             && let Ok(successor) = self.store.successor().await
         {
-            tracing::info!(to = format!("{successor:x}"), "handing leadership over before stopping");
+            tracing::info!(to = format!("{successor:x}"), "transferring leadership before shutdown");
             if tokio::time::timeout(STOP_GRACE, self.store.move_leader(successor)).await.is_err() {
-                tracing::warn!("leadership was not taken over in time");
+                tracing::warn!("the leadership transfer timed out");
             }
         }
         self.stopping.cancel();
         self.store.watch_hub().stop();
         self.store.lessor().stop();
         tokio::select! {
-            () = self.server.stop(STOP_GRACE + FAREWELL) => {}
-            () = self.give_up_waiting() => {}
+            () = self.server.stop(STOP_GRACE + CLOSE_GRACE) => {}
+            () = self.fail_pending_requests() => {}
         }
         self.store.0.inbox.push(Input::Stop);
         let ended = self.driver.await.map_err(|_| Error::Panicked("the driver's thread could not be joined"))?;
@@ -468,7 +470,7 @@ async fn listen_for_peers(
 }
 
 impl Status {
-    /// Before raft has said anything.
+    /// The status before raft has reported anything.
     fn initial(machine: &quorate_core::apply::Machine) -> Status {
         Status {
             role: Role::Follower,

@@ -24,7 +24,7 @@ pub(super) async fn run(directory: &Directory, lifecycle: &Arc<Lifecycle>) -> di
     }
 }
 
-/// One round of [`run`].
+/// One iteration of [`run`].
 ///
 /// # Errors
 /// `Replaced`.

@@ -1,54 +1,57 @@
-//! Waits until what is on disk can be opened: until the disk has room, and no other process uses the data.
+//! Retries opening the data directory until the disk has free space and no other process holds its lock.
 
 use std::time::Duration;
 
 use super::Error;
 
-/// Between two tries on a full disk; opening a directory that cannot be written fails in milliseconds and leaves nothing behind.
+/// Retry interval on a full disk. Opening an unwritable directory fails within milliseconds and leaves nothing behind.
 const FULL_DISK_RETRY: Duration = Duration::from_secs(1);
-/// Between two tries to open data that another process uses.
+/// Retry interval while another process holds the lock.
 const LOCK_RETRY: Duration = Duration::from_millis(20);
 
-/// Runs `attempt`, which opens something on disk. While the disk is full it logs that once, calls `full(true)`, and tries again each second
-/// until the caller drops the future.
+/// Runs `attempt`, which opens something on disk. If the disk is full, logs that once, calls `full(true)`, and retries
+/// every second until the caller drops the future.
 ///
-/// Opening needs space: RocksDB writes a manifest, and the directory a boot counter. If the process exited instead, the kubelet or systemd
-/// would wait for minutes before the next start, and the error would look like damage.
+/// Opening needs space: RocksDB writes a manifest, and the data directory a boot counter. If the process exited
+/// instead, the kubelet or systemd would back off for minutes before the next start, and the error would look like
+/// corruption.
 ///
 /// # Errors
-/// Whatever is not a lack of space.
+/// Any error other than a full disk.
 pub async fn for_room<T>(attempt: impl AsyncFn() -> Result<T, Error>, full: impl Fn(bool)) -> Result<T, Error> {
     let note = |reason: Option<&Error>| {
         match reason {
             Some(reason) => tracing::error!(
                 %reason,
-                "the disk is full, so this member cannot start; free space or grow the volume, it goes on by itself then"
+                "the disk is full, so this member cannot start; free up space or grow the volume, and startup \
+                 continues automatically"
             ),
-            None => tracing::info!("the disk has room again; starting"),
+            None => tracing::info!("the disk has free space again; starting"),
         }
         full(reason.is_some());
     };
     repeat_while(Error::is_no_space, FULL_DISK_RETRY, attempt, note).await
 }
 
-/// Runs `attempt`, which opens something on disk. While another process uses that, it logs this once and tries again until the caller drops the
-/// future, as etcd does: a member may be started while its former process still ends.
+/// Runs `attempt`, which opens something on disk. If another process holds the lock, logs that once and retries until
+/// the caller drops the future, as etcd does: a member may be started while its previous process is still exiting.
 ///
 /// # Errors
-/// Whatever is not a lock.
+/// Any error other than a held lock.
 pub async fn for_lock<T>(attempt: impl AsyncFn() -> Result<T, Error>) -> Result<T, Error> {
     let note = |reason: Option<&Error>| match reason {
         Some(reason) => {
-            tracing::warn!(%reason, "waiting for the other process to end; this member goes on by itself then");
+            tracing::warn!(%reason, "waiting for the other process to exit; startup then continues automatically");
         }
-        None => tracing::info!("no other process uses the data any more; starting"),
+        None => tracing::info!("the other process has released the data directory; starting"),
     };
     repeat_while(Error::is_locked, LOCK_RETRY, attempt, note).await
 }
 
-/// Tries again as long as `attempt` fails with an error that `passes`. `note` gets the first of these errors, and `None` when it has passed.
+/// Retries while `attempt` fails with an error that `is_transient` accepts. `note` receives the first such error, and
+/// `None` once it has cleared.
 async fn repeat_while<T>(
-    passes: fn(&Error) -> bool,
+    is_transient: fn(&Error) -> bool,
     pause: Duration,
     attempt: impl AsyncFn() -> Result<T, Error>,
     note: impl Fn(Option<&Error>),
@@ -57,7 +60,7 @@ async fn repeat_while<T>(
     loop {
         let done = attempt().await;
         match done {
-            Err(reason) if passes(&reason) => {
+            Err(reason) if is_transient(&reason) => {
                 if !waiting {
                     note(Some(&reason));
                 }

@@ -1,4 +1,4 @@
-//! Opens a connection to a peer's URL: TCP or a socket file, TLS for https and unixs, the handshake.
+//! Connects to a peer URL: over TCP or a Unix socket, with TLS for https and unixs, followed by the handshake.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -22,12 +22,12 @@ use super::{Local, lifeline};
 use crate::config;
 use crate::tls::Plane;
 
-/// How long TCP may take to connect. A packet that is lost is sent again after 1 s, the next one after 2 s more.
+/// TCP connect timeout. A lost SYN is retransmitted after 1 s, and again 2 s later.
 const TCP_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long an address of a host may take to answer before the next one is tried as well: a name may have an address that leads nowhere, as
-/// where a firewall drops IPv6. As RFC 8305 recommends.
+/// How long one address of a host has to respond before the next is tried concurrently, as RFC 8305 recommends. An
+/// address may be unreachable, for example where a firewall drops IPv6.
 const HEAD_START: Duration = Duration::from_millis(250);
-/// Addresses of a host that are tried: as many as have a turn within `TCP_TIMEOUT`.
+/// Maximum number of addresses tried per host: as many as start within `TCP_TIMEOUT`.
 const ADDRESSES_MAX: usize = 8;
 /// How long connecting, TLS and the handshake may take together.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -44,10 +44,11 @@ pub enum Error {
     #[error("peer URL {0} is not http://host:port, https://host:port, unix://path or unixs://path")]
     Url(String),
     #[error(
-        "peer URL {0} wants TLS; give this member --peer-cert-file, --peer-key-file and --peer-trusted-ca-file, or --peer-auto-tls where the others have it"
+        "peer URL {0} requires TLS; start this member with --peer-cert-file, --peer-key-file and \
+         --peer-trusted-ca-file, or with --peer-auto-tls if the other members use it"
     )]
     NoTls(String),
-    #[error("no answer within {} s", TCP_TIMEOUT.as_secs())]
+    #[error("no response within {} s", TCP_TIMEOUT.as_secs())]
     Unanswered,
     #[error("not connected after {} s", CONNECT_TIMEOUT.as_secs())]
     Timeout,
@@ -57,42 +58,44 @@ pub enum Error {
     Tls(io::Error),
     #[error(transparent)]
     Handshake(#[from] handshake::Error),
-    /// Whoever answers there is not the member that the configuration means.
-    #[error("not used: {0}")]
+    /// The process at that URL has a different disk id than the member in the configuration.
+    #[error("the peer is rejected: {0}")]
     Disk(Refusal),
 }
 
 impl Error {
-    /// What a person does about member `to` that cannot be dialled, where the text does not say it.
+    /// Advice for an administrator when member `to` cannot be dialled, unless the error message already includes it.
     pub fn remedy(&self, to: MemberId) -> Option<String> {
         let update = |scheme: &str| format!("quoratectl member update {to:x} --peer-urls={scheme}://HOST:PORT");
         match self {
             Error::Io(_) | Error::Unanswered | Error::Timeout => {
-                Some(format!("start it, or say where it is now: {}", update("http[s]")))
+                Some(format!("start the peer, or update its URL if it has moved: {}", update("http[s]")))
             }
-            Error::Url(_) => Some(format!("correct it: {}", update("http[s]"))),
+            Error::Url(_) => Some(format!("correct the URL: {}", update("http[s]"))),
             // With TLS 1.3, the other side checks our certificate only after the handshake has ended here.
             Error::Tls(error) | Error::Handshake(handshake::Error::Io(error))
                 if matches!(quorate_tls::of_tls(error), Some(rustls::Error::AlertReceived(_))) =>
             {
-                Some("it refuses this member's certificate, and its log says why".to_owned())
+                Some("the peer rejects this member's certificate; see the peer's log for the reason".to_owned())
             }
             Error::Tls(error) if matches!(quorate_tls::of_tls(error), Some(rustls::Error::InvalidCertificate(_))) => {
-                let needed = "it needs a certificate that a CA of this member's --peer-trusted-ca-file signed, for the host of its URL";
+                let needed = "the peer needs a certificate for the host in its URL, signed by a CA in this member's \
+                    --peer-trusted-ca-file";
                 Some(needed.to_owned())
             }
             Error::Tls(_) => Some(format!(
-                "if it listens without TLS, say so: {}; if it listens with TLS, compare its certificate with this member's \
-                 --peer-trusted-ca-file",
+                "if the peer listens without TLS, update its URL: {}; if it listens with TLS, check its \
+                 certificate against this member's --peer-trusted-ca-file",
                 update("http")
             )),
             Error::Handshake(handshake::Error::Malformed(_) | handshake::Error::Io(_)) => {
-                Some(format!("if it listens with TLS, say so: {}", update("https")))
+                Some(format!("if the peer listens with TLS, update its URL: {}", update("https")))
             }
             Error::Disk(_) => Some(format!(
-                "one of the two runs on a directory that is not the cluster's: on one that was lost, or on one from before the cluster was \
-                 founded anew. It is the one that most members do not take. If that is {to:x}, stop it, `quoratectl member remove {to:x}`, \
-                 `quoratectl member add`, and start it with an empty --data-dir and --initial-cluster-state=existing"
+                "one of the two members runs on a data directory that does not belong to the cluster: one that \
+                 was replaced, or one from before the cluster was bootstrapped again. It is the member that most \
+                 others reject. If that is {to:x}, stop it, run `quoratectl member remove {to:x}` and `quoratectl \
+                 member add`, and start it with an empty --data-dir and --initial-cluster-state=existing"
             )),
             // In this case and the next, the peer is usually healthy. If it is not, its own log says what to do.
             Error::Handshake(handshake::Error::Disk(_)) => Some(format!(
@@ -105,9 +108,11 @@ impl Error {
                  whether {to:x} was started with --force-new-cluster or on an old data directory"
             )),
             Error::Handshake(handshake::Error::Cluster(_)) => Some(
-                "one of the two was first started with another --initial-cluster or --initial-cluster-token, or without \
-                 --initial-cluster-state=existing, or restored from another snapshot or up to another revision, and its directory keeps \
-                 that. If it has never served, move its --data-dir away, and correct its flags, or restore it exactly as the others"
+                "one of the two members was first started with a different --initial-cluster or \
+                 --initial-cluster-token, or without --initial-cluster-state=existing, or was restored from a \
+                 different snapshot or to a different revision, and its data directory records that. If it has \
+                 never served clients, move its --data-dir away and correct its flags, or restore it exactly like \
+                 the others"
                     .to_owned(),
             ),
             Error::NoTls(_) | Error::Handshake(_) => None,
@@ -124,7 +129,7 @@ pub struct Connected {
 /// Connects to `url` of member `to`.
 ///
 /// # Errors
-/// The address, the network, TLS, or the peer's refusal.
+/// The URL is invalid, the network or TLS failed, or the peer rejected the connection.
 pub async fn connect(local: &Local, to: MemberId, url: &str, channel: Channel) -> Result<Connected, Error> {
     let hello = Hello {
         channel,
@@ -137,7 +142,7 @@ pub async fn connect(local: &Local, to: MemberId, url: &str, channel: Channel) -
         boot: local.boot,
         disk_id: local.disk_id.clone(),
     };
-    let connected = in_time(open(local.tls.as_ref(), local.address, url, &hello)).await?;
+    let connected = with_timeout(open(local.tls.as_ref(), local.address, url, &hello)).await?;
     if connected.acceptance.protocol >= PROTOCOL_BOTH_WAYS {
         let disk_id = &connected.acceptance.disk_id;
         handshake::check_disk(&local.membership.load(), to, disk_id).map_err(Error::Disk)?;
@@ -145,10 +150,10 @@ pub async fn connect(local: &Local, to: MemberId, url: &str, channel: Channel) -
     Ok(connected)
 }
 
-/// Asks the member at `url` for its configuration; for a member that knows nothing but addresses yet.
+/// Fetches the configuration from the member at `url`. Used by a member that so far knows only addresses.
 ///
 /// # Errors
-/// The address, the network, TLS, or something that is no peer.
+/// The URL is invalid, the network or TLS failed, or the other side is not a peer.
 pub async fn discover(tls: Option<&Plane>, from: Option<IpAddr>, url: &str) -> Result<admin::Configuration, Error> {
     let hello = Hello {
         channel: Channel::Discover,
@@ -161,7 +166,7 @@ pub async fn discover(tls: Option<&Plane>, from: Option<IpAddr>, url: &str) -> R
         boot: 0,
         disk_id: String::new(),
     };
-    in_time(async {
+    with_timeout(async {
         let Connected { mut stream, .. } = open(tls, from, url, &hello).await?;
         let length = stream.read_u32().await?;
         if length > CONFIGURATION_BYTES_MAX {
@@ -170,12 +175,12 @@ pub async fn discover(tls: Option<&Plane>, from: Option<IpAddr>, url: &str) -> R
         let mut data = vec![0; length as usize];
         stream.read_exact(&mut data).await?;
         admin::Configuration::decode(data.as_slice())
-            .map_err(|_| handshake::Error::Malformed("its configuration does not decode").into())
+            .map_err(|_| handshake::Error::Malformed("its configuration cannot be decoded").into())
     })
     .await
 }
 
-async fn in_time<T>(work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+async fn with_timeout<T>(work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
     tokio::time::timeout(CONNECT_TIMEOUT, work).await.unwrap_or(Err(Error::Timeout))
 }
 
@@ -195,12 +200,12 @@ async fn open(tls: Option<&Plane>, from: Option<IpAddr>, url: &str, hello: &Hell
     Ok(Connected { stream, acceptance })
 }
 
-/// A connection without TLS yet.
+/// A connection before the TLS handshake.
 struct Dialled {
     stream: Stream,
-    /// For which the other side must have a certificate.
+    /// The name that the peer's certificate must match.
     name: String,
-    /// The URL wants TLS.
+    /// Whether the URL requires TLS.
     is_secure: bool,
 }
 
@@ -222,7 +227,8 @@ async fn dial(url: &str, from: Option<IpAddr>, channel: Channel) -> Result<Diall
     Ok(Dialled { stream, name: host.to_owned(), is_secure: parsed.scheme() == "https" })
 }
 
-/// Connects to the address of this host that answers first; to one of the same family if `from` is set.
+/// Connects to whichever address of the host responds first. If `from` is set, only addresses of the same IP family are
+/// tried.
 async fn connect_to(host: &str, port: u16, from: Option<IpAddr>) -> io::Result<TcpStream> {
     let found = tokio::net::lookup_host((host, port)).await?;
     let fitting = found.filter(|address| from.is_none_or(|from| from.is_ipv4() == address.is_ipv4()));
@@ -237,7 +243,8 @@ async fn connect_to(host: &str, port: u16, from: Option<IpAddr>) -> io::Result<T
     .await
 }
 
-/// What the first address that answers gives. The next one is tried when those before it have failed, or have not answered for `head_start`.
+/// Returns the first successful connection. The next address is tried when the previous attempts have failed, or have
+/// not responded within `head_start`.
 async fn first_of<T, F: Future<Output = io::Result<T>>>(
     addresses: Vec<SocketAddr>,
     head_start: Duration,
@@ -248,12 +255,12 @@ async fn first_of<T, F: Future<Output = io::Result<T>>>(
     let mut last = io::Error::from(io::ErrorKind::AddrNotAvailable);
     loop {
         tried.extend(left.next().map(&connect));
-        let patience = if left.as_slice().is_empty() { Duration::MAX } else { head_start };
-        match tokio::time::timeout(patience, tried.next()).await {
+        let wait = if left.as_slice().is_empty() { Duration::MAX } else { head_start };
+        match tokio::time::timeout(wait, tried.next()).await {
             Ok(Some(Ok(connected))) => return Ok(connected),
             Ok(Some(Err(error))) => last = error,
             Ok(None) => return Err(last),
-            // It may still answer.
+            // The earlier attempt keeps running and may still succeed.
             Err(_) => {}
         }
     }
@@ -266,15 +273,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_certificate_that_is_refused_is_no_sign_of_a_peer_without_tls() {
-        let told =
+    fn a_certificate_error_is_not_mistaken_for_a_peer_without_tls() {
+        let advice_for =
             |error: rustls::Error| Error::Tls(io::Error::new(io::ErrorKind::InvalidData, error)).remedy(1).unwrap();
-        let refused = told(rustls::CertificateError::UnknownIssuer.into());
+        let refused = advice_for(rustls::CertificateError::UnknownIssuer.into());
         assert!(refused.contains("--peer-trusted-ca-file") && !refused.contains("without TLS"), "{refused}");
-        let refused = told(rustls::Error::AlertReceived(rustls::AlertDescription::CertificateUnknown));
-        assert!(refused.contains("refuses this member's certificate"), "{refused}");
-        let other = told(rustls::Error::InvalidMessage(rustls::InvalidMessage::InvalidContentType));
-        assert!(other.contains("if it listens without TLS"), "{other}");
+        let refused = advice_for(rustls::Error::AlertReceived(rustls::AlertDescription::CertificateUnknown));
+        assert!(refused.contains("rejects this member's certificate"), "{refused}");
+        let other = advice_for(rustls::Error::InvalidMessage(rustls::InvalidMessage::InvalidContentType));
+        assert!(other.contains("if the peer listens without TLS"), "{other}");
     }
 
     #[test]
@@ -296,7 +303,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_address_that_never_answers_keeps_no_other_one_from_being_tried() {
+    async fn an_unresponsive_address_does_not_block_the_others() {
         let [silent, refusing, answering] = [1, 2, 3].map(|last| SocketAddr::from(([127, 0, 0, last], 1)));
         let connect = |address: SocketAddr| async move {
             if address == silent {
@@ -313,7 +320,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_url_wants_tls_however_its_scheme_is_written() {
+    async fn the_url_scheme_selects_tls_case_insensitively() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         for (scheme, is_secure) in [("http", false), ("HTTP", false), ("https", true), ("HTTPS", true)] {

@@ -1,5 +1,5 @@
-//! What travels on a peer connection: frames of our own, version 1. A frame is length u32 (by the length-delimited codec), kind u8 and
-//! a payload; integers are big-endian.
+//! The frame format of the peer protocol, version 1. A frame is a u32 length (from the length-delimited codec), a u8
+//! kind and a payload. Integers are big-endian.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use quorate_api::Error as ApiError;
@@ -11,14 +11,15 @@ use quorate_core::membership::{Proposed, Word};
 use quorate_core::node::{Payload, Proposal};
 use quorate_core::replica::Message;
 
-/// Largest frame that is read: a message of a mebibyte, or of one entry as large as any request may be.
+/// Maximum size of a received frame. A message is up to 1 MiB, or a single entry as large as the largest possible
+/// request.
 pub const FRAME_BYTES_MAX: usize = 256 << 20;
-/// Lists in a frame are at most this long.
+/// Maximum length of a list in a frame.
 const ITEMS_MAX: u32 = 1 << 20;
 /// The bit for `DiskRoom::goes_on`, in the byte of `has_room`.
 const GOES_ON: u8 = 2;
 
-/// A question to the leader (or to any member); the reply is a frame as any other.
+/// An RPC to the leader or another member. The reply is an ordinary frame.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Call {
     KeepAlive {
@@ -33,7 +34,7 @@ pub enum Call {
     },
     /// Since protocol 2.
     Integrity,
-    /// Of a member whose disk is full. Since protocol 5.
+    /// Sent by a member whose disk is full. Since protocol 5.
     DiskRoom,
 }
 
@@ -76,21 +77,22 @@ pub enum Frame {
         number: u64,
         reply: Reply,
     },
-    /// Nanoseconds of the sender's own clock; the receiver gives them back on the same connection, as `Pong` or, before protocol 4, as
-    /// eight bytes without a frame.
+    /// `sent` is in nanoseconds on the sender's clock. The receiver echoes it on the same connection, as `Pong` or,
+    /// before protocol 4, as eight unframed bytes.
     Ping {
         sent: u64,
     },
-    /// Where the sender is reached. Since protocol 3.
+    /// The sender's peer URLs. Since protocol 3.
     Reachable(Word),
-    /// Everything that came on this connection before the ping is taken. Since protocol 4.
+    /// Confirms that everything received on this connection before the ping has been handled. Since protocol 4.
     Pong {
         sent: u64,
     },
-    /// The sender has a snapshot for the receiver and cannot dial it: the receiver is to open the connection. Since protocol 4.
+    /// The sender has a snapshot for the receiver but cannot dial it, so the receiver must open the connection. Since
+    /// protocol 4.
     FetchSnapshot,
-    /// For how many milliseconds the clients of the next `Forward` wait, by proposal, from when the sender's clock showed `sent`;
-    /// `u32::MAX` when it is not known. Since protocol 4.
+    /// The remaining client timeout of each proposal in the next `Forward`, in milliseconds from `sent` on the sender's
+    /// clock; `u32::MAX` if unknown. Since protocol 4.
     Patience {
         sent: u64,
         for_ms: Vec<u32>,
@@ -98,7 +100,7 @@ pub enum Frame {
 }
 
 impl Frame {
-    /// What it holds in memory besides itself, about.
+    /// The approximate heap size of the frame.
     pub fn payload_bytes(&self) -> usize {
         match self {
             Frame::Raft(message) => message.entry_bytes(),
@@ -119,12 +121,12 @@ impl Frame {
     }
 }
 
-/// The bytes are no frame of this version; the connection is closed.
+/// The bytes are not a valid frame of this version. The connection is closed.
 #[derive(Debug, thiserror::Error)]
 pub enum DecodeError {
     #[error("frame of kind {0} is unknown")]
     Kind(u8),
-    #[error("frame ends early")]
+    #[error("frame is truncated")]
     Truncated,
     #[error("frame holds {count} items, at most {ITEMS_MAX} are accepted")]
     TooMany { count: u32 },
@@ -200,7 +202,7 @@ impl Frame {
     }
 
     /// # Errors
-    /// The bytes are no frame of this version.
+    /// The bytes are not a valid frame of this version.
     pub fn decode(mut data: Bytes) -> Result<Frame, DecodeError> {
         let data = &mut data;
         Ok(match take(data, 1)?.get_u8() {
@@ -226,7 +228,7 @@ impl Frame {
 }
 
 fn length(length: usize) -> u32 {
-    u32::try_from(length).expect("what is sent is bounded far below 4 GiB")
+    u32::try_from(length).expect("sent data is bounded far below 4 GiB")
 }
 
 fn put_bytes(out: &mut BytesMut, bytes: &[u8]) {
@@ -303,7 +305,7 @@ fn put_reply(out: &mut BytesMut, reply: &Reply) {
         }
         Reply::DiskRoom(DiskRoom { has_room, alarm_raised, goes_on }) => {
             out.put_u8(6);
-            // Versions without `goes_on` read every value except 0 as `has_room`, and a member that goes on has room.
+            // Versions without `goes_on` read any nonzero value as `has_room`, and `goes_on` implies `has_room`.
             out.put_u8(u8::from(*has_room) | if *goes_on { GOES_ON } else { 0 });
             out.put_u8(u8::from(*alarm_raised));
         }
@@ -451,7 +453,7 @@ mod tests {
     }
 
     #[test]
-    fn a_frame_reads_back_as_it_was_sent_and_no_part_of_it_does() {
+    fn frames_round_trip_and_truncated_frames_are_rejected() {
         for frame in frames() {
             let mut data = BytesMut::new();
             frame.encode(&mut data);

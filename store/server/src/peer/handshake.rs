@@ -1,25 +1,26 @@
-//! The first bytes of a peer connection: who speaks, to whom, in which versions, about which cluster. A mismatch is refused by name,
-//! so that a wrong address or an old binary says so in the log instead of corrupting anything.
+//! The handshake of a peer connection, which exchanges member ids, the cluster id and versions. A mismatch is rejected
+//! with a specific reason, so that a wrong address or an old binary shows up in the log instead of corrupting anything.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use quorate_core::log::MemberId;
 use quorate_core::membership::Membership;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
-/// Versions of the frames that this binary speaks.
+/// The lowest peer protocol version that this binary supports.
 pub const PROTOCOL_MIN: u16 = 1;
-/// 2 added the call `Integrity`, 3 the frame `Reachable`, 4 frames in both directions of a connection, 5 the call `DiskRoom`.
+/// The highest version. 2 added the `Integrity` call, 3 the `Reachable` frame, 4 bidirectional connections, and 5 the
+/// `DiskRoom` call.
 pub const PROTOCOL_MAX: u16 = 5;
-/// From this version on a peer can be asked for its hashes.
+/// The first version in which a peer can be asked for its hashes.
 pub const PROTOCOL_INTEGRITY: u16 = 2;
-/// From this version on a peer wants to hear where its caller is reached.
+/// The first version in which a caller announces its peer URLs.
 pub const PROTOCOL_REACHABLE: u16 = 3;
-/// From this version on a connection carries frames in both directions, and the acceptor says who it is.
+/// The first version in which a connection carries frames in both directions, and the acceptor identifies itself.
 pub const PROTOCOL_BOTH_WAYS: u16 = 4;
-/// From this version on a peer can be asked whether its disk has room.
+/// The first version in which a peer can be asked whether its disk has free space.
 pub const PROTOCOL_DISK_ROOM: u16 = 5;
-/// What an acceptor speaks at most that does not say it: only those of version 3 do.
-const PROTOCOL_UNSAID: u16 = 2;
+/// The highest version assumed for an acceptor that states none. Acceptors state theirs since version 3.
+const PROTOCOL_ASSUMED: u16 = 2;
 /// Highest feature level that this binary can apply.
 pub const FEATURE_LEVEL: u32 = quorate_core::feature::KNOWN;
 
@@ -31,9 +32,10 @@ const HELLO_BYTES_MAX: u32 = 4096;
 pub enum Channel {
     Frames,
     Snapshot,
-    /// A member that was added by etcd's own call asks which configuration it belongs to; it knows no ids yet.
+    /// A member added with etcd's `MemberAdd` requests the cluster's configuration. It does not know any ids yet.
     Discover,
-    /// As `Snapshot`, but that the acceptor sends it: it cannot dial the caller, and asked for this call (`Frame::FetchSnapshot`).
+    /// Like `Snapshot`, but the acceptor sends the snapshot. It cannot dial the caller, and requested this connection
+    /// (`Frame::FetchSnapshot`).
     FetchSnapshot,
 }
 
@@ -47,69 +49,71 @@ pub struct Hello {
     pub from: MemberId,
     pub to: MemberId,
     pub boot: u64,
-    /// Of the sender's directory; empty in a `Discover`, and before protocol 4 when it was founded by flags.
+    /// The sender's disk id. Empty for `Discover`, and before protocol 4 for a member that was bootstrapped with flags.
     pub disk_id: String,
 }
 
-/// What an acceptor says of itself. All but the protocol is new in version 4, and else 0 or empty.
+/// The acceptor's identity. All fields except `protocol` were added in version 4, and are 0 or empty before that.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Acceptance {
-    /// The highest that it speaks.
+    /// The highest version that the acceptor supports.
     pub protocol: u16,
     pub boot: u64,
     pub feature_level: u32,
     pub disk_id: String,
 }
 
-/// Why the acceptor wants no such connection.
+/// Why the acceptor rejects a connection.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
-    #[error("cluster ID mismatch: this member is of cluster {ours:x}, the caller of {theirs:x}")]
+    #[error("cluster ID mismatch: this member belongs to cluster {ours:x}, the caller to {theirs:x}")]
     Cluster { ours: u64, theirs: u64 },
-    #[error("member ID mismatch: this is member {ours:x}, the caller wanted {wanted:x}; check the peer URLs")]
+    #[error("member ID mismatch: this is member {ours:x}, the caller expected {wanted:x}; check the peer URLs")]
     Member { ours: u64, wanted: u64 },
-    #[error("no protocol in common: this member speaks {PROTOCOL_MIN} to {PROTOCOL_MAX}, the caller {min} to {max}")]
+    #[error(
+        "no common protocol version: this member supports {PROTOCOL_MIN} to {PROTOCOL_MAX}, the caller {min} to {max}"
+    )]
     Protocol { min: u16, max: u16 },
-    #[error("feature level {required} is in force, the caller knows up to {theirs}: upgrade it")]
+    #[error("the cluster is at feature level {required}, but the caller supports only up to {theirs}: upgrade it")]
     FeatureLevel { required: u32, theirs: u32 },
     #[error("member {0:x} was removed from the cluster")]
     Removed(u64),
-    #[error("member {0:x} was removed, as this learner knows; it may stay until a voter says so")]
+    #[error(
+        "member {0:x} was removed according to this learner; it may keep running until a voter confirms the removal"
+    )]
     RemovedByHearsay(u64),
     #[error("member {0:x} is not in the configuration")]
     Unknown(u64),
-    #[error(
-        "member {member:x} comes with disk {theirs}, it was added with disk {expected}: its disk was lost or copied"
-    )]
+    #[error("member {member:x} has disk {theirs}, but was added with disk {expected}: its disk was lost or copied")]
     Disk { member: u64, expected: String, theirs: String },
 }
 
 const ACCEPTED: u8 = 0;
 const REFUSED: u8 = 1;
 const REFUSED_REMOVED: u8 = 2;
-/// Since protocol 4; to a caller before it this is any refusal.
+/// Since protocol 4. Older callers treat it as a generic rejection.
 const REFUSED_DISK: u8 = 3;
-/// To a caller that does not know it this is any refusal.
+/// Callers that do not know this status treat it as a generic rejection.
 const REFUSED_CLUSTER: u8 = 4;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("the other side is no Quorate peer: {0}")]
+    #[error("the other side is not a Quorate peer: {0}")]
     Malformed(&'static str),
-    /// The peer says that this member was removed.
-    #[error("refused by the peer: {0}")]
+    /// The peer reports that this member was removed.
+    #[error("rejected by the peer: {0}")]
     Removed(String),
-    /// The peer says that this member was added with another disk.
-    #[error("refused by the peer: {0}")]
+    /// The peer reports that this member was added with another disk.
+    #[error("rejected by the peer: {0}")]
     Disk(String),
-    /// The peer is of another cluster.
-    #[error("refused by the peer: {0}")]
+    /// The peer belongs to another cluster.
+    #[error("rejected by the peer: {0}")]
     Cluster(String),
-    #[error("refused by the peer: {0}")]
+    #[error("rejected by the peer: {0}")]
     Refused(String),
     #[error(
-        "the caller speaks without TLS, but this address listens with it: if the caller knows this member by http://, say \
-         `quoratectl member update {0:x} --peer-urls=https://HOST:PORT`"
+        "the caller connected without TLS, but this address requires TLS: if the caller has an http:// URL for \
+         this member, run `quoratectl member update {0:x} --peer-urls=https://HOST:PORT`"
     )]
     Plain(u64),
     #[error(transparent)]
@@ -117,7 +121,7 @@ pub enum Error {
 }
 
 impl Error {
-    /// Why TLS with a caller of member `this` failed.
+    /// Converts the error of a failed TLS handshake with a caller of member `this`.
     pub fn of_tls(error: std::io::Error, this: u64) -> Error {
         match quorate_tls::of_tls(&error) {
             Some(rustls::Error::InvalidMessage(rustls::InvalidMessage::InvalidContentType)) => Error::Plain(this),
@@ -155,7 +159,7 @@ impl Hello {
             2 => Channel::Snapshot,
             3 => Channel::Discover,
             4 => Channel::FetchSnapshot,
-            _ => return Err(Error::Malformed("it wants an unknown kind of channel")),
+            _ => return Err(Error::Malformed("it requested an unknown channel type")),
         };
         Ok(Hello {
             channel,
@@ -166,15 +170,16 @@ impl Hello {
             from: data.get_u64(),
             to: data.get_u64(),
             boot: data.get_u64(),
-            disk_id: String::from_utf8(data.to_vec()).map_err(|_| Error::Malformed("its disk id is no text"))?,
+            disk_id: String::from_utf8(data.to_vec())
+                .map_err(|_| Error::Malformed("its disk id is not valid UTF-8"))?,
         })
     }
 
-    /// Whether the acceptor, itself `member` of `cluster_id`, takes the connection. A member that was just admitted knows no
-    /// configuration yet and takes any member of its cluster.
+    /// Checks whether the acceptor, which is `member` of `cluster_id`, accepts the connection. A newly admitted member
+    /// has no configuration yet, and accepts any member of its cluster.
     ///
     /// # Errors
-    /// The first mismatch, by name.
+    /// The first mismatch.
     pub fn check(&self, cluster_id: u64, member: MemberId, level: u32, membership: &Membership) -> Result<(), Refusal> {
         if self.protocol_min > PROTOCOL_MAX || self.protocol_max < PROTOCOL_MIN {
             return Err(Refusal::Protocol { min: self.protocol_min, max: self.protocol_max });
@@ -192,23 +197,26 @@ impl Hello {
             return Err(Refusal::FeatureLevel { required: level, theirs: self.feature_level });
         }
         if membership.is_removed(self.from) {
-            // While only learners know that the removal is committed, the voters that stay may need the removed one to elect a leader.
+            // While only learners know that the removal is committed, the remaining voters may need the removed member
+            // to elect a leader.
             let is_learner = membership.get(member).is_some_and(|own| own.learner);
             let refusal = if is_learner { Refusal::RemovedByHearsay } else { Refusal::Removed };
             return Err(refusal(self.from));
         }
         if self.disk_id.is_empty() && self.protocol_max < PROTOCOL_BOTH_WAYS {
-            // Such a member says what the configuration had when it was started, which may have learned of its disk since.
+            // Such an older member sends the disk id that the configuration had at its start, and the id may have been
+            // registered since.
             return Ok(());
         }
         check_disk(membership, self.from, &self.disk_id)
     }
 }
 
-/// Whether a member may come with this disk. A joiner or a member that lags does not know everybody yet; raft itself ignores strangers.
+/// Checks a member's disk id. Unknown members pass, because a joining or lagging member does not know all members yet,
+/// and raft ignores unknown members.
 ///
 /// # Errors
-/// It is known with another disk.
+/// The member is registered with another disk id.
 pub fn check_disk(membership: &Membership, member: MemberId, disk_id: &str) -> Result<(), Refusal> {
     match membership.disk_id(member) {
         known if known.is_empty() || known == disk_id => Ok(()),
@@ -217,8 +225,8 @@ pub fn check_disk(membership: &Membership, member: MemberId, disk_id: &str) -> R
 }
 
 impl Acceptance {
-    /// As a caller that speaks up to `protocol` reads it: before version 4 a number, from then on words, of which later versions may have
-    /// more.
+    /// Encodes the acceptance for a caller that supports up to `protocol`: a single number before version 4, and
+    /// space-separated fields from then on. Later versions may add fields.
     fn text(&self, protocol: u16) -> String {
         if protocol < PROTOCOL_BOTH_WAYS || self.protocol < PROTOCOL_BOTH_WAYS {
             return self.protocol.min(PROTOCOL_REACHABLE).to_string();
@@ -226,12 +234,12 @@ impl Acceptance {
         format!("{} {} {} {}", self.protocol, self.boot, self.feature_level, self.disk_id)
     }
 
-    /// What is missing or no number is taken for not said.
+    /// Missing or malformed fields get their defaults.
     fn parse(text: &str) -> Acceptance {
         let mut words = text.split(' ');
         let mut word = || words.next().unwrap_or_default();
         Acceptance {
-            protocol: word().parse().unwrap_or(PROTOCOL_UNSAID),
+            protocol: word().parse().unwrap_or(PROTOCOL_ASSUMED),
             boot: word().parse().unwrap_or_default(),
             feature_level: word().parse().unwrap_or_default(),
             disk_id: word().to_owned(),
@@ -239,10 +247,10 @@ impl Acceptance {
     }
 }
 
-/// The caller's side: says hello and waits for the answer.
+/// The caller's side: sends the hello and waits for the response.
 ///
 /// # Errors
-/// The connection's, or the peer's refusal.
+/// The connection failed, or the peer rejected it.
 pub async fn call(stream: &mut (impl AsyncRead + AsyncWrite + Unpin), hello: &Hello) -> Result<Acceptance, Error> {
     let body = hello.encode();
     stream.write_u32(MAGIC).await?;
@@ -250,7 +258,9 @@ pub async fn call(stream: &mut (impl AsyncRead + AsyncWrite + Unpin), hello: &He
     stream.write_all(&body).await?;
     stream.flush().await?;
     if stream.read_u32().await? != MAGIC {
-        return Err(Error::Malformed("its answer begins with another magic number, as TLS or another program would"));
+        return Err(Error::Malformed(
+            "its response has the wrong magic number; it may be using TLS or be a different service",
+        ));
     }
     let status = stream.read_u8().await?;
     let text = read_short(stream).await?;
@@ -267,18 +277,20 @@ pub async fn call(stream: &mut (impl AsyncRead + AsyncWrite + Unpin), hello: &He
 /// The acceptor's side, first half: reads the hello.
 ///
 /// # Errors
-/// The connection's, or something that is no peer.
+/// The connection failed, or the caller is not a peer.
 pub async fn receive(stream: &mut (impl AsyncRead + AsyncWrite + Unpin)) -> Result<Hello, Error> {
     if stream.read_u32().await? != MAGIC {
-        return Err(Error::Malformed("its hello begins with another magic number, as TLS or another program would"));
+        return Err(Error::Malformed(
+            "its hello has the wrong magic number; it may be using TLS or be a different kind of client",
+        ));
     }
     Hello::decode(read_short(stream).await?.into())
 }
 
-/// The acceptor's side, second half: who accepts, or why not, told to a caller that speaks up to `protocol`.
+/// The acceptor's side, second half: sends the acceptance or the rejection to a caller that supports up to `protocol`.
 ///
 /// # Errors
-/// The connection's.
+/// The connection failed.
 pub async fn answer(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     protocol: u16,
@@ -336,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn every_mismatch_is_refused_by_name() {
+    fn every_mismatch_is_rejected_with_its_reason() {
         for (changed, expected) in [
             (hello(), Ok(())),
             (Hello { cluster_id: 8, ..hello() }, Err(Refusal::Cluster { ours: 7, theirs: 8 })),
@@ -359,7 +371,7 @@ mod tests {
     }
 
     #[test]
-    fn a_removed_member_is_not_sent_away_for_good_by_a_learner() {
+    fn a_learner_does_not_make_a_removal_final() {
         let mut membership = membership();
         let learner = Member { id: 4, peer_urls: vec!["p4".into()], learner: true, ..Default::default() };
         membership.apply(5, Change::AddLearner(learner));
@@ -371,7 +383,7 @@ mod tests {
         Acceptance { protocol: PROTOCOL_MAX, boot: 5, feature_level: 2, disk_id: "d1".into() }
     }
 
-    /// What a caller that says this hears.
+    /// The response that a caller receives to this hello.
     async fn heard(said: Hello, decision: Result<&Acceptance, &Refusal>) -> Result<Acceptance, Error> {
         let (mut caller, mut acceptor) = tokio::io::duplex(1024);
         let sent = said.clone();
@@ -382,7 +394,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn both_sides_understand_each_other() {
+    async fn acceptances_and_rejections_round_trip() {
         assert_eq!(heard(hello(), Ok(&acceptance())).await.unwrap(), acceptance());
         let error = heard(hello(), Err(&Refusal::Removed(2))).await.unwrap_err();
         assert!(matches!(&error, Error::Removed(text) if text == "member 2 was removed from the cluster"), "{error}");
@@ -395,18 +407,18 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn members_before_protocol_4_hear_and_say_a_number() {
+    async fn before_protocol_4_the_acceptance_is_a_single_number() {
         for (caller, acceptor) in [(3, PROTOCOL_MAX), (PROTOCOL_MAX, 3)] {
             let old = Acceptance { protocol: acceptor, ..acceptance() };
             let heard = heard(Hello { protocol_max: caller, ..hello() }, Ok(&old)).await.unwrap();
             assert_eq!(heard, Acceptance { protocol: 3, ..Default::default() });
         }
-        assert_eq!(Acceptance::parse(""), Acceptance { protocol: PROTOCOL_UNSAID, ..Default::default() });
+        assert_eq!(Acceptance::parse(""), Acceptance { protocol: PROTOCOL_ASSUMED, ..Default::default() });
         assert_eq!(Acceptance::parse("5 6 7 d8 and more").disk_id, "d8");
     }
 
     #[test]
-    fn a_caller_without_tls_is_told_apart() {
+    fn a_caller_without_tls_is_detected() {
         let mut tls = rustls::server::Acceptor::default();
         tls.read_tls(&mut &MAGIC.to_be_bytes()[..]).unwrap();
         tls.read_tls(&mut &[0; 8][..]).unwrap();
@@ -415,9 +427,9 @@ mod tests {
         assert!(matches!(error, Error::Plain(0xa1)), "{error}");
     }
 
-    /// What members before protocol 4 write, and what they can read.
+    /// Pins the bytes that members before protocol 4 write and can read.
     #[tokio::test]
-    async fn the_bytes_of_a_handshake_are_these() {
+    async fn the_handshake_bytes_are_stable() {
         let mut written = std::io::Cursor::new(Vec::new());
         let _ = call(&mut written, &Hello { protocol_max: 3, feature_level: 2, ..hello() }).await;
         let expected = "51525450 0000002b 01 0001 0003 00000002 0000000000000007 0000000000000002 0000000000000001 0000000000000005 6432";

@@ -1,5 +1,5 @@
-//! Accepts peers' connections, on a port or a socket file, and checks who they are. Frames for a peer that cannot be dialled go over the
-//! connection that it opened.
+//! Accepts and verifies peer connections on a port or a Unix socket. Frames for a peer that cannot be dialled are sent
+//! over the connection that the peer opened.
 
 use std::io;
 use std::os::fd::AsFd;
@@ -23,10 +23,10 @@ use super::{Hangup, IncomingSnapshot, Local, Peers, Stream, lifeline};
 use crate::listen::{self, SocketFile};
 use crate::logging::RateLimit;
 
-/// TLS and the handshake must be through by then.
+/// Timeout for TLS and the peer handshake together.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What peers connect to.
+/// A listener for peer connections.
 pub enum Door {
     Port(TcpListener),
     File(SocketFile),
@@ -38,7 +38,7 @@ enum Caller {
 }
 
 impl Door {
-    /// A caller, and where it comes from.
+    /// Accepts a connection, and returns it with the remote address.
     async fn accept(&self) -> io::Result<(Caller, String)> {
         Ok(match self {
             Door::Port(listener) => {
@@ -52,13 +52,13 @@ impl Door {
 
 /// Accepts peers on one listener until it is dropped. `tls` says whether the listener's URL is https.
 pub async fn serve(door: Door, tls: bool, peers: Peers) {
-    // Who is not taken calls again and again.
+    // Rate-limit the log, because a rejected peer keeps reconnecting.
     let failing = Arc::new(Mutex::new(RateLimit::default()));
     loop {
         let (caller, remote) = match door.accept().await {
             Ok(accepted) => accepted,
             Err(error) => {
-                // Out of descriptors: connections that end make room.
+                // Out of file descriptors. Wait for connections to close.
                 tracing::warn!(%error, "cannot accept a peer's connection");
                 tokio::time::sleep(Duration::from_millis(100)).await;
                 continue;
@@ -69,7 +69,7 @@ pub async fn serve(door: Door, tls: bool, peers: Peers) {
             let Err(error) = connection(caller, tls, &peers).await else { return };
             let mut failing = failing.lock().unwrap_or_else(PoisonError::into_inner);
             if failing.allows(&error.to_string(), Instant::now()) {
-                tracing::warn!(%remote, %error, "a peer's connection ended");
+                tracing::warn!(%remote, %error, "an incoming peer connection failed");
             }
         });
     }
@@ -85,13 +85,13 @@ async fn connection(caller: Caller, tls: bool, peers: &Peers) -> Result<(), hand
         }
         Caller::File(file) => (Box::new(Socket::new(file)) as Stream, None),
     };
-    let greeted = tokio::time::timeout(HANDSHAKE_TIMEOUT, greet(stream, tls, peers.local())).await;
+    let greeted = tokio::time::timeout(HANDSHAKE_TIMEOUT, accept_handshake(stream, tls, peers.local())).await;
     let (stream, hello) = greeted.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
     if let Some(socket) = socket {
         lifeline::guard(&socket, hello.channel)?;
     }
     match hello.channel {
-        Channel::Discover => tell_configuration(stream, peers.local()).await,
+        Channel::Discover => send_configuration(stream, peers.local()).await,
         Channel::Frames => {
             let from = hello.from;
             let ended = peers.carry(exchange_frames(stream, hello, peers.clone())).await;
@@ -111,7 +111,7 @@ async fn connection(caller: Caller, tls: bool, peers: &Peers) -> Result<(), hand
     }
 }
 
-/// Takes the peer's frames, and sends it what waits for it while no connection stands that this member opened.
+/// Receives the peer's frames, and sends queued frames to it while this member has no outgoing connection to it.
 async fn exchange_frames(stream: Stream, hello: Hello, peers: Peers) -> Result<(), handshake::Error> {
     let peers = &peers;
     let (mut reader, writer) = tokio::io::split(stream);
@@ -128,7 +128,7 @@ async fn exchange_frames(stream: Stream, hello: Hello, peers: Peers) -> Result<(
     }
 }
 
-/// Sends until the connection breaks. The peer may enter and leave the configuration meanwhile.
+/// Sends until the connection breaks. The peer may join and leave the configuration during that time.
 async fn send_back(line: &Line, to: MemberId, peers: &Peers) -> io::Error {
     let mut changes = peers.changes();
     loop {
@@ -147,10 +147,11 @@ async fn send_back(line: &Line, to: MemberId, peers: &Peers) -> io::Error {
     }
 }
 
-/// Tells a member that was added which cluster and which members it joins.
-async fn tell_configuration(mut stream: Stream, local: &Local) -> Result<(), handshake::Error> {
+/// Sends the cluster id and the members to a newly added member.
+async fn send_configuration(mut stream: Stream, local: &Local) -> Result<(), handshake::Error> {
     let membership = local.membership.load();
-    // Also one that is not applied here yet: who comes with an empty disk has to hear of it.
+    // Include disk ids that are not applied here yet, because a member that starts with an empty data directory must
+    // learn of them.
     let with_disk =
         |member: &Member| admin::Member { disk_id: membership.disk_id(member.id).to_owned(), ..member.to_message() };
     let configuration = admin::Configuration {
@@ -166,7 +167,7 @@ async fn tell_configuration(mut stream: Stream, local: &Local) -> Result<(), han
     Ok(())
 }
 
-async fn greet(stream: Stream, tls: bool, local: &Arc<Local>) -> Result<(Stream, Hello), handshake::Error> {
+async fn accept_handshake(stream: Stream, tls: bool, local: &Arc<Local>) -> Result<(Stream, Hello), handshake::Error> {
     let mut stream: Stream = match (&local.tls, tls) {
         (Some(plane), true) => {
             let accepted = TlsAcceptor::from(plane.server.clone()).accept(stream).await;

@@ -1,9 +1,10 @@
-//! Lets the kernel end a connection whose other side is gone. By itself TCP retransmits after pauses that double up to two minutes, even
-//! when the network is back, and a side that only reads waits for ever.
+//! TCP keepalive and user timeout for peer connections, so that the kernel closes a connection to a dead peer. By
+//! default TCP retransmits with exponential backoff of up to two minutes, even after the network recovers, and a side
+//! that only reads waits indefinitely.
 //!
-//! The kernel treats a side that takes nothing in the same way, also if its machine answers: a process that is stopped, or that waits for its disk.
-//! For frames that is right, as in etcd. They would be too old when they are read, and a new connection costs little. But the rest of a snapshot is as
-//! good as before.
+//! The kernel also closes the connection if the peer's machine responds but its process reads nothing, because it is
+//! stopped or blocked on its disk. For frames that is correct, as in etcd: they would be stale by the time they are
+//! read, and a new connection is cheap. The rest of a snapshot does not go stale, so snapshots have a longer timeout.
 
 use std::io;
 use std::os::fd::AsFd;
@@ -14,18 +15,20 @@ use nix::sys::socket::sockopt::{KeepAlive, TcpKeepCount, TcpKeepIdle, TcpKeepInt
 
 use super::handshake::Channel;
 
-/// A connection on which nothing was acknowledged, or taken, for so long is dead, as etcd's are (its streams' `ConnReadTimeout`).
+/// A connection on which nothing was acknowledged or read for this long is dead, as in etcd (its streams'
+/// `ConnReadTimeout`).
 const SILENCE_MAX: Duration = Duration::from_secs(5);
-/// The same while a snapshot is sent, whose receiver may wait for a disk. For so long the receiver waits for its sender, too.
+/// The same limit for a snapshot, whose receiver may be blocked on its disk. The receiver waits equally long for the
+/// sender.
 const SNAPSHOT_SILENCE_MAX: Duration = Duration::from_secs(30);
-/// Between two questions of the kernel on an idle connection, in seconds.
+/// Interval between keepalive probes on an idle connection, in seconds.
 const PROBE_SECONDS: u32 = 1;
 
-/// Ends the connection when the other side's kernel has acknowledged nothing, or its process taken nothing, for as long as this channel allows.
-/// Called again, it changes that.
+/// Makes the kernel close the connection when the peer has acknowledged or read nothing for the channel's timeout.
+/// Calling it again changes the timeout.
 ///
 /// # Errors
-/// The kernel refuses an option.
+/// The kernel rejected a socket option.
 pub(super) fn guard(socket: &impl AsFd, channel: Channel) -> io::Result<()> {
     let silence_max = match channel {
         Channel::Frames | Channel::Discover => SILENCE_MAX,
@@ -48,7 +51,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_receiver_whose_disk_stalls_keeps_the_connection_that_brings_a_snapshot() {
+    async fn snapshot_connections_have_a_longer_timeout_for_stalled_disks() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let tcp = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         let allowed_ms = |channel| {

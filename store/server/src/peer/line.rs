@@ -1,7 +1,7 @@
-//! One connection on which frames travel: in both directions when both members speak protocol 4, else only from the one that opened it,
-//! and back come the times of its pings.
+//! One peer connection that carries frames. It is bidirectional if both members support protocol 4. Otherwise only the
+//! dialling member sends frames, and the acceptor echoes its ping timestamps.
 //!
-//! Reading never waits for writing. If it did, two members that both send much would wait for each other.
+//! Reading never waits for writing. Otherwise two members that both send a lot would deadlock.
 
 use std::future::pending;
 use std::io;
@@ -22,19 +22,20 @@ use super::{Frame, Peers, Stream};
 
 /// How often the round trip is measured.
 const PING_INTERVAL: Duration = Duration::from_secs(1);
-/// Frames are gathered into one write up to this many bytes.
+/// Frames are batched into one write up to this many bytes.
 const WRITE_BYTES_MAX: usize = 1 << 20;
-/// So long the connection that takes over waits for the peer to have taken what the one before brought. A peer that is slower may take
-/// forwarded proposals in another order, and drops those that come late: their clients time out, as when a connection breaks.
+/// On a switch between connections, how long to wait for the peer to handle what the previous connection carried. A
+/// slower peer may receive forwarded proposals out of order, and drops the late ones. Their clients time out, as when a
+/// connection breaks.
 const SETTLE_MAX: Duration = Duration::from_secs(1);
 
-/// A connection lets the others on its thread run when it has read or written so much. That is two of its largest writes, for which a
-/// heartbeat may have to wait.
+/// A connection yields to other tasks on its thread after reading or writing this much. That is two of its largest
+/// writes, for which a heartbeat may have to wait.
 const SLICE_BYTES: usize = 2 << 20;
-/// What a frame or a write counts for at least: many small ones take long, too.
+/// The minimum cost of a frame or write, because many small ones also take time.
 const SPENT_BYTES_MIN: usize = 1 << 10;
 
-/// Counts what a connection has read or written, so that it does not keep the thread.
+/// Counts the bytes that a connection has read or written, so that it does not monopolize the thread.
 #[derive(Default)]
 pub(super) struct Slice {
     bytes: usize,
@@ -50,16 +51,16 @@ impl Slice {
     }
 }
 
-/// What the reader of a connection and its writers share.
+/// The state shared by a connection's reader and writers.
 pub(super) struct Line {
     writer: Mutex<WriteHalf<Stream>>,
-    /// The highest that both sides speak.
+    /// The highest protocol version that both sides support.
     protocol: u16,
-    began: Instant,
-    /// The peer's newest ping, to be answered when `pinged` says so.
-    owed: AtomicU64,
+    established: Instant,
+    /// The peer's latest ping, which is answered when `pinged` is notified.
+    pending_ping: AtomicU64,
     pinged: Notify,
-    /// The newest ping that the peer has answered.
+    /// The latest ping that the peer has answered.
     answered: watch::Sender<u64>,
 }
 
@@ -68,8 +69,8 @@ impl Line {
         Line {
             writer: Mutex::new(writer),
             protocol,
-            began: Instant::now(),
-            owed: AtomicU64::new(0),
+            established: Instant::now(),
+            pending_ping: AtomicU64::new(0),
             pinged: Notify::new(),
             answered: watch::Sender::new(0),
         }
@@ -79,18 +80,18 @@ impl Line {
         self.protocol >= PROTOCOL_BOTH_WAYS
     }
 
-    /// Nanoseconds since the connection stands.
+    /// Nanoseconds since the connection was established.
     pub fn now(&self) -> u64 {
-        u64::try_from(self.began.elapsed().as_nanos()).unwrap_or(0)
+        u64::try_from(self.established.elapsed().as_nanos()).unwrap_or(0)
     }
 
-    /// The peer pinged: `answer_pings` answers.
+    /// Records a ping from the peer, for `answer_pings` to respond to.
     pub fn ping_came(&self, sent: u64) {
-        self.owed.store(sent, Ordering::Release);
+        self.pending_ping.store(sent, Ordering::Release);
         self.pinged.notify_one();
     }
 
-    /// The peer answered a ping; returns how long that took.
+    /// Records a pong, and returns the round-trip time.
     pub fn pong_came(&self, sent: u64) -> Duration {
         self.answered.send_replace(sent);
         Duration::from_nanos(self.now().saturating_sub(sent))
@@ -107,7 +108,7 @@ impl Line {
         let mut buffer = BytesMut::with_capacity(16);
         loop {
             self.pinged.notified().await;
-            let sent = self.owed.load(Ordering::Acquire);
+            let sent = self.pending_ping.load(Ordering::Acquire);
             if self.is_both_ways() {
                 put(&mut buffer, &Frame::Pong { sent });
             } else {
@@ -119,7 +120,7 @@ impl Line {
         }
     }
 
-    /// A frame, and before it for how long it is waited for, if the peer understands that.
+    /// Appends a frame, preceded by its client timeouts if the peer supports them.
     fn put(&self, buffer: &mut BytesMut, queued: &Queued) {
         if let Some(for_ms) = queued.patience().filter(|_| self.is_both_ways()) {
             put(buffer, &Frame::Patience { sent: self.now(), for_ms });
@@ -127,15 +128,16 @@ impl Line {
         put(buffer, &queued.frame);
     }
 
-    /// Sends what waits for the peer whenever it is this connection's turn; returns when the peer is reached no more and all is written.
+    /// Sends the peer's queued frames whenever this connection is the active one. Returns when the peer has been
+    /// dropped and the queue is empty.
     ///
     /// # Errors
     /// The connection broke.
     pub async fn send(&self, lane: &Lane, peers: &Peers) -> io::Result<()> {
         let (id, links) = (lane.id(), peers.links());
         let mut buffer = BytesMut::with_capacity(64 << 10);
-        // Index of the configuration by which the peer was told where this member is reached.
-        let mut told = None;
+        // The configuration index at which this member last announced its URLs to the peer.
+        let mut announced = None;
         let mut slice = Slice::default();
         let mut ping = tokio::time::interval(PING_INTERVAL);
         ping.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -157,7 +159,7 @@ impl Line {
                     _ = ping.tick() => {
                         put(&mut buffer, &Frame::Ping { sent: self.now() });
                         if self.protocol >= PROTOCOL_REACHABLE {
-                            told = put_reachable(&mut buffer, peers, told);
+                            announced = put_reachable(&mut buffer, peers, announced);
                         }
                     }
                 }
@@ -170,7 +172,7 @@ impl Line {
         }
     }
 
-    /// Waits until the peer has taken everything that was written, or `SETTLE_MAX`.
+    /// Waits until the peer has handled everything that was written, for at most `SETTLE_MAX`.
     async fn settle(&self) -> io::Result<()> {
         let (mut answered, sent) = (self.answered.subscribe(), self.now());
         let mut buffer = BytesMut::with_capacity(16);
@@ -180,8 +182,8 @@ impl Line {
         Ok(())
     }
 
-    /// Says that nothing more comes, and waits for the reader to see the other side's end: closing with something unread would reset the
-    /// connection, and take with it what the peer has not read.
+    /// Shuts down the write side, and waits for the reader to see EOF. Closing with unread data would reset the
+    /// connection and discard what the peer has not read yet.
     ///
     /// # Errors
     /// The connection broke.
@@ -191,11 +193,11 @@ impl Line {
     }
 }
 
-/// Says where this member is reached, unless it was `told` by this configuration. Returns the index of the configuration that the peer
-/// knows it by now.
-fn put_reachable(buffer: &mut BytesMut, peers: &Peers, told: Option<Index>) -> Option<Index> {
+/// Announces this member's URLs, unless they were already `announced` for this configuration. Returns the configuration
+/// index of the latest announcement.
+fn put_reachable(buffer: &mut BytesMut, peers: &Peers, announced: Option<Index>) -> Option<Index> {
     let local = peers.local();
-    let Some(word) = Word::new(local.member_id, &local.membership.load(), told) else { return told };
+    let Some(word) = Word::new(local.member_id, &local.membership.load(), announced) else { return announced };
     let index = word.index;
     put(buffer, &Frame::Reachable(word));
     Some(index)
@@ -214,7 +216,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_connection_lets_others_run_after_many_small_frames_as_after_few_large_ones() {
+    async fn a_connection_yields_after_many_small_frames_or_a_few_large_ones() {
         for (bytes, expected) in [(1 << 20, 2), (20, 2_048)] {
             let (mut slice, mut frames) = (Slice::default(), 1);
             while futures::poll!(std::pin::pin!(slice.spend(bytes))).is_ready() {

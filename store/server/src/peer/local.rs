@@ -1,5 +1,5 @@
-//! What every connection needs to know of this member, and what the others say of it: that it was removed, or that they know it with
-//! another disk.
+//! This member's identity and state as shared by all peer connections, including peers' reports that it was removed or
+//! that they know it with another disk id.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -16,62 +16,63 @@ use crate::memory::Budget;
 use crate::metrics::Metrics;
 use crate::tls::Plane;
 
-/// So long it counts that a member said that this one was removed. It says so again at each call, and calls to other URLs of it may each take 5 s.
-/// Who was wrong is stopped, and says nothing more.
+/// How long a peer's report that this member was removed stays valid. The peer repeats it on every connection attempt,
+/// and attempts on its other URLs may take 5 s each. A peer that was wrong gets stopped, so its report expires.
 pub(super) const REMOVED_LASTS: Duration = Duration::from_secs(30);
 
-/// See the module.
+/// The local member's state, shared by all peer connections.
 pub struct Local {
     pub cluster_id: u64,
     pub member_id: MemberId,
     pub boot: u64,
-    /// Of the data directory.
+    /// The data directory's disk id.
     pub disk_id: String,
-    /// The highest that is offered to others, `handshake::PROTOCOL_MAX`; a test may be an older member.
+    /// The highest protocol version offered: `handshake::PROTOCOL_MAX`, except in tests that simulate an older member.
     pub protocol_max: u16,
     pub tls: Option<Plane>,
-    /// Others are dialled from this address; `None`: the system chooses.
+    /// The source address for dialling peers; `None` lets the system choose.
     pub address: Option<IpAddr>,
     pub inbox: Arc<Inbox>,
     pub metrics: Arc<Metrics>,
-    /// Frames that wait for a peer are charged to it.
+    /// The memory budget that queued frames are charged to.
     pub budget: Arc<Budget>,
-    /// Configuration as applied, or as admitted while nothing is applied yet.
+    /// The applied configuration, or the one from admission while nothing is applied yet.
     pub membership: ArcSwap<Membership>,
-    /// Feature level in force.
+    /// The cluster's current feature level.
     pub feature_level: AtomicU64,
-    /// What the others say of this member's removal.
+    /// The peers' reports on whether this member was removed.
     pub removers: Mutex<BTreeMap<MemberId, Answered>>,
-    /// Whether one of them is enough to be sure: an operator gives each cluster an id of its own, also after a recovery, so that none of them
-    /// is wrong.
+    /// Whether a single report of removal is conclusive. The operator gives each cluster a unique id, even after a
+    /// recovery, so no such report can be wrong.
     pub believes_one: bool,
-    /// Members that know this one with another disk, and their words.
+    /// The members that know this one with another disk id, and their rejection messages.
     pub disk_refusals: Mutex<BTreeMap<MemberId, String>>,
 }
 
-/// How another member has answered the calls of this process.
+/// How another member has responded to this process's connections.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Answered {
-    /// It has taken one.
+    /// Whether it has accepted a connection.
     taken: bool,
-    /// When it said last that this member was removed, if it has taken none since.
+    /// When it last reported that this member was removed, unless it has accepted a connection since.
     removed: Option<Instant>,
 }
 
-/// How sure it is that this member was removed.
+/// How certain it is that this member was removed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Removal {
-    /// Some of the others say so, which have taken calls of this process before. The rest is a majority without them, and this part of it ran when
-    /// they parted from it.
+    /// Some peers that previously accepted this process's connections report the removal. The remaining members form a
+    /// majority without them, and this member was running when they split off.
     Doubtful,
-    /// Some of the others say so. The rest is a majority without them, but may have been lost when they went on.
+    /// Some peers report the removal. The remaining members form a majority without them, but may have been down when
+    /// those peers moved on.
     Claimed,
-    /// No majority is left without those that say so.
+    /// There is no majority without the peers that report the removal.
     Certain,
 }
 
 impl Local {
-    /// Notes whether a member says that this one was removed.
+    /// Records whether a peer reports that this member was removed.
     pub(super) fn note_removal(&self, by: MemberId, is_removed: bool) {
         let mut answers = self.removers.lock().unwrap_or_else(PoisonError::into_inner);
         let answered = answers.entry(by).or_default();
@@ -79,15 +80,16 @@ impl Local {
         answered.taken |= !is_removed;
     }
 
-    /// The members that say that this one was removed, and whether each has taken a call of this process before.
+    /// The peers that report this member's removal, and whether each has previously accepted a connection from this
+    /// process.
     fn removers(&self, now: Instant) -> Vec<(MemberId, bool)> {
         let answers = self.removers.lock().unwrap_or_else(PoisonError::into_inner);
-        let says_so = |answered: &Answered| answered.removed.is_some_and(|at| now < at + REMOVED_LASTS);
-        let removers = answers.iter().filter(|(_, answered)| says_so(answered));
+        let reports_removal = |answered: &Answered| answered.removed.is_some_and(|at| now < at + REMOVED_LASTS);
+        let removers = answers.iter().filter(|(_, answered)| reports_removal(answered));
         removers.map(|(id, answered)| (*id, answered.taken)).collect()
     }
 
-    /// What the others say of this member's removal; `None` if none of them says that it was removed.
+    /// How certain this member's removal is; `None` if no peer reports it.
     pub fn removal(&self, now: Instant) -> Option<Removal> {
         let removers = self.removers(now);
         if removers.is_empty() {
@@ -101,12 +103,12 @@ impl Local {
         Some(if has_run_with_all { Removal::Doubtful } else { Removal::Claimed })
     }
 
-    /// Who says that this member was removed, for people.
+    /// The ids of the peers that report this member's removal, for messages.
     pub fn removed_by(&self) -> String {
         self.removers(Instant::now()).iter().map(|(id, _)| format!("{id:x}")).collect::<Vec<_>>().join(", ")
     }
 
-    /// Notes what a member says of this one's disk; `None` when it takes it.
+    /// Records a peer's rejection of this member's disk id, or `None` if the peer accepts it.
     pub(super) fn note_disk_refusal(&self, by: MemberId, refusal: Option<&str>) {
         let mut refusals = self.disk_refusals.lock().unwrap_or_else(PoisonError::into_inner);
         match refusal {
@@ -115,11 +117,11 @@ impl Local {
         }
     }
 
-    /// Why this member cannot stay on its disk: those that refuse it leave no majority without them.
+    /// The rejection message, if there is no majority without the peers that reject this member's disk id.
     pub fn other_disk(&self) -> Option<String> {
         let refusals = self.disk_refusals.lock().unwrap_or_else(PoisonError::into_inner);
         let refusal = refusals.values().next()?;
-        let goes_on = self.membership.load().can_do_without(&refusals.keys().copied().collect());
-        (!goes_on).then(|| refusal.clone())
+        let has_majority = self.membership.load().can_do_without(&refusals.keys().copied().collect());
+        (!has_majority).then(|| refusal.clone())
     }
 }

@@ -1,11 +1,13 @@
-//! The peer transport: long-lived connections with a versioned handshake and frames of our own, and a connection of their own for
-//! snapshots, so that heartbeats never wait behind one.
+//! The peer transport: long-lived connections with a versioned handshake and a custom frame format. Snapshots use a
+//! separate connection, so that heartbeats never wait behind one.
 //!
-//! Each member dials the others (`outgoing`) and accepts their calls (`incoming`). On a connection (`line`) frames travel in both directions;
-//! which of the two takes those for a peer is `route`'s to say, and one is enough. What comes is handed on by `receive`. After its
-//! handshake such a connection runs on the driver's thread (`driver/runtime`).
+//! Each member dials the others (`outgoing`) and accepts their connections (`incoming`). A connection (`line`) carries
+//! frames in both directions, so one per pair of members is enough, and `route` chooses which of the two to send on.
+//! `receive` dispatches incoming frames. After its handshake, such a connection runs on the driver's thread
+//! (`driver/runtime`).
 //!
-//! Every queue is bounded; what does not fit is dropped and reported to raft as unreachable, which is what raft expects of a network.
+//! Every queue is bounded. A message that does not fit is dropped and the peer is reported to raft as unreachable,
+//! which raft expects of a network.
 
 mod connection;
 mod frame;
@@ -52,16 +54,16 @@ use crate::inbox::Input;
 use queue::Queue;
 use route::Route;
 
-/// Calls that wait for a reply of one peer at once.
+/// Maximum number of calls that concurrently wait for a reply.
 const CALLS_MAX: usize = 65_536;
-/// Calls of other members that wait to be answered.
+/// Maximum number of queued calls from other members.
 const INCOMING_CALLS_MAX: usize = 1_024;
-/// Snapshots that other members want to send; one is taken at a time.
+/// Maximum number of queued incoming snapshots. One is received at a time.
 const INCOMING_SNAPSHOTS_MAX: usize = 4;
-/// So long a follower may take to fetch the snapshot that it was asked to: some tries to connect.
+/// How long a follower has to connect after it was asked to fetch a snapshot: enough for several attempts.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A call of another member, to be answered.
+/// A call from another member that awaits a reply.
 pub struct IncomingCall {
     pub from: MemberId,
     pub call: Call,
@@ -74,14 +76,14 @@ pub struct IncomingSnapshot {
     pub stream: Stream,
 }
 
-/// What other members ask of this one, for whoever can do it.
+/// Incoming calls and snapshots, for the components that handle them.
 pub struct Requests {
     pub calls: mpsc::Receiver<IncomingCall>,
     pub snapshots: mpsc::Receiver<IncomingSnapshot>,
 }
 
-/// The ends of `Requests` that connections put them in.
-struct Asking {
+/// The sending ends of `Requests`, used by the connections.
+struct RequestSenders {
     calls: mpsc::Sender<IncomingCall>,
     snapshots: mpsc::Sender<IncomingSnapshot>,
 }
@@ -92,23 +94,23 @@ fn baseline(estimate: Duration, sample: Duration) -> Duration {
     if estimate.is_zero() { sample } else { sample.min(estimate * 9 / 8) }
 }
 
-/// What is known of the connection to one peer.
+/// The state of the connection to one peer.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Link {
-    /// Since when frames can be sent to it.
+    /// Since when frames can be sent to the peer.
     pub connected_since: Option<Instant>,
     /// Round trip of the network, without queueing; zero before the first response.
     pub round_trip: Duration,
     pub sent_bytes: u64,
     pub received_bytes: u64,
-    /// Highest feature level that the peer's binary knew when it last called, or said who it is; 0 before that.
+    /// The highest feature level that the peer supported at its last handshake; 0 before the first.
     pub feature_level: u32,
-    /// Highest protocol that it speaks, as it said then; 0 before that.
+    /// The highest protocol version that the peer supported at its last handshake; 0 before the first.
     pub protocol: u16,
 }
 
 struct Peer {
-    /// Where it is dialled from the next time on.
+    /// The URLs to use for the next connection attempt.
     urls: watch::Sender<Vec<String>>,
     queue: Queue,
     route: Arc<Route>,
@@ -124,23 +126,23 @@ impl Drop for Peer {
 #[derive(Clone)]
 pub struct Peers(Arc<Shared>);
 
-/// Calls that wait for a reply, by number: whom they ask, and who waits.
+/// Pending calls by number: the target member, and the waiter.
 type Calls = HashMap<u64, (MemberId, oneshot::Sender<Reply>)>;
 
 struct Shared {
     local: Arc<Local>,
     runtime: Handle,
-    /// Where connections exchange frames.
+    /// The runtime in which connections exchange frames.
     lines: Handle,
     peers: RwLock<BTreeMap<MemberId, Peer>>,
     reach: Mutex<Reach>,
     links: Arc<Links>,
     calls: Mutex<Calls>,
     next_call: AtomicU64,
-    asking: Asking,
-    /// Who waits for a member to fetch its snapshot.
+    request_senders: RequestSenders,
+    /// Snapshot senders that wait for a member to connect and fetch the snapshot.
     fetches: Mutex<HashMap<MemberId, oneshot::Sender<Stream>>>,
-    /// Notified when others are reached than before.
+    /// Notified when the set of peers changes.
     changed: watch::Sender<()>,
 }
 
@@ -153,7 +155,7 @@ impl Links {
         change(self.0.lock().unwrap_or_else(PoisonError::into_inner).entry(id).or_default());
     }
 
-    /// As `update`, of a peer that has not left the configuration meanwhile.
+    /// Like `update`, but does nothing if the peer has left the configuration.
     pub(crate) fn update_known(&self, id: MemberId, change: impl FnOnce(&mut Link)) {
         if let Some(link) = self.0.lock().unwrap_or_else(PoisonError::into_inner).get_mut(&id) {
             change(link);
@@ -162,7 +164,7 @@ impl Links {
 }
 
 impl Peers {
-    /// With all connections in one runtime.
+    /// Runs all connections in one runtime.
     pub fn new(local: Arc<Local>, runtime: Handle) -> (Peers, Requests) {
         Peers::with_lines_in(runtime.clone(), local, runtime)
     }
@@ -171,7 +173,7 @@ impl Peers {
     pub fn with_lines_in(lines: Handle, local: Arc<Local>, runtime: Handle) -> (Peers, Requests) {
         let (call_sender, calls) = mpsc::channel(INCOMING_CALLS_MAX);
         let (snapshot_sender, snapshots) = mpsc::channel(INCOMING_SNAPSHOTS_MAX);
-        // Above the numbers of the process before: a reply to one of its calls may still come.
+        // Start above the previous process's call numbers, because a reply to one of its calls may still arrive.
         let next_call = AtomicU64::new(local.boot);
         let peers = Peers(Arc::new(Shared {
             local,
@@ -182,7 +184,7 @@ impl Peers {
             links: Arc::default(),
             calls: Mutex::default(),
             next_call,
-            asking: Asking { calls: call_sender, snapshots: snapshot_sender },
+            request_senders: RequestSenders { calls: call_sender, snapshots: snapshot_sender },
             fetches: Mutex::default(),
             changed: watch::Sender::new(()),
         }));
@@ -197,28 +199,28 @@ impl Peers {
         &self.0.links
     }
 
-    fn requests(&self) -> &Asking {
-        &self.0.asking
+    fn requests(&self) -> &RequestSenders {
+        &self.0.request_senders
     }
 
-    /// Connects to the members of a configuration and leaves those that are gone. A member's new URLs count when it is dialled the next time:
-    /// a connection that works stays. Called by the storage thread when the configuration has changed.
+    /// Connects to the members of a configuration and disconnects from removed ones. New URLs take effect at the next
+    /// connection attempt; a working connection is kept. Called by the storage thread when the configuration changes.
     pub fn update(&self, membership: &Membership) {
         let mut membership = membership.clone();
         membership.remember_disks(&self.0.local.membership.load());
         self.0.local.membership.store(Arc::new(membership));
-        self.connect_and_leave();
+        self.sync_peers();
     }
 
-    /// Leaves everybody, once the driver has stopped: the process may live longer.
+    /// Disconnects from all peers after the driver has stopped, because the process may keep running.
     pub fn leave_all(&self) {
-        self.connect_and_leave();
+        self.sync_peers();
     }
 
-    /// Notes where a caller is reached, until what is returned is dropped. `None` when too many call.
+    /// Records a caller's URLs until the returned guard is dropped. Returns `None` if there are too many callers.
     fn visit(&self, id: MemberId, word: Word) -> Option<Visit> {
         let visit = self.reach().arrived(id, word)?;
-        self.connect_and_leave();
+        self.sync_peers();
         Some(Visit { peers: self.clone(), id, visit })
     }
 
@@ -226,8 +228,8 @@ impl Peers {
         self.0.reach.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn connect_and_leave(&self) {
-        // What is wanted is looked up with the peers locked, so that the last of two callers sees what both changed.
+    fn sync_peers(&self) {
+        // Compute the wanted peers under the lock, so that the later of two concurrent callers sees both changes.
         let mut peers = self.0.peers.write().unwrap_or_else(PoisonError::into_inner);
         let (this, membership, reach) = (self.0.local.member_id, self.0.local.membership.load(), self.reach());
         let has_stopped = self.0.local.inbox.is_closed();
@@ -259,8 +261,8 @@ impl Peers {
         Peer { urls, queue, route }
     }
 
-    /// Lets a connection exchange frames in the runtime for that, until it ends or the caller stops waiting. The end of that runtime counts as
-    /// hanging up.
+    /// Runs a connection's frame exchange in the `lines` runtime, until it ends or the caller drops the future. A
+    /// shutdown of that runtime counts as a closed connection.
     async fn carry(
         &self,
         exchange: impl Future<Output = Result<(), handshake::Error>> + Send + 'static,
@@ -271,18 +273,18 @@ impl Peers {
         }
     }
 
-    /// Who takes the frames for a member; `None` while it is not reached.
+    /// The route to a member; `None` if it is not currently a peer.
     fn route(&self, id: MemberId) -> Option<Arc<Route>> {
         let peers = self.0.peers.read().unwrap_or_else(PoisonError::into_inner);
         peers.get(&id).map(|peer| peer.route.clone())
     }
 
-    /// Notified when others are reached than before.
+    /// Notified when the set of peers changes.
     fn changes(&self) -> watch::Receiver<()> {
         self.0.changed.subscribe()
     }
 
-    /// Where a member is dialled.
+    /// The URLs at which a member is dialled.
     fn dialled_urls(&self, id: MemberId) -> Vec<String> {
         self.reach().urls(self.0.local.member_id, &self.0.local.membership.load(), id).to_vec()
     }
@@ -297,7 +299,7 @@ impl Peers {
         queued
     }
 
-    /// Sends a raft message, or tells raft that its receiver cannot be reached.
+    /// Sends a raft message, or reports its recipient to raft as unreachable.
     pub fn send(&self, message: Message) {
         let to = message.to();
         if !self.queue(to, Frame::Raft(message)) {
@@ -305,7 +307,8 @@ impl Peers {
         }
     }
 
-    /// Hands proposals to the leader. What cannot be queued was not sent, so it comes back.
+    /// Forwards proposals to the leader. Proposals that cannot be queued were not sent, so they are returned to the
+    /// driver.
     pub fn forward(&self, to: MemberId, sequence: u64, term: Term, proposals: Vec<Proposal>) {
         let frame = Frame::Forward { sequence, term, proposals: proposals.clone() };
         if !self.queue(to, frame) {
@@ -313,7 +316,7 @@ impl Peers {
         }
     }
 
-    /// Gives proposals back to the member that forwarded them. If that is lost, its clients time out.
+    /// Returns proposals to the member that forwarded them. If this frame is lost, their clients time out.
     pub fn refuse(&self, to: MemberId, proposals: Vec<Proposal>) {
         let _ = self.queue(to, Frame::Refused { proposals });
     }
@@ -322,10 +325,10 @@ impl Peers {
         self.0.calls.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Asks a member and waits for its reply, for as long as its connections last.
+    /// Calls a member and waits for its reply, for as long as its connections stay open.
     ///
     /// # Errors
-    /// Not connected, or not any more, too many calls, or no reply in time.
+    /// The member is not connected or has disconnected, too many calls are pending, or the call timed out.
     pub async fn call(&self, to: MemberId, call: Call, timeout: Duration) -> Result<Reply, ApiError> {
         let number = self.0.next_call.fetch_add(1, Ordering::Relaxed);
         let (sender, receiver) = oneshot::channel();
@@ -336,8 +339,8 @@ impl Peers {
             }
             calls.insert(number, (to, sender));
         }
-        let _forget = Forget { peers: self, number };
-        // Looked at after the call is entered: a connection that ends from now on ends the call.
+        let _forget = CallGuard { peers: self, number };
+        // Checked after the call is registered, so that a connection that closes from now on fails the call.
         let is_connected = self.all_links().get(&to).is_some_and(|link| link.connected_since.is_some());
         if !is_connected || !self.queue(to, Frame::Call { number, call }) {
             return Err(ApiError::TimeoutDueToConnectionLost);
@@ -355,7 +358,7 @@ impl Peers {
         }
     }
 
-    /// A ping was answered after this time.
+    /// Records the round-trip time of a ping.
     fn measured(&self, id: MemberId, now: Duration) {
         self.0.local.metrics.peers.round_trip(id, now);
         self.0.links.update_known(id, |link| link.round_trip = baseline(link.round_trip, now));
@@ -365,7 +368,7 @@ impl Peers {
         self.0.fetches.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Asks a member that cannot be dialled to open the connection for its snapshot; `None` when it does not.
+    /// Asks a member that cannot be dialled to open the snapshot connection itself. Returns `None` if it does not.
     async fn ask_to_fetch(&self, to: MemberId) -> Option<Stream> {
         if self.all_links().get(&to).is_none_or(|link| link.protocol < handshake::PROTOCOL_BOTH_WAYS) {
             return None;
@@ -378,20 +381,21 @@ impl Peers {
         tokio::time::timeout(FETCH_TIMEOUT, receiver).await.ok()?.ok()
     }
 
-    /// A member opened the connection for its snapshot. It is closed when nobody waits for it any more.
+    /// Hands over the snapshot connection that a member opened. The connection is closed if no sender waits for it any
+    /// more.
     fn fetched(&self, from: MemberId, stream: Stream) {
         if let Some(waits) = self.fetches().remove(&from) {
             let _ = waits.send(stream);
         }
     }
 
-    /// For how long this member has been connected with which others.
+    /// The connected peers, and how long each has been connected.
     pub fn connected(&self) -> BTreeMap<MemberId, Duration> {
         let links = self.all_links().into_iter();
         links.filter_map(|(id, link)| Some((id, link.connected_since?.elapsed()))).collect()
     }
 
-    /// What is known of every peer's connection.
+    /// The connection state of every peer.
     pub fn all_links(&self) -> BTreeMap<MemberId, Link> {
         self.0.links.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
@@ -401,25 +405,25 @@ impl Peers {
         self.all_links().get(&id).is_some_and(|link| link.protocol >= handshake::PROTOCOL_INTEGRITY)
     }
 
-    /// Whether a member can be asked now for the room on its disk.
+    /// Whether a member can currently be asked about its free disk space.
     pub fn tells_disk_room(&self, id: MemberId) -> bool {
         let tells = |link: &Link| link.connected_since.is_some() && link.protocol >= handshake::PROTOCOL_DISK_ROOM;
         self.all_links().get(&id).is_some_and(tells)
     }
 
-    /// The name of a member of the configuration in force, for people.
+    /// The name of a member of the current configuration, for logs.
     fn name(&self, id: MemberId) -> Option<String> {
         self.0.local.membership.load().get(id).map(|member| member.name.clone())
     }
 
-    /// The peer URLs of a member of the configuration in force.
+    /// The peer URLs of a member of the current configuration.
     pub fn urls(&self, id: MemberId) -> Vec<String> {
         let membership = self.0.local.membership.load();
         membership.get(id).map(|member| member.peer_urls.clone()).unwrap_or_default()
     }
 }
 
-/// A caller that said where it is reached, for as long as its connection lasts.
+/// Keeps a caller's announced URLs registered for as long as its connection is open.
 struct Visit {
     peers: Peers,
     id: MemberId,
@@ -429,12 +433,12 @@ struct Visit {
 impl Drop for Visit {
     fn drop(&mut self) {
         self.peers.reach().left(self.id, self.visit);
-        self.peers.connect_and_leave();
+        self.peers.sync_peers();
     }
 }
 
-/// Ends all calls to a peer when one of its connections ends: a call or its reply may have been on its way there. It is dropped after the
-/// connection's `Lane`, so that a call that comes later finds no connection, or another one.
+/// Fails all calls to a peer when one of its connections closes, because a call or its reply may have been in flight on
+/// it. It is dropped after the connection's `Lane`, so that a later call finds either no connection or another one.
 struct Hangup<'a> {
     peers: &'a Peers,
     id: MemberId,
@@ -446,13 +450,13 @@ impl Drop for Hangup<'_> {
     }
 }
 
-/// Forgets a call that nobody waits for any more.
-struct Forget<'a> {
+/// Unregisters a call when its caller stops waiting.
+struct CallGuard<'a> {
     peers: &'a Peers,
     number: u64,
 }
 
-impl Drop for Forget<'_> {
+impl Drop for CallGuard<'_> {
     fn drop(&mut self) {
         self.peers.calls().remove(&self.number);
     }

@@ -1,4 +1,5 @@
-//! Dials a peer for as long as `Reach` names it, also while the connection that the peer opened is in use.
+//! Keeps an outgoing connection to a peer for as long as `Reach` lists it, even while the peer's incoming connection is
+//! in use.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -16,16 +17,16 @@ use super::route::Route;
 use super::{Hangup, Peers};
 use crate::logging::RateLimit;
 
-/// Between two tries to connect.
+/// Delay between connection attempts.
 const RETRY: Duration = Duration::from_millis(100);
-/// The same while the peer's own connection serves.
+/// The same delay while the peer's incoming connection is in use.
 const RETRY_REACHED: Duration = Duration::from_secs(1);
-/// So long what waits for a peer that left the configuration may still be written. A leader that is removed goes when those that stay
-/// tell it that they know of its removal: without this they would apply it and take that answer with them. As long as the driver
-/// stays after the removal.
+/// How long queued frames are still sent to a peer that left the configuration. A removed leader stops once the
+/// remaining members confirm that they know of its removal; without this delay they would apply the removal and drop
+/// that confirmation. The driver keeps running equally long after the removal.
 const LINGER: Duration = Duration::from_secs(1);
 
-/// Runs until the peer is reached no more, and then until what waits for it is written.
+/// Runs until the peer is dropped, and then until its queued frames are written.
 pub(super) async fn run(peers: Peers, id: MemberId, urls: watch::Receiver<Vec<String>>, route: Arc<Route>) {
     tokio::select! {
         () = keep_connected(&peers, id, &urls, &route) => {}
@@ -35,8 +36,8 @@ pub(super) async fn run(peers: Peers, id: MemberId, urls: watch::Receiver<Vec<St
 
 async fn keep_connected(peers: &Peers, id: MemberId, urls: &watch::Receiver<Vec<String>>, route: &Arc<Route>) {
     let mut failing = RateLimit::default();
-    for turn in 0_usize.. {
-        let Some(url) = at(&urls.borrow(), turn) else { return };
+    for attempt in 0_usize.. {
+        let Some(url) = at(&urls.borrow(), attempt) else { return };
         let remote = format!("{id:x}");
         match connect(peers.local(), id, &url, Channel::Frames).await {
             Ok(connected) => {
@@ -49,7 +50,8 @@ async fn keep_connected(peers: &Peers, id: MemberId, urls: &watch::Receiver<Vec<
                     return;
                 }
                 peers.local().metrics.peers.not_sent(id, 1);
-                let error = ended.err().map_or_else(|| "it hung up".to_owned(), |error| error.to_string());
+                let error =
+                    ended.err().map_or_else(|| "the peer closed the connection".to_owned(), |error| error.to_string());
                 tracing::warn!(remote, name = peers.name(id), url, error, "lost connection to peer");
             }
             Err(error) => {
@@ -57,9 +59,9 @@ async fn keep_connected(peers: &Peers, id: MemberId, urls: &watch::Receiver<Vec<
                 if failing.allows(&error.to_string(), Instant::now()) {
                     let (name, help) = (peers.name(id), error.remedy(id));
                     let meanwhile = if route.path().is_some() {
-                        "it is reached over the connection that it opened"
+                        "using the connection that the peer opened"
                     } else {
-                        "it is not reached"
+                        "the peer is unreachable"
                     };
                     tracing::warn!(remote, name, url, %error, help, meanwhile, "cannot connect to peer");
                 }
@@ -73,12 +75,12 @@ async fn keep_connected(peers: &Peers, id: MemberId, urls: &watch::Receiver<Vec<
     }
 }
 
-/// The URLs take turns.
-fn at(urls: &[String], turn: usize) -> Option<String> {
-    urls.get(turn.checked_rem(urls.len())?).cloned()
+/// Picks the URLs round-robin.
+fn at(urls: &[String], attempt: usize) -> Option<String> {
+    urls.get(attempt.checked_rem(urls.len())?).cloned()
 }
 
-/// What a peer says of this member until it takes a connection of it.
+/// Records a peer's rejection of this member. The rejection holds until that peer accepts a connection.
 fn note_verdict(peers: &Peers, id: MemberId, error: &connection::Error) {
     match error {
         connection::Error::Handshake(handshake::Error::Removed(_)) => {
@@ -91,7 +93,7 @@ fn note_verdict(peers: &Peers, id: MemberId, error: &connection::Error) {
     }
 }
 
-/// Sends what waits for the peer, and takes what it sends, until the connection ends.
+/// Sends queued frames to the peer and receives its frames, until the connection closes.
 async fn exchange_frames(
     Connected { stream, acceptance }: Connected,
     peers: Peers,
@@ -105,7 +107,8 @@ async fn exchange_frames(
         if acceptance.protocol >= PROTOCOL_BOTH_WAYS {
             (link.feature_level, link.protocol) = (acceptance.feature_level, acceptance.protocol);
         } else {
-            // It says what it knows when it calls. Until then it is not taken for the later version that it may have been before.
+            // An older peer reports its versions only when it dials. Until then, do not assume the newer version that
+            // it may have run before.
             link.feature_level = link.feature_level.min(feature::JOINT_CHANGES);
             link.protocol = link.protocol.min(acceptance.protocol);
         }
@@ -122,7 +125,7 @@ async fn exchange_frames(
     };
     let send = async {
         line.send(&lane, peers).await?;
-        // The peer is reached no more, and all is written.
+        // The peer has been dropped, and all frames are written.
         line.hang_up().await
     };
     tokio::select! {

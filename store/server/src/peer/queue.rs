@@ -1,5 +1,5 @@
-//! The frames that wait for one peer, bounded in number and in bytes. A frame that finds no room is dropped: raft sends its messages
-//! again, and a forwarded proposal returns to the member's own queue.
+//! The send queue for one peer, bounded in frames and bytes. A frame that does not fit is dropped: raft retransmits its
+//! messages, and a forwarded proposal returns to the member's own queue.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -12,41 +12,42 @@ use super::Frame;
 use crate::memory::{Budget, Charge, Part};
 
 const FRAMES_MAX: usize = 4_096;
-/// Entries and commands of the frames; a larger frame waits only alone.
+/// Limit on the entries and commands in the queued frames. A larger frame is accepted only if no other payload is
+/// queued.
 const BYTES_MAX: usize = 64 << 20;
 /// With a small budget, a stalled peer gets only this fraction of it.
 const BUDGET_PART: usize = 4;
 /// More than the appends in flight to a follower that catches up.
 const BYTES_MIN: usize = 20 << 20;
 
-/// The end that frames are put in.
+/// The sending end of a peer's queue.
 pub(super) struct Queue {
     frames: mpsc::Sender<Queued>,
     bytes: Arc<AtomicUsize>,
 }
 
-/// A frame that waits for its peer; small ones cost next to nothing.
+/// A queued frame. Small frames cost almost nothing.
 pub(super) struct Queued {
     pub frame: Frame,
     since: Instant,
     _charge: Charge,
-    _room: Room,
+    _reservation: Reservation,
 }
 
-/// The bytes that a frame takes in its queue, as long as it waits.
-struct Room {
+/// Counts a frame's bytes against its queue until the frame is dropped.
+struct Reservation {
     of: Arc<AtomicUsize>,
     bytes: usize,
 }
 
-impl Drop for Room {
+impl Drop for Reservation {
     fn drop(&mut self) {
         self.of.fetch_sub(self.bytes, Ordering::Relaxed);
     }
 }
 
 impl Queued {
-    /// For how many milliseconds from now the clients of forwarded proposals still wait; `None` of any other frame.
+    /// The remaining client timeouts of forwarded proposals, in milliseconds; `None` for any other frame.
     pub fn patience(&self) -> Option<Vec<u32>> {
         let Frame::Forward { proposals, .. } = &self.frame else { return None };
         let waited_ms = u32::try_from(self.since.elapsed().as_millis()).unwrap_or(u32::MAX);
@@ -61,16 +62,19 @@ impl Queue {
         (Queue { frames, bytes: Arc::default() }, receiver)
     }
 
-    /// False when there is no room; the frame is gone then. It is charged to `budget` as long as it waits.
+    /// Queues a frame and charges it to `budget` while it is queued. If the queue is full, drops the frame and returns
+    /// false.
     pub fn push(&self, frame: Frame, budget: &Arc<Budget>) -> bool {
         let bytes = frame.payload_bytes();
         let before = self.bytes.fetch_add(bytes, Ordering::Relaxed);
-        let room = Room { of: self.bytes.clone(), bytes };
+        let reservation = Reservation { of: self.bytes.clone(), bytes };
         if before > 0 && before + bytes > (budget.bytes_max() / BUDGET_PART).clamp(BYTES_MIN, BYTES_MAX) {
             return false;
         }
         let charge = budget.charge(Part::Peers, bytes);
-        self.frames.try_send(Queued { frame, since: Instant::now(), _charge: charge, _room: room }).is_ok()
+        self.frames
+            .try_send(Queued { frame, since: Instant::now(), _charge: charge, _reservation: reservation })
+            .is_ok()
     }
 }
 
@@ -86,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn frames_wait_up_to_a_number_of_bytes_and_a_larger_one_only_alone() {
+    fn the_queue_is_bounded_in_bytes_and_holds_a_larger_frame_only_alone() {
         let budget = Budget::new(1 << 30);
         let (queue, mut receiver) = Queue::new();
         let push = |bytes| queue.push(frame(bytes), &budget);
@@ -102,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn frames_without_payload_wait_up_to_a_number() {
+    fn frames_without_payload_are_bounded_in_number() {
         let budget = Budget::new(1);
         let (queue, _receiver) = Queue::new();
         let push = || queue.push(Frame::Ping { sent: 1 }, &budget);

@@ -1,4 +1,4 @@
-//! Takes the frames that arrive on a connection, whichever side opened it, and hands them to the driver.
+//! Reads the frames that arrive on a peer connection, whichever side opened it, and delivers them to the driver.
 
 use std::io;
 use std::sync::Arc;
@@ -19,21 +19,22 @@ use super::transit::Transit;
 use super::{Call, Frame, IncomingCall, IncomingSnapshot, Peers, Reply};
 use crate::inbox::{Inbox, Offered, Source};
 
-/// While the inbox has no room, a connection offers its frame again this often; TCP holds the peer back meanwhile, and what finds no
-/// room there is dropped (`peer/queue`), which raft permits.
-const BEHIND_PAUSE: Duration = Duration::from_millis(1);
+/// Retry interval for a frame while the inbox is full. During that time TCP applies backpressure to the peer, which
+/// drops frames that overflow its queue (`peer/queue`), as raft permits.
+const INBOX_RETRY_INTERVAL: Duration = Duration::from_millis(1);
 
-/// The process that speaks.
+/// The peer process that sends the frames.
 #[derive(Debug, Clone)]
 pub(super) struct Sender {
     pub id: MemberId,
     pub boot: u64,
-    /// Empty when it did not say.
+    /// Empty if the peer did not send one.
     pub disk_id: String,
 }
 
 impl Sender {
-    /// Refuses a member whose disk turned out to be another one since it connected: this member may have lagged.
+    /// Rejects a peer whose disk id turns out not to match after it connected, because this member's configuration may
+    /// have lagged.
     fn check(&self, membership: &Membership) -> Result<(), handshake::Error> {
         if self.disk_id.is_empty() {
             return Ok(());
@@ -43,10 +44,10 @@ impl Sender {
     }
 }
 
-/// Reads frames until the peer hangs up (`Ok`) or the connection breaks.
+/// Reads frames until the peer closes the connection (`Ok`) or it breaks.
 ///
 /// # Errors
-/// The connection's, or what no peer sends.
+/// The connection failed, or the peer violated the protocol.
 pub(super) async fn frames(
     reader: &mut (impl AsyncReadExt + Unpin),
     from: Sender,
@@ -55,10 +56,10 @@ pub(super) async fn frames(
 ) -> Result<(), handshake::Error> {
     let inbox = peers.local().inbox.clone();
     let (mut visit, mut slice) = (None, Slice::default());
-    let (mut transit, mut patience) = (Transit::default(), None);
+    let (mut transit, mut timeouts) = (Transit::default(), None);
     let mut buffer = BytesMut::with_capacity(64 << 10);
     let mut membership = peers.local().membership.load_full();
-    // It may be a newer one than the handshake looked at.
+    // The configuration may have changed since the handshake.
     from.check(&membership)?;
     loop {
         let Some(body) = next_frame(reader, &mut buffer).await? else { return Ok(()) };
@@ -72,16 +73,16 @@ pub(super) async fn frames(
         let frame = Frame::decode(body.freeze()).map_err(|error| handshake::Error::Refused(error.to_string()))?;
         let event = match frame {
             Frame::Raft(message) if message.from() != from.id => {
-                return Err(handshake::Error::Malformed("it sends messages in another member's name"));
+                return Err(handshake::Error::Malformed("it sent a raft message with another member's id"));
             }
             Frame::Raft(message) => Event::Message(message),
             Frame::Patience { sent, for_ms } => {
-                patience = Some((transit.late(sent, line.now()), for_ms));
+                timeouts = Some((transit.late(sent, line.now()), for_ms));
                 continue;
             }
             Frame::Forward { sequence, term, mut proposals } => {
-                if let Some((late, for_ms)) = patience.take() {
-                    let given_back = take_patience(&mut proposals, late, for_ms)?;
+                if let Some((late, for_ms)) = timeouts.take() {
+                    let given_back = apply_timeouts(&mut proposals, late, for_ms)?;
                     if !given_back.is_empty() {
                         peers.refuse(from.id, given_back);
                     }
@@ -101,13 +102,13 @@ pub(super) async fn frames(
                 continue;
             }
             Frame::Reachable(word) => {
-                // The one before ends only now that this one is noted.
+                // Drop the previous visit only after the new one is registered.
                 visit = peers.visit(from.id, word).or(visit.take());
                 continue;
             }
             Frame::Ping { sent } => {
                 if peers.local().membership.load().is_removed(from.id) {
-                    // It may not have heard of it; when it calls again, the handshake says so.
+                    // The peer may not know of its removal. The handshake reports it when the peer reconnects.
                     return Err(handshake::Error::Refused(Refusal::Removed(from.id).to_string()));
                 }
                 if inbox.is_closed() {
@@ -132,15 +133,15 @@ pub(super) async fn frames(
     }
 }
 
-/// Writes down for how long each proposal is still waited for, and returns those that nobody may wait for any more: only the member that
-/// sent them knows.
-fn take_patience(
+/// Sets each proposal's remaining timeout, and removes and returns those that appear to have expired. Only the member
+/// that sent them knows for certain.
+fn apply_timeouts(
     proposals: &mut Vec<Proposal>,
     late: Duration,
     for_ms: Vec<u32>,
 ) -> Result<Vec<Proposal>, handshake::Error> {
     if for_ms.len() != proposals.len() {
-        return Err(handshake::Error::Malformed("it says of other proposals how long they are waited for"));
+        return Err(handshake::Error::Malformed("its number of timeouts does not match its number of proposals"));
     }
     let late_ms = u32::try_from(late.as_millis()).unwrap_or(u32::MAX);
     for (proposal, ms) in proposals.iter_mut().zip(for_ms) {
@@ -149,10 +150,11 @@ fn take_patience(
     Ok(proposals.extract_if(.., |proposal| proposal.patience_ms == Some(0)).collect())
 }
 
-/// Reads what a peer before protocol 4 sends back, the times of pings, until it hangs up or the connection breaks.
+/// Reads the ping timestamps that a peer before protocol 4 echoes, until it closes the connection or the connection
+/// breaks.
 ///
 /// # Errors
-/// The connection's.
+/// The connection failed.
 pub(super) async fn times(
     reader: &mut (impl AsyncReadExt + Unpin),
     from: MemberId,
@@ -168,7 +170,7 @@ pub(super) async fn times(
     }
 }
 
-/// Waits until the inbox takes the event; false when the driver has stopped.
+/// Waits until the inbox accepts the event. Returns false if the driver has stopped.
 async fn deliver(inbox: &Inbox, mut event: Event, bytes: usize) -> bool {
     loop {
         match inbox.offer(Source::Peers, event, bytes) {
@@ -176,11 +178,11 @@ async fn deliver(inbox: &Inbox, mut event: Event, bytes: usize) -> bool {
             Offered::Closed => return false,
             Offered::Full(back) => event = back,
         }
-        tokio::time::sleep(BEHIND_PAUSE).await;
+        tokio::time::sleep(INBOX_RETRY_INTERVAL).await;
     }
 }
 
-/// Hands the call on, and sends its reply back.
+/// Dispatches a call and sends its reply back.
 fn answer_call(peers: Peers, from: MemberId, number: u64, call: Call) {
     let (reply, answered) = oneshot::channel();
     if peers.requests().calls.try_send(IncomingCall { from, call, reply }).is_err() {
@@ -188,7 +190,8 @@ fn answer_call(peers: Peers, from: MemberId, number: u64, call: Call) {
         peers.queue(from, Frame::Reply { number, reply: busy });
         return;
     }
-    // Not here: thousands of these would come before the connections that have a heartbeat to write.
+    // Use the main runtime: in this one, thousands of these tasks would delay connections that have a heartbeat to
+    // write.
     peers.0.runtime.clone().spawn(async move {
         if let Ok(reply) = answered.await {
             peers.queue(from, Frame::Reply { number, reply });
@@ -196,15 +199,16 @@ fn answer_call(peers: Peers, from: MemberId, number: u64, call: Call) {
     });
 }
 
-/// Opens the connection for a snapshot that a peer has and cannot bring. One that waits for others to be received is asked for again.
+/// Opens the connection for a snapshot from a peer that cannot dial this member. If the snapshot queue is full, the
+/// request is ignored and the peer asks again.
 fn fetch_snapshot(peers: &Peers, from: MemberId) {
-    let Ok(place) = peers.requests().snapshots.clone().try_reserve_owned() else { return };
+    let Ok(permit) = peers.requests().snapshots.clone().try_reserve_owned() else { return };
     let (runtime, peers) = (&peers.0.runtime, peers.clone());
     runtime.spawn(async move {
         for url in peers.dialled_urls(from) {
             match connect(peers.local(), from, &url, Channel::FetchSnapshot).await {
                 Ok(connected) => {
-                    place.send(IncomingSnapshot { from, stream: connected.stream });
+                    permit.send(IncomingSnapshot { from, stream: connected.stream });
                     return;
                 }
                 Err(error) => {
@@ -215,7 +219,7 @@ fn fetch_snapshot(peers: &Peers, from: MemberId) {
     });
 }
 
-/// The next frame's body; `None` when the peer hung up between two frames.
+/// Reads the next frame's body. Returns `None` if the peer closed the connection between two frames.
 async fn next_frame(
     reader: &mut (impl AsyncReadExt + Unpin),
     buffer: &mut BytesMut,
@@ -224,7 +228,9 @@ async fn next_frame(
         if buffer.len() >= 4 {
             let length = u32::from_be_bytes([buffer[0], buffer[1], buffer[2], buffer[3]]) as usize;
             if length > FRAME_BYTES_MAX {
-                return Err(io::Error::other(format!("a frame of {length} bytes, at most {FRAME_BYTES_MAX}")));
+                return Err(io::Error::other(format!(
+                    "frame of {length} bytes exceeds the limit of {FRAME_BYTES_MAX}"
+                )));
             }
             if buffer.len() >= 4 + length {
                 let mut frame = buffer.split_to(4 + length);

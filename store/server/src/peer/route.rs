@@ -1,5 +1,5 @@
-//! Which connection takes the frames that wait for one peer. There may be two, one that each side opened; everything goes over one of them
-//! at a time (`core/membership/reach.rs` says which), because forwarded proposals must arrive in order.
+//! Selects the connection that sends a peer's queued frames. There may be two, one opened by each side. Only one is
+//! used at a time (`core/membership/reach.rs` decides which), because forwarded proposals must arrive in order.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -17,23 +17,23 @@ pub(super) struct Route {
     id: MemberId,
     local: Arc<Local>,
     links: Arc<Links>,
-    /// Held by the connection that takes the frames.
+    /// Locked by the active connection.
     frames: Mutex<mpsc::Receiver<Queued>>,
-    standing: watch::Sender<Standing>,
+    connections: watch::Sender<Connections>,
 }
 
-/// The connections with a peer that frames can be sent on, each by a number of its own.
+/// The open connections to a peer, each identified by a number.
 #[derive(Debug, Default)]
-struct Standing {
+struct Connections {
     last: u64,
     dialled: Option<u64>,
-    /// The newest is the last one: a peer that calls again has lost the one before.
+    /// Newest last. A peer that reconnects has lost its previous connection.
     accepted: Vec<u64>,
-    /// The peer is reached no more: what still waits is written, and nothing is reported.
+    /// The peer has been dropped: queued frames are still written, but nothing is reported.
     left: bool,
 }
 
-impl Standing {
+impl Connections {
     fn path(&self) -> Option<Path> {
         Lines { dialled: self.dialled.is_some(), accepted: !self.accepted.is_empty() }.path()
     }
@@ -48,48 +48,49 @@ impl Standing {
 
 impl Route {
     pub fn new(id: MemberId, local: Arc<Local>, links: Arc<Links>, frames: mpsc::Receiver<Queued>) -> Route {
-        Route { id, local, links, frames: Mutex::new(frames), standing: watch::Sender::default() }
+        Route { id, local, links, frames: Mutex::new(frames), connections: watch::Sender::default() }
     }
 
-    /// Adds a connection that stands, until what is returned is dropped.
+    /// Registers an open connection until the returned `Lane` is dropped.
     pub fn open(self: &Arc<Self>, path: Path) -> Lane {
         let mut number = 0;
-        self.standing.send_modify(|standing| {
-            if standing.in_use().is_none() {
+        self.connections.send_modify(|connections| {
+            if connections.in_use().is_none() {
                 self.links.update_known(self.id, |link| link.connected_since = Some(Instant::now()));
             }
-            standing.last += 1;
-            number = standing.last;
+            connections.last += 1;
+            number = connections.last;
             match path {
-                Path::Dialled => standing.dialled = Some(number),
-                Path::Accepted => standing.accepted.push(number),
+                Path::Dialled => connections.dialled = Some(number),
+                Path::Accepted => connections.accepted.push(number),
             }
         });
         Lane { route: self.clone(), number }
     }
 
-    /// Who opened the connection that takes frames now, if there is one.
+    /// Which side opened the active connection, if there is one.
     pub fn path(&self) -> Option<Path> {
-        self.standing.borrow().path()
+        self.connections.borrow().path()
     }
 
     pub fn leave(&self) {
-        self.standing.send_modify(|standing| standing.left = true);
+        self.connections.send_modify(|connections| connections.left = true);
     }
 
     pub fn has_left(&self) -> bool {
-        self.standing.borrow().left
+        self.connections.borrow().left
     }
 
-    /// Waits until the peer is reached no more.
+    /// Waits until the peer has been dropped.
     pub async fn left(&self) {
-        // The sender lives as long as this does.
-        let _ = self.standing.subscribe().wait_for(|standing| standing.left).await;
+        // The sender lives as long as `self`.
+        let _ = self.connections.subscribe().wait_for(|connections| connections.left).await;
     }
 
-    /// What waited while no connection stood is old; raft sends anew. Forwards were not sent, so they go back.
+    /// Discards the frames that were queued while there was no connection. They are stale, and raft retransmits.
+    /// Forwarded proposals were not sent, so they are returned.
     pub fn drop_waiting(&self) {
-        // Who holds the frames has a connection.
+        // If the queue is locked, a connection is active.
         let Ok(mut frames) = self.frames.try_lock() else { return };
         if self.path().is_some() {
             return;
@@ -132,16 +133,17 @@ impl Lane {
     }
 
     fn is_in_use(&self) -> bool {
-        self.route.standing.borrow().in_use() == Some(self.number)
+        self.route.connections.borrow().in_use() == Some(self.number)
     }
 
-    /// Waits until this connection is the one that takes the frames, and the one before has let go of them; `None` when the peer has left
-    /// and another connection writes what still waits.
+    /// Waits until this connection is the active one and the previous one has released the queue. Returns `None` if the
+    /// peer has been dropped and another connection drains the queue.
     pub async fn turn(&self) -> Option<MutexGuard<'_, mpsc::Receiver<Queued>>> {
         loop {
-            let mut standing = self.route.standing.subscribe();
-            // The sender lives as long as this does.
-            let _ = standing.wait_for(|standing| standing.left || standing.in_use() == Some(self.number)).await;
+            let mut connections = self.route.connections.subscribe();
+            // The sender lives as long as `self`.
+            let _ =
+                connections.wait_for(|connections| connections.left || connections.in_use() == Some(self.number)).await;
             if self.is_in_use() {
                 let frames = self.route.frames.lock().await;
                 if self.is_in_use() {
@@ -153,28 +155,29 @@ impl Lane {
         }
     }
 
-    /// Waits until another connection is to take the frames.
+    /// Waits until another connection becomes the active one.
     pub async fn turn_ends(&self) {
-        let _ = self.route.standing.subscribe().wait_for(|standing| standing.in_use() != Some(self.number)).await;
+        let _ =
+            self.route.connections.subscribe().wait_for(|connections| connections.in_use() != Some(self.number)).await;
     }
 }
 
 impl Drop for Lane {
     fn drop(&mut self) {
-        let Route { id, local, links, standing, .. } = &*self.route;
+        let Route { id, local, links, connections, .. } = &*self.route;
         let (mut was_in_use, mut left) = (false, false);
-        standing.send_modify(|standing| {
-            (was_in_use, left) = (standing.in_use() == Some(self.number), standing.left);
-            standing.dialled = standing.dialled.filter(|number| *number != self.number);
-            standing.accepted.retain(|number| *number != self.number);
-            // The place of a peer that has left may be another route's already.
-            if standing.in_use().is_none() && !left {
+        connections.send_modify(|connections| {
+            (was_in_use, left) = (connections.in_use() == Some(self.number), connections.left);
+            connections.dialled = connections.dialled.filter(|number| *number != self.number);
+            connections.accepted.retain(|number| *number != self.number);
+            // The link entry of a dropped peer may already belong to a new route.
+            if connections.in_use().is_none() && !left {
                 links.update_known(*id, |link| link.connected_since = None);
                 local.metrics.peers.disconnected(local.member_id, *id);
             }
         });
         if was_in_use && !left {
-            // What was on its way may be lost.
+            // Frames in flight may have been lost.
             local.inbox.push(Input::Event(Event::Unreachable { id: *id }));
         }
     }

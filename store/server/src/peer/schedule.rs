@@ -1,6 +1,7 @@
-//! How fast a snapshot is sent: slowly enough that clients do not notice, and fast enough that the log still holds the entries after it
-//! when it arrives. The log that is kept for a follower is bounded (`wal::Options::keep_wanted_bytes`). If a snapshot took longer than
-//! that lasts, the follower would need another one, and so for ever.
+//! Rate limiting for snapshot transfers: slow enough that clients do not notice, but fast enough that the log still
+//! holds the entries after the snapshot when it arrives. The log retained for a follower is bounded
+//! (`wal::Options::keep_wanted_bytes`). If a transfer outlasted that, the follower would need another snapshot,
+//! indefinitely.
 
 use std::time::Duration;
 
@@ -9,36 +10,38 @@ use quorate_core::log::Index;
 use super::Stall;
 use crate::wal::WalReader;
 
-/// The part of what is kept of the log that may be written while a snapshot is on its way; the follower installs it meanwhile.
+/// The log may grow by the retained size divided by this during a transfer. The remainder covers the follower's
+/// installation of the snapshot.
 const KEPT_PART: u64 = 2;
-/// However low the rate is, the receiver hears of the sender often enough not to give it up (`snapshots::SILENCE_MAX`).
+/// Maximum pause between chunks, so that the receiver does not time out even at the lowest rate
+/// (`snapshots::SILENCE_MAX`).
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 
-/// When so many bytes are to be through at so many a second.
+/// The time needed to transfer `bytes` at `per_second`.
 pub fn due(bytes: u64, per_second: u64) -> Duration {
     let micros = u128::from(bytes) * 1_000_000 / u128::from(per_second);
     Duration::from_micros(u64::try_from(micros).unwrap_or(u64::MAX))
 }
 
-/// The rate of all snapshots that a member sends, and the log that they race with.
+/// The rate limit for the snapshots that a member sends, and the log whose growth they must outpace.
 pub struct Schedule {
-    /// `None` = as fast as it goes.
+    /// `None` means unlimited.
     pub bytes_per_second: Option<u64>,
     pub log: WalReader,
     pub keep_wanted_bytes: u64,
-    /// While it lasts there is no limit.
+    /// The limit is lifted while commits are stalled.
     pub stall: Stall,
 }
 
 impl Schedule {
-    /// How long nothing is sent behind a chunk.
+    /// How long to pause after a chunk.
     pub fn pause(&self, index: Index, transfer: Transfer, chunk: Chunk) -> Duration {
         let Some(rate) = self.bytes_per_second.filter(|_| !self.stall.lasts()) else { return Duration::ZERO };
         pause(rate, transfer, chunk, self.log.bytes_above(index), self.keep_wanted_bytes / KEPT_PART)
     }
 }
 
-/// Bytes of a transfer.
+/// The progress of a transfer, in bytes.
 #[derive(Debug, Clone, Copy)]
 pub struct Transfer {
     pub sent: u64,
@@ -52,7 +55,7 @@ pub struct Chunk {
     pub took: Duration,
 }
 
-/// `grown`: bytes of the log behind the snapshot; `may_grow`: so many there may be when it has arrived.
+/// `grown`: bytes of log after the snapshot. `may_grow`: the most that is allowed by the end of the transfer.
 fn pause(rate: u64, transfer: Transfer, chunk: Chunk, grown: u64, may_grow: u64) -> Duration {
     let is_behind = u128::from(grown) * u128::from(transfer.total) > u128::from(transfer.sent) * u128::from(may_grow);
     if is_behind { Duration::ZERO } else { due(chunk.bytes, rate).saturating_sub(chunk.took).min(PAUSE_MAX) }
@@ -70,26 +73,26 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_that_will_be_there_in_time_is_sent_at_the_rate() {
+    fn a_snapshot_that_will_arrive_in_time_is_rate_limited() {
         assert_eq!(after(500 * MIB, 0), Duration::from_millis(95));
         assert_eq!(after(500 * MIB, 50 * MIB), Duration::from_millis(95));
     }
 
     #[test]
-    fn a_snapshot_that_the_log_would_overtake_is_sent_as_fast_as_it_goes() {
+    fn a_snapshot_that_the_log_would_overtake_is_not_rate_limited() {
         assert_eq!(after(500 * MIB, 50 * MIB + 1), Duration::ZERO);
         assert_eq!(after(0, 1), Duration::ZERO);
     }
 
     #[test]
-    fn a_chunk_that_took_longer_than_its_share_is_not_waited_behind() {
+    fn there_is_no_pause_after_a_slow_chunk() {
         let slow = Chunk { bytes: MIB, took: Duration::from_secs(1) };
         assert_eq!(pause(10 * MIB, Transfer { sent: MIB, total: MIB }, slow, 0, MIB), Duration::ZERO);
     }
 
-    /// As when somebody means MiB.
+    /// For example when a user gives the rate in MiB instead of bytes.
     #[test]
-    fn the_receiver_of_a_snapshot_hears_of_its_sender_at_the_lowest_rate() {
+    fn the_pause_is_bounded_at_the_lowest_rate() {
         let chunk = Chunk { bytes: MIB, took: Duration::ZERO };
         assert_eq!(pause(32, Transfer { sent: MIB, total: 2 * MIB }, chunk, 0, MIB), PAUSE_MAX);
     }

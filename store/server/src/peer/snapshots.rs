@@ -1,9 +1,11 @@
-//! Snapshots between members, each on a connection of its own: build one when raft asks, send it, receive one and hand it to raft. A
-//! follower that cannot be dialled is asked to open that connection.
+//! Snapshot transfer between members, each over a dedicated connection: builds a snapshot when raft asks for one, sends
+//! it, and receives it for raft. A follower that cannot be dialled is asked to open the connection itself.
 //!
-//! On the wire after the handshake, every part with its length (u32) before it: the raft message, the manifest; back comes how far an
-//! interrupted transfer already got (file u32, offset u64); then chunks, an empty part as the end, and one byte back when all is
-//! verified and durable. The receiver steps the raft message itself then, so raft hears of a snapshot only when it is there.
+//! Wire format after the handshake, with a u32 length before every part: the sender writes the raft message and the
+//! manifest. The receiver responds with the position at which an interrupted transfer resumes (file u32, offset u64).
+//! The sender then writes the chunks and an empty part as the terminator, and the receiver responds with one byte once
+//! everything is verified and durable. Only then does the receiver step the raft message, so raft learns of a snapshot
+//! only when it is complete.
 
 use std::collections::VecDeque;
 use std::io;
@@ -29,42 +31,44 @@ use crate::snapshot::{
     self, CHUNK_BYTES_MAX, Chunk, Incoming, MANIFEST_BYTES_MAX, Manifest, Outgoing, Progress, Received,
 };
 
-/// Between two tries to build a snapshot, when the disk was full.
+/// Delay before retrying a failed snapshot build, for example on a full disk.
 const BUILD_RETRY: Duration = Duration::from_secs(1);
-/// A part is a chunk with its head, a manifest, or a raft message.
+/// A part is a chunk with its header, a manifest, or a raft message.
 const PART_BYTES_MAX: usize =
     if MANIFEST_BYTES_MAX > 2 * CHUNK_BYTES_MAX { MANIFEST_BYTES_MAX } else { 2 * CHUNK_BYTES_MAX };
-/// What arrived of an interrupted snapshot may take as much space as the database. It is kept for so long: a leader deletes its own copy earlier than
-/// that if it cannot send it.
-const CONTINUED_WITHIN: Duration = Duration::from_secs(600);
-/// Snapshots that wait for raft to take them.
+/// How long a partially received snapshot, which may be as large as the database, is kept for resuming. A leader that
+/// cannot send its snapshot deletes it sooner than that.
+const RESUME_WINDOW: Duration = Duration::from_secs(600);
+/// Maximum number of received snapshots that wait for raft to accept them.
 const RECEIVED_MAX: usize = 2;
-/// A sender that says nothing for so long gives way to the next one. Its machine may go on answering while its process hangs, for example because
-/// its disk does not answer, and another member may lead by then. What has arrived is kept for `CONTINUED_WITHIN`.
+/// A sender that is silent for this long is dropped in favor of the next. Its machine may keep responding while its
+/// process hangs, for example on a stalled disk, and another member may be the leader by then. The received part is
+/// kept for `RESUME_WINDOW`.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
-/// The receiver takes one snapshot at a time, so the one of a former leader may have to end first.
-const TURN_TIMEOUT: Duration = Duration::from_secs(600);
+/// How long the sender waits for the transfer to start. The receiver handles one snapshot at a time, so a former
+/// leader's transfer may have to finish first.
+const START_TIMEOUT: Duration = Duration::from_secs(600);
 const VERIFIED: u8 = 1;
-/// The receiver verifies and syncs everything before it answers.
+/// The receiver verifies and syncs everything before it responds.
 const VERIFY_TIMEOUT: Duration = Duration::from_secs(600);
 
 #[derive(Debug, thiserror::Error)]
 enum Error {
-    #[error("no snapshot is at hand")]
+    #[error("the requested snapshot is not available")]
     NotBuilt,
-    #[error("no connection to any of its peer URLs, and it opened none: {0}")]
+    #[error("cannot connect to any of the follower's peer URLs, and the follower did not connect either: {0}")]
     Connect(String),
-    #[error("a part of {length} bytes, at most {PART_BYTES_MAX} are accepted")]
+    #[error("a part of {length} bytes exceeds the limit of {PART_BYTES_MAX}")]
     TooLong { length: usize },
-    #[error("the first part is no snapshot message: {0}")]
+    #[error("the first part is not a valid snapshot message: {0}")]
     Message(String),
-    #[error("the receiver did not begin to take it in time")]
+    #[error("timed out waiting for the receiver to start the transfer")]
     NotBegun,
-    #[error("the follower does not need it from this member any more")]
+    #[error("the follower no longer needs the snapshot from this member")]
     NotNeeded,
-    #[error("the receiver did not verify it in time")]
+    #[error("the receiver did not verify the snapshot in time")]
     NotVerified,
-    #[error("the sender has said nothing for {0:?}; another one may send its snapshot now")]
+    #[error("the sender has been silent for {0:?}; aborting so that another member can send its snapshot")]
     Silent(Duration),
     #[error(transparent)]
     Snapshot(#[from] snapshot::Error),
@@ -72,7 +76,7 @@ enum Error {
     Io(#[from] io::Error),
 }
 
-/// See the module. Clones share it.
+/// Builds, sends and receives this member's snapshots. Clones share the same state.
 #[derive(Clone)]
 pub struct Snapshots(Arc<Shared>);
 
@@ -82,7 +86,7 @@ struct Shared {
     inbox: Arc<Inbox>,
     runtime: Handle,
     schedule: Schedule,
-    /// `SILENCE_MAX`; a test does not wait for so long.
+    /// `SILENCE_MAX`, or less in tests.
     silence_max: Duration,
     state: Mutex<State>,
 }
@@ -90,14 +94,14 @@ struct Shared {
 #[derive(Default)]
 struct State {
     built: Option<Arc<Outgoing>>,
-    /// What arrived and waits for raft to take it, in order; raft may still take one when the next has arrived.
+    /// Received snapshots that wait for raft, in arrival order. Raft may still accept one after the next has arrived.
     received: VecDeque<Received>,
-    /// Raft tries again at every heartbeat, for as long as a follower has no room for the snapshot.
+    /// Rate-limits error logs, because raft retries at every heartbeat while a follower has no space for the snapshot.
     failing: RateLimit,
 }
 
 impl Snapshots {
-    /// Each follower is sent to by this schedule.
+    /// `schedule` paces the transfer to each follower.
     pub fn new(
         directory: Directory,
         peers: Peers,
@@ -114,11 +118,11 @@ impl Snapshots {
     }
 
     /// Whether to log the error.
-    fn is_news(&self, error: &Error) -> bool {
+    fn should_log(&self, error: &Error) -> bool {
         self.state().failing.allows(&error.to_string(), Instant::now())
     }
 
-    /// Builds a snapshot on a thread of its own, and reports it. A full disk is waited out.
+    /// Builds a snapshot on a blocking thread, and reports it to the driver. Retries while the disk is full.
     pub fn build(&self, backend: Arc<Backend>) {
         let this = self.clone();
         self.0.runtime.spawn_blocking(move || {
@@ -128,15 +132,15 @@ impl Snapshots {
                         let meta = built.manifest().meta.clone();
                         tracing::info!(index = meta.index, bytes = built.manifest().bytes(), "built a snapshot");
                         let before = this.state().built.replace(Arc::new(built));
-                        // Its files go without the lock, which the driver takes too.
+                        // Delete its files outside the lock, which the driver also takes.
                         drop(before);
                         this.0.inbox.push(Input::Event(Event::SnapshotBuilt { meta }));
                         return;
                     }
-                    Err(error) => tracing::error!(%error, "cannot build a snapshot for a follower; trying again"),
+                    Err(error) => tracing::error!(%error, "cannot build a snapshot for a follower; retrying"),
                 }
                 std::thread::sleep(BUILD_RETRY);
-                // Nobody takes it any more once the driver has stopped.
+                // The snapshot is not needed once the driver has stopped.
                 if this.0.inbox.is_closed() {
                     return;
                 }
@@ -144,19 +148,20 @@ impl Snapshots {
         });
     }
 
-    /// Nobody needs the snapshot any more that was built. If this member still sends it, because it led until now, that ends first.
+    /// Deletes the built snapshot, which no follower needs any more. A transfer that is still running, because this
+    /// member was just the leader, stops first.
     pub fn drop_built(&self) {
         let Some(built) = self.state().built.take() else { return };
         tracing::info!(index = built.manifest().meta.index, "no follower needs the snapshot any more");
-        // The disk takes its time for it, and the driver does not wait.
+        // Deleting files is slow, and the driver must not wait for it.
         self.0.runtime.spawn_blocking(move || drop(built));
     }
 
-    /// Sends the snapshot that belongs to this raft message, and reports how it went.
+    /// Sends the snapshot that belongs to this raft message, and reports the outcome to the driver.
     pub fn send(&self, message: Message) {
         let this = self.clone();
         let id = message.to();
-        // Reading files blocks; the connection's writes are waited for on this same thread.
+        // Reading files blocks, so the whole transfer, including its network writes, runs on a blocking thread.
         self.0.runtime.spawn_blocking(move || {
             let handle = this.0.runtime.clone();
             let metrics = this.0.peers.local().metrics.clone();
@@ -169,7 +174,7 @@ impl Snapshots {
                 }
                 Err(error) => {
                     drop(transfer);
-                    if this.is_news(error) {
+                    if this.should_log(error) {
                         tracing::warn!(to = format!("{id:x}"), %error, "cannot send a snapshot");
                     }
                 }
@@ -188,7 +193,7 @@ impl Snapshots {
         message.encode(&mut encoded);
         write_part(&mut stream, &encoded).await?;
         write_part(&mut stream, &built.manifest().encode()).await?;
-        let progress = begun(&mut stream, TURN_TIMEOUT).await?;
+        let progress = begun(&mut stream, START_TIMEOUT).await?;
         let bytes = self.send_files(&mut stream, &built, progress).await?;
         write_part(&mut stream, &[]).await?;
         stream.flush().await?;
@@ -199,27 +204,28 @@ impl Snapshots {
         }
     }
 
-    /// Sends everything from there on, by the schedule. Returns the number of bytes.
+    /// Sends everything from `progress` on, paced by the schedule. Returns the number of bytes sent.
     async fn send_files(&self, stream: &mut Stream, built: &Outgoing, progress: Progress) -> Result<u64, Error> {
         let (index, total) = (built.manifest().meta.index, built.manifest().bytes());
         let mut bytes = 0;
-        let mut began = Instant::now();
+        let mut started = Instant::now();
         for chunk in built.chunks(progress) {
             let chunk = chunk?;
-            // The receiver takes one snapshot at a time, and the next leader's may wait behind this one.
+            // Stop early: the receiver handles one snapshot at a time, and the next leader's may be waiting behind this
+            // one.
             if self.state().built.is_none() {
                 return Err(Error::NotNeeded);
             }
             let length = chunk.data.len() as u64;
             bytes += length;
             write_part(stream, &chunk.encode()).await?;
-            let sent = schedule::Chunk { bytes: length, took: began.elapsed() };
+            let sent = schedule::Chunk { bytes: length, took: started.elapsed() };
             let pause = self.0.schedule.pause(index, Transfer { sent: bytes, total }, sent);
             // A timer is late by up to a millisecond, which the next pause makes up for.
-            began = match pause {
+            started = match pause {
                 Duration::ZERO => Instant::now(),
                 pause => {
-                    let due = began + sent.took + pause;
+                    let due = started + sent.took + pause;
                     tokio::time::sleep_until(due.into()).await;
                     due
                 }
@@ -239,10 +245,10 @@ impl Snapshots {
         self.0.peers.ask_to_fetch(to).await.ok_or(Error::Connect(last))
     }
 
-    /// Receives snapshots, one after the other. An interrupted one is continued when the same comes again.
+    /// Receives snapshots one at a time. An interrupted transfer resumes if the same snapshot is sent again.
     pub async fn receive_all(self, mut incoming: mpsc::Receiver<IncomingSnapshot>) {
         let mut partial: Option<Incoming> = None;
-        while let Some(IncomingSnapshot { from, stream }) = next(&mut incoming, &mut partial, CONTINUED_WITHIN).await {
+        while let Some(IncomingSnapshot { from, stream }) = next(&mut incoming, &mut partial, RESUME_WINDOW).await {
             let this = self.clone();
             let runtime = self.0.runtime.clone();
             let before = partial.take();
@@ -261,8 +267,8 @@ impl Snapshots {
                     tracing::info!(from = format!("{from:x}"), index = meta.index, "received a snapshot");
                 }
                 Ok((Err(error), left)) => {
-                    if self.is_news(&error) {
-                        tracing::warn!(from = format!("{from:x}"), %error, "a snapshot did not arrive");
+                    if self.should_log(&error) {
+                        tracing::warn!(from = format!("{from:x}"), %error, "an incoming snapshot transfer failed");
                     }
                     partial = left;
                 }
@@ -275,7 +281,7 @@ impl Snapshots {
         let message =
             Message::decode(self.next_part(&mut stream).await?).map_err(|error| Error::Message(error.to_string()))?;
         if message.snapshot().is_none() {
-            return Err(Error::Message("another kind".to_owned()));
+            return Err(Error::Message("wrong message type".to_owned()));
         }
         let manifest = Manifest::decode(&self.next_part(&mut stream).await?)?;
         let incoming = match partial.take() {
@@ -311,7 +317,7 @@ impl Snapshots {
         Ok(meta)
     }
 
-    /// What the sender says next.
+    /// Reads the next part, with the silence timeout.
     async fn next_part(&self, stream: &mut Stream) -> Result<Bytes, Error> {
         let silence_max = self.0.silence_max;
         tokio::time::timeout(silence_max, read_part(stream)).await.unwrap_or(Err(Error::Silent(silence_max)))
@@ -320,33 +326,33 @@ impl Snapshots {
     fn keep(&self, received: Received) {
         let mut state = self.state();
         state.received.push_back(received);
-        // Raft had time for the others and did not take it.
+        // Raft has had time to accept the oldest one, and did not.
         let old = if state.received.len() > RECEIVED_MAX { state.received.pop_front() } else { None };
-        // The driver takes the lock too.
+        // Release the lock before deleting files, because the driver also takes it.
         drop(state);
         if let Some(old) = old {
             old.discard();
         }
     }
 
-    /// The snapshot that raft took; it was received before raft heard of it.
+    /// Removes and returns the snapshot that raft accepted. It was received before raft learned of it.
     pub fn take_received(&self, meta: &SnapshotMeta) -> Option<Received> {
         let mut state = self.state();
         let at = state.received.iter().rposition(|received| is_at(received, meta))?;
         state.received.remove(at)
     }
 
-    /// Raft has heard of this snapshot and did not take it: a former leader sent it, or the log was faster. Its files go at once, because they take
-    /// as much space as the database, and the next snapshot might find no room beside them.
+    /// Discards a snapshot that raft ignored, because a former leader sent it or the log caught up first. Its files are
+    /// deleted immediately: they are as large as the database, and might leave no space for the next snapshot.
     pub fn give_up(&self, meta: &SnapshotMeta) {
         let mut state = self.state();
-        // The oldest of them: raft hears of snapshots in the order in which they arrive.
+        // Take the oldest match, because raft sees snapshots in arrival order.
         let at = state.received.iter().position(|received| is_at(received, meta));
         let given_up = at.and_then(|at| state.received.remove(at));
         drop(state);
         let Some(given_up) = given_up else { return };
         tracing::info!(index = meta.index, "deleting a snapshot that is not needed any more");
-        // The disk takes its time for it, and the driver does not wait.
+        // Deleting files is slow, and the driver must not wait for it.
         self.0.runtime.spawn_blocking(move || given_up.discard());
     }
 }
@@ -355,32 +361,32 @@ fn is_at(received: &Received, meta: &SnapshotMeta) -> bool {
     (received.meta().index, received.meta().term) == (meta.index, meta.term)
 }
 
-/// Where the receiver wants a transfer to begin, once it takes it.
-async fn begun(stream: &mut Stream, patience: Duration) -> Result<Progress, Error> {
+/// Waits for the receiver to start the transfer, and returns the position to resume from.
+async fn begun(stream: &mut Stream, wait: Duration) -> Result<Progress, Error> {
     let progress = async {
         let file = stream.read_u32().await?;
         let offset = stream.read_u64().await?;
         Ok::<Progress, io::Error>(Progress { file, offset })
     };
-    match tokio::time::timeout(patience, progress).await {
+    match tokio::time::timeout(wait, progress).await {
         Ok(progress) => Ok(progress?),
         Err(_) => Err(Error::NotBegun),
     }
 }
 
-/// The next snapshot that comes. If nothing comes for so long, what is left of the one before is deleted.
+/// Waits for the next incoming snapshot. Deletes the partial one if none arrives within `resume_window`.
 async fn next(
     incoming: &mut mpsc::Receiver<IncomingSnapshot>,
     partial: &mut Option<Incoming>,
-    continued_within: Duration,
+    resume_window: Duration,
 ) -> Option<IncomingSnapshot> {
     if partial.is_some() {
-        if let Ok(next) = tokio::time::timeout(continued_within, incoming.recv()).await {
+        if let Ok(next) = tokio::time::timeout(resume_window, incoming.recv()).await {
             return next;
         }
         if let Some(left) = partial.take() {
-            tracing::info!(index = left.meta().index, "deleting a part of a snapshot whose rest did not come");
-            // The disk takes its time for it.
+            tracing::info!(index = left.meta().index, "deleting a partial snapshot whose transfer was not resumed");
+            // Deleting files is slow, so it runs on a blocking thread.
             drop(tokio::task::spawn_blocking(move || left.discard()).await);
         }
     }

@@ -1,5 +1,6 @@
-//! A socket that moves to the runtime in which it is used, also from below TLS. Handshakes run in the main runtime, so that strangers cannot keep the
-//! driver busy, and frames in the driver's. A socket of tokio would go on waking the first one, which would then wake the second.
+//! A socket that moves to whichever runtime polls it, even underneath TLS. Handshakes run in the main runtime, so that
+//! unknown callers cannot keep the driver busy, and frames in the driver's runtime. A plain tokio socket would keep
+//! waking the first runtime, which would then wake the second.
 
 use std::io;
 use std::pin::Pin;
@@ -9,9 +10,9 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpStream, UnixStream};
 use tokio::runtime::{Handle, Id};
 
-/// A socket of tokio.
+/// A tokio socket that can move to another runtime.
 pub(super) trait Movable: AsyncRead + AsyncWrite + Unpin + Sized {
-    /// The same socket, in the present runtime.
+    /// Registers the socket with the current runtime.
     fn moved(self) -> io::Result<Self>;
 }
 
@@ -27,7 +28,8 @@ impl Movable for UnixStream {
     }
 }
 
-/// See the module. Invariant: it is used in one runtime at a time, because whoever waits for it in the former one is not woken.
+/// A socket that follows the runtime that polls it. Invariant: it is used in one runtime at a time, because a task that
+/// waits for it in the previous runtime is not woken.
 pub(super) struct Socket<S> {
     /// `None` if it could not be moved.
     socket: Option<S>,
@@ -35,7 +37,7 @@ pub(super) struct Socket<S> {
 }
 
 impl<S: Movable> Socket<S> {
-    /// For a socket of the present runtime.
+    /// Wraps a socket that belongs to the current runtime.
     pub fn new(socket: S) -> Socket<S> {
         Socket { socket: Some(socket), runtime: Handle::current().id() }
     }
@@ -89,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_socket_needs_its_first_runtime_no_more_and_loses_nothing_that_had_arrived() {
+    fn a_socket_outlives_its_first_runtime_without_losing_data() {
         let runtime = || Builder::new_current_thread().enable_all().build().unwrap();
         let (mut here, mut there) = runtime().block_on(async {
             let (here, there) = UnixStream::pair().unwrap();

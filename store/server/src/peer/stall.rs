@@ -1,15 +1,16 @@
-//! Notices that nothing is committed any more. The limit on the rate at which followers catch up is there for writers, so it ends then: the
-//! majority may need the very follower that is behind.
+//! Detects stalled commits. The catch-up rate limit for followers exists to protect writes, so it is lifted during a
+//! stall: the quorum may depend on the follower that is behind.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use quorate_core::log::Index;
 
-/// For so many ticks entries wait while none is committed. An ordinary sync takes far fewer.
+/// Commits count as stalled when entries have waited this many ticks without any being committed. A normal sync takes
+/// far fewer.
 const TICKS_MIN: u32 = 5;
 
-/// Tells any thread whether commits have stalled.
+/// Whether commits have stalled. Readable from any thread.
 #[derive(Debug, Clone, Default)]
 pub struct Stall {
     ticks: Arc<AtomicU32>,
@@ -21,7 +22,7 @@ impl Stall {
     }
 }
 
-/// The driver's end, which looks at the log.
+/// Updates a `Stall` from the log's state on every tick of the driver.
 #[derive(Debug)]
 pub struct StallDetector {
     stall: Stall,

@@ -1,5 +1,5 @@
-//! What crosses between two members: when one of them leaves the configuration, when one does not take it, and when only one of them can
-//! dial the other.
+//! Tests of the transport between two members: when one leaves the configuration, when one does not drain its inbox,
+//! and when only one can dial the other.
 
 use std::net::TcpListener as StdListener;
 
@@ -16,7 +16,7 @@ use crate::inbox::{Bounds, Inbox};
 use crate::memory::Budget;
 use crate::metrics::Metrics;
 
-/// More than the transport writes at once.
+/// More than the transport sends in one write.
 const FRAMES: usize = 40;
 const FRAME_BYTES: usize = 100_000;
 
@@ -29,12 +29,12 @@ pub(super) fn peers(member_id: MemberId, membership: &Membership, inbox: Inbox) 
     speaking(handshake::PROTOCOL_MAX, member_id, membership, inbox)
 }
 
-/// As a member that speaks no later protocol. Nobody takes its calls or snapshots.
+/// A member that supports protocol versions up to `protocol_max`. Incoming calls and snapshots are not handled.
 fn speaking(protocol_max: u16, member_id: MemberId, membership: &Membership, inbox: Inbox) -> Peers {
     asked(protocol_max, member_id, membership, inbox).0
 }
 
-/// As `speaking`, with what others ask of it.
+/// Like `speaking`, but also returns the incoming requests.
 fn asked(protocol_max: u16, member_id: MemberId, membership: &Membership, inbox: Inbox) -> (Peers, Requests) {
     let local = Local {
         cluster_id: 7,
@@ -56,7 +56,7 @@ fn asked(protocol_max: u16, member_id: MemberId, membership: &Membership, inbox:
     Peers::new(Arc::new(local), Handle::current())
 }
 
-/// A place where peers will be accepted, and its URL.
+/// A listener for peers, and its URL.
 fn listen() -> (TcpListener, String) {
     let listener = StdListener::bind("127.0.0.1:0").unwrap();
     listener.set_nonblocking(true).unwrap();
@@ -64,7 +64,7 @@ fn listen() -> (TcpListener, String) {
     (TcpListener::from_std(listener).unwrap(), url)
 }
 
-/// A place where nobody listens, for as long as the socket is kept, and its URL.
+/// A bound socket that does not listen, and its URL. The port stays reserved while the socket is kept.
 fn nowhere() -> (TcpSocket, String) {
     let socket = TcpSocket::new_v4().unwrap();
     socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
@@ -72,7 +72,7 @@ fn nowhere() -> (TcpSocket, String) {
     (socket, url)
 }
 
-/// Accepts peers there.
+/// Accepts peers on this listener.
 fn accept(listener: TcpListener, peers: Peers) {
     tokio::spawn(serve(Door::Port(listener), false, peers));
 }
@@ -82,7 +82,7 @@ fn frame() -> Frame {
     Frame::Refused { proposals: vec![Proposal { id: Default::default(), payload, patience_ms: None }] }
 }
 
-/// How many frames came until `count` have, or for a minute.
+/// Waits up to a minute for `count` frames, and returns how many arrived.
 fn arrived(inbox: &Inbox, count: usize) -> usize {
     let deadline = Instant::now() + Duration::from_secs(60);
     let mut seen = 0;
@@ -93,9 +93,10 @@ fn arrived(inbox: &Inbox, count: usize) -> usize {
     seen
 }
 
-/// A leader that is removed waits for those that stay to say that they know: what they said before they applied it must arrive.
+/// A removed leader waits for the remaining members to confirm its removal, so what they sent before applying it must
+/// arrive.
 #[tokio::test(flavor = "multi_thread")]
-async fn what_waits_for_a_member_that_leaves_the_configuration_still_reaches_it() {
+async fn frames_queued_for_a_removed_member_are_still_delivered() {
     let (listener, url) = listen();
     let before = membership(&["http://127.0.0.1:1".to_owned(), url]);
     let (here, there) = (peers(1, &before, Inbox::default()), peers(2, &before, Inbox::default()));
@@ -114,10 +115,10 @@ async fn what_waits_for_a_member_that_leaves_the_configuration_still_reaches_it(
     assert!(here.all_links().is_empty(), "{:?}", here.all_links());
 }
 
-/// A driver that is long in one turn: what its peers send waits in a bounded inbox, then in the connection and with the sender, and
-/// all of it comes when the driver takes it.
+/// While the driver is busy, frames wait in the bounded inbox, then in the connection and at the sender. All of them
+/// arrive once the driver drains the inbox.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_that_does_not_take_its_frames_holds_a_bounded_part_of_them() {
+async fn a_member_that_does_not_drain_its_inbox_buffers_a_bounded_number_of_frames() {
     const HELD: usize = 5;
     let (listener, url) = listen();
     let membership = membership(&["http://127.0.0.1:1".to_owned(), url]);
@@ -140,7 +141,7 @@ async fn a_member_that_does_not_take_its_frames_holds_a_bounded_part_of_them() {
     assert_eq!(first + rest, FRAMES, "nothing is lost");
 }
 
-/// A member that joins replays configurations that know nothing of the leader that sends them.
+/// A joining member replays configurations that do not contain the leader that sends them.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_caller_from_a_newer_configuration_is_answered_while_it_is_connected() {
     let ((joiner_listener, joiner_url), (leader_listener, leader_url)) = (listen(), listen());
@@ -149,7 +150,7 @@ async fn a_caller_from_a_newer_configuration_is_answered_while_it_is_connected()
     accept(joiner_listener, joiner.clone());
     accept(leader_listener, leader.clone());
     joiner.update(&old);
-    // As a joiner itself it connects before it is a member, and says where it is reached when it is.
+    // The leader is itself a joiner: it connects before it is a member, and announces its URLs once it is one.
     leader.update(&old);
     while joiner.all_links().get(&2).is_none_or(|link| link.received_bytes == 0) {
         tokio::task::yield_now().await;
@@ -170,7 +171,7 @@ async fn a_caller_from_a_newer_configuration_is_answered_while_it_is_connected()
 }
 
 #[tokio::test]
-async fn who_parts_from_a_majority_that_runs_is_doubted_when_it_says_that_the_others_were_removed() {
+async fn a_removal_reported_by_a_peer_that_split_from_a_running_majority_is_doubted() {
     let three = membership(&["http://a:1", "http://b:1", "http://c:1"].map(str::to_owned));
     let peers = peers(1, &three, Inbox::default());
     let said = |by, is_removed| {
@@ -186,10 +187,10 @@ async fn who_parts_from_a_majority_that_runs_is_doubted_when_it_says_that_the_ot
     assert_eq!(peers.local().removal(Instant::now() + REMOVED_LASTS), None, "they have been stopped");
 }
 
-/// Waits until something is so that has no event to await.
-pub(super) async fn until(what: &str, mut is_so: impl FnMut() -> bool) {
+/// Polls a condition that has no event to await.
+pub(super) async fn until(what: &str, mut condition: impl FnMut() -> bool) {
     let deadline = Instant::now() + Duration::from_secs(60);
-    while !is_so() {
+    while !condition() {
         assert!(Instant::now() < deadline, "not within a minute: {what}");
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
@@ -199,9 +200,9 @@ fn path(peers: &Peers, id: MemberId) -> Option<Path> {
     peers.route(id)?.path()
 }
 
-/// It moved, or `member update` gave it a wrong URL: it reaches the others, so it must be answered.
+/// The member moved, or `member update` gave it a wrong URL. It can reach the others, so they must respond to it.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_that_cannot_be_dialled_is_sent_to_over_the_connection_that_it_opened() {
+async fn a_member_that_cannot_be_dialled_is_reached_over_the_connection_that_it_opened() {
     let ((listener, url), (_nobody, wrong)) = (listen(), nowhere());
     let membership = membership(&[url, wrong]);
     let (here, moved) = (peers(1, &membership, Inbox::default()), peers(2, &membership, Inbox::default()));
@@ -230,7 +231,7 @@ async fn a_member_that_cannot_be_dialled_is_sent_to_over_the_connection_that_it_
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_call_ends_with_its_connection_and_does_not_wait_for_one() {
+async fn a_call_fails_when_its_connection_closes_or_there_is_none() {
     const LONG: Duration = Duration::from_secs(3_600);
     let ((listener, url), (_nobody, wrong)) = (listen(), nowhere());
     let membership = membership(&[wrong.clone(), url, wrong]);
@@ -242,7 +243,7 @@ async fn a_call_ends_with_its_connection_and_does_not_wait_for_one() {
     let caller = here.clone();
     let called = tokio::spawn(async move { caller.call(2, Call::Integrity, LONG).await });
     let _unanswered = requests.calls.recv().await.unwrap();
-    // This answers the first call of the process before, whose boot was 0.
+    // A reply to the first call of the previous process, whose boot counter was 0.
     here.replied(0, Reply::KeepAlive { ttl_seconds: 1 });
     there.local().inbox.close();
     assert!(matches!(called.await.unwrap(), Err(ApiError::TimeoutDueToConnectionLost)));
@@ -250,7 +251,7 @@ async fn a_call_ends_with_its_connection_and_does_not_wait_for_one() {
     assert!(matches!(never_connected, Err(ApiError::TimeoutDueToConnectionLost)));
 }
 
-/// While members are upgraded one after the other.
+/// This happens during a rolling upgrade.
 #[tokio::test(flavor = "multi_thread")]
 async fn members_of_protocols_3_to_5_send_to_each_other_over_the_connections_that_they_open() {
     for (one, other) in [(3, 4), (4, 3), (3, 3), (3, 5), (5, 3), (4, 5), (5, 4), (5, 5)] {
@@ -277,9 +278,9 @@ async fn members_of_protocols_3_to_5_send_to_each_other_over_the_connections_tha
     }
 }
 
-/// In the middle of an upgrade: what it does not know must not be proposed.
+/// During an upgrade, commands that the member does not support must not be proposed.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_that_was_put_back_to_an_older_version_is_taken_for_it_before_it_calls() {
+async fn a_downgraded_member_is_recognized_before_it_dials() {
     let (listener, url) = listen();
     let membership = membership(&["http://127.0.0.1:1".to_owned(), url]);
     let here = peers(1, &membership, Inbox::default());
@@ -294,7 +295,7 @@ async fn a_member_that_was_put_back_to_an_older_version_is_taken_for_it_before_i
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn new_urls_of_a_member_end_no_connection_that_works() {
+async fn new_peer_urls_do_not_close_a_working_connection() {
     let ((listener, url), (_nobody, wrong)) = (listen(), nowhere());
     let none = Membership::default();
     let (here, there) = (peers(1, &none, Inbox::default()), peers(2, &none, Inbox::default()));
@@ -319,7 +320,7 @@ async fn forwarded_proposals_stay_in_order_when_another_connection_takes_over() 
     let (here, there) = (peers(1, &membership, Inbox::default()), peers(2, &membership, Inbox::default()));
     accept(here_listener, here.clone());
     there.update(&membership);
-    // It calls before it is known, so its connection is there when the first frame is sent.
+    // It dials before it is known, so its connection exists when the first frame is sent.
     until("the other one calls", || here.all_links().get(&2).is_some_and(|link| link.received_bytes > 0)).await;
     here.update(&membership);
     until("its connection is used", || path(&here, 2) == Some(Path::Accepted)).await;
@@ -361,9 +362,9 @@ async fn forwarded_proposals_stay_in_order_when_another_connection_takes_over() 
     assert!(seen == expected, "{} of {sent} came, or in another order", seen.len());
 }
 
-/// Whether somebody waits for it after all knows only the member that it came from.
+/// Only the member that sent a proposal knows whether a client still waits for it.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_forwarded_proposal_says_how_long_it_is_waited_for_and_comes_back_when_that_is_over() {
+async fn a_forwarded_proposal_carries_its_timeout_and_is_returned_when_it_expires() {
     let (listener, url) = listen();
     let membership = membership(&["http://127.0.0.1:1".to_owned(), url]);
     let (here, there) = (peers(1, &membership, Inbox::default()), peers(2, &membership, Inbox::default()));
@@ -377,7 +378,7 @@ async fn a_forwarded_proposal_says_how_long_it_is_waited_for_and_comes_back_when
         patience_ms,
     };
     here.forward(2, 1, 1, [Some(0), Some(60_000), None].map(proposal).into());
-    let patience = |inbox: Arc<Inbox>| {
+    let timeouts = |inbox: Arc<Inbox>| {
         tokio::task::spawn_blocking(move || {
             let deadline = Instant::now() + Duration::from_secs(60);
             while Instant::now() < deadline {
@@ -390,13 +391,13 @@ async fn a_forwarded_proposal_says_how_long_it_is_waited_for_and_comes_back_when
             Vec::new()
         })
     };
-    let taken = patience(leader).await.unwrap();
+    let taken = timeouts(leader).await.unwrap();
     assert!(matches!(taken[..], [Some(10_000..=60_000), None]), "{taken:?}");
-    assert_eq!(patience(sender).await.unwrap(), [None], "one comes back, and its member looks up who waits for it");
+    assert_eq!(timeouts(sender).await.unwrap(), [None], "one comes back, and its member looks up who waits for it");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_with_another_disk_is_neither_dialled_nor_heard_and_told_why() {
+async fn a_member_with_another_disk_id_is_rejected_in_both_directions_with_the_reason() {
     let ((here_listener, here_url), (there_listener, there_url)) = (listen(), listen());
     let member = |(id, url): (u64, String)| Member {
         id,
@@ -410,7 +411,7 @@ async fn a_member_with_another_disk_is_neither_dialled_nor_heard_and_told_why() 
     accept(there_listener, there.clone());
     let url = here.urls(2).remove(0);
     let refused = connect(here.local(), 2, &url, handshake::Channel::Frames).await.err().unwrap().to_string();
-    let why = "member 2 comes with disk disk-2, it was added with disk lost";
+    let why = "member 2 has disk disk-2, but was added with disk lost";
     assert!(refused.contains(why), "{refused}");
     there.update(&known);
     until("it is told", || there.local().other_disk().is_some()).await;
@@ -419,7 +420,7 @@ async fn a_member_with_another_disk_is_neither_dialled_nor_heard_and_told_why() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_that_is_connected_is_refused_when_its_disk_turns_out_to_be_another_one() {
+async fn a_connected_member_is_rejected_when_its_disk_id_turns_out_to_differ() {
     let ((here_listener, here_url), (there_listener, there_url)) = (listen(), listen());
     let before = membership(&[here_url, there_url]);
     let (here, there) = (peers(1, &before, Inbox::default()), peers(2, &before, Inbox::default()));

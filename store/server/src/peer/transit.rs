@@ -1,15 +1,16 @@
-//! How much longer than usual a frame was under way, by the clocks of two members that agree on nothing but about their pace.
+//! Estimates how much longer than usual a frame was in transit, from two members' clocks that share only their
+//! approximate rate.
 
 use std::time::Duration;
 
-/// The quickest of so many pings is the usual, and of as many before. That remembers the time before any cut that a connection survives
-/// (`lifeline`), and soon forgets a clock of another pace, or one that stood still with its machine.
+/// The baseline is the fastest ping in the current and the previous window of this many pings. That spans any partition
+/// that a connection survives (`lifeline`), but soon forgets clock drift, or a clock that stopped with its machine.
 const PINGS: u32 = 8;
 
-/// What came on one connection, in nanoseconds of the receiver's clock less those of the sender's.
+/// The transit times on one connection: the receiver's clock minus the sender's, in nanoseconds.
 #[derive(Debug)]
 pub(super) struct Transit {
-    /// Of the pings that are counted now, and of those before.
+    /// The minimum of the current window, and of the previous one.
     quickest: [i64; 2],
     pings: u32,
 }
@@ -21,7 +22,7 @@ impl Default for Transit {
 }
 
 impl Transit {
-    /// By how much something is late that left at `sent` and came at `now`.
+    /// The extra delay of a frame that was sent at `sent` and arrived at `now`.
     pub fn late(&mut self, sent: u64, now: u64) -> Duration {
         let took = now.wrapping_sub(sent).cast_signed();
         self.quickest[0] = self.quickest[0].min(took);
@@ -29,7 +30,7 @@ impl Transit {
         Duration::from_nanos(took.saturating_sub(usual).unsigned_abs())
     }
 
-    /// A ping came: whatever is sent, these come all the time.
+    /// Records a ping. Pings arrive regularly, regardless of other traffic.
     pub fn ping(&mut self, sent: u64, now: u64) {
         self.late(sent, now);
         self.pings += 1;
@@ -44,17 +45,17 @@ mod tests {
     use super::*;
 
     const SECOND: u64 = 1_000_000_000;
-    /// The sender's clock began later.
-    const APART: u64 = 90 * SECOND;
+    /// The sender's clock started this much later.
+    const CLOCK_OFFSET: u64 = 90 * SECOND;
     const USUAL: u64 = SECOND / 1_000;
 
     #[test]
-    fn what_waited_through_a_cut_is_late_by_as_much() {
+    fn a_frame_held_up_by_a_partition_is_late_by_that_time() {
         let mut transit = Transit::default();
         for second in 0..20 {
-            transit.ping(second * SECOND, APART + second * SECOND + USUAL);
+            transit.ping(second * SECOND, CLOCK_OFFSET + second * SECOND + USUAL);
         }
-        let healed = APART + 25 * SECOND;
+        let healed = CLOCK_OFFSET + 25 * SECOND;
         for second in 20..25 {
             transit.ping(second * SECOND, healed);
             assert_eq!(transit.late(second * SECOND, healed), Duration::from_nanos((25 - second) * SECOND - USUAL));
@@ -63,10 +64,10 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_of_another_pace_makes_nothing_late() {
+    fn clock_drift_does_not_count_as_delay() {
         let mut transit = Transit::default();
         for second in 0..100_000 {
-            // A tenth of a per mille.
+            // A drift of 0.01%.
             let now = second * SECOND + second * SECOND / 10_000;
             assert!(transit.late(second * SECOND, now) < Duration::from_millis(2), "after {second} s");
             transit.ping(second * SECOND, now);

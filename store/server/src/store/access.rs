@@ -1,4 +1,4 @@
-//! Who makes a call, and whether they may, through the handle.
+//! Authentication and authorization of requests through the `Store` handle.
 
 use std::sync::Arc;
 
@@ -13,14 +13,14 @@ use super::Store;
 use crate::access::{Access, Credentials, Identified};
 use crate::memory::Share;
 
-/// The permission for a read, with the users and roles on which it is based; `None` if there were none. The result may be used only if they
-/// are still the same.
-#[must_use = "the read is over when this was asked"]
+/// Permission for a read, with the users and roles that granted it (`None` if authentication was disabled). The read's
+/// result may be used only if they have not changed since.
+#[must_use = "the permit must be confirmed after the read"]
 pub struct Permit(Option<Arc<Auth>>);
 
 impl Permit {
     /// # Errors
-    /// AuthOldRevision: users or roles changed meanwhile, and the client is to ask again.
+    /// AuthOldRevision: users or roles changed during the read, and the client must retry.
     pub fn confirm(&self, store: &Store) -> Result<(), ApiError> {
         if !store.access().has_users() {
             return Ok(());
@@ -41,7 +41,7 @@ impl Store {
         self.0.access.auth()
     }
 
-    /// Who makes the call at hand; nobody while authentication is off, and outside of a call.
+    /// The caller of the current request. It is anonymous if authentication is disabled, or outside a request.
     ///
     /// # Errors
     /// InvalidAuthToken.
@@ -60,12 +60,13 @@ impl Store {
         });
     }
 
-    /// A user as if they had come just now: for what is done for them long after they came, when their token may have run out.
+    /// A caller for `user` at the current auth revision. Used for work done long after the user's request, when the
+    /// token may have expired.
     pub fn known(&self, user: &str) -> Caller {
         Store::known_to(&self.auth(), user)
     }
 
-    /// As `known`, by these users and roles.
+    /// Like `known`, with the given users and roles.
     pub fn known_to(auth: &Auth, user: &str) -> Caller {
         match user {
             "" => Caller::default(),
@@ -73,7 +74,8 @@ impl Store {
         }
     }
 
-    /// Who asks, if they may. It is looked at again when the command is applied; here it keeps the log free of what would come to nothing.
+    /// Returns the caller if it may make this request. Permissions are checked again at apply time; this check keeps
+    /// commands that would be denied out of the log.
     pub(crate) async fn authorize(&self, request: &Request) -> Result<Caller, ApiError> {
         if matches!(request, Request::Auth(_)) && self.status().feature_level < feature::USERS {
             return Err(ApiError::NotCapable);
@@ -82,25 +84,26 @@ impl Store {
             return Ok(Caller::default());
         }
         let caller = self.caller().await?;
-        // Of an alarm whoever touches keys is told first, when the command is applied.
+        // For requests that touch keys, an alarm takes precedence over a denial, and is reported at apply time.
         let touches_keys =
             !matches!(request, Request::LeaseGrant(_) | Request::Compact(_) | Request::Alarm(_) | Request::Auth(_));
         if self.auth().permit(&caller, request).is_ok() || (touches_keys && !self.status().alarms.is_empty()) {
             return Ok(caller);
         }
-        // A permission that was just given may not have come here yet.
+        // A newly granted permission may not have been applied here yet.
         self.linearizable().await?;
         let caller = self.caller().await?;
         self.auth().permit(&caller, request)?;
         Ok(caller)
     }
 
-    /// Whom these credentials name. A token that was assigned where this member has not come to yet is waited for.
+    /// Resolves credentials to a caller. If the token was assigned at an index that this member has not applied yet,
+    /// waits for it.
     ///
     /// # Errors
     /// InvalidAuthToken, or a time-out without a quorum.
     pub async fn identify(&self, credentials: &Credentials) -> Result<Caller, ApiError> {
-        // Read first: a token is known here before it counts as applied.
+        // Read this first: a token is registered before its index counts as applied.
         let applied = self.status().applied;
         match self.0.access.identify(credentials)? {
             Identified::Caller(caller) => return Ok(caller),
@@ -114,10 +117,10 @@ impl Store {
         }
     }
 
-    /// Asks whether the call at hand may read something.
+    /// Checks whether the current request may perform a read.
     ///
     /// # Errors
-    /// InvalidAuthToken, or what `check` says.
+    /// InvalidAuthToken, or the error from `check`.
     pub async fn permit(&self, check: impl FnOnce(&Auth, &Caller) -> Result<(), ApiError>) -> Result<Permit, ApiError> {
         if !self.access().has_users() {
             return Ok(Permit(None));
@@ -125,7 +128,7 @@ impl Store {
         self.permit_as(&Credentials::current(), check).await
     }
 
-    /// As `permit`, for what runs after its call has answered.
+    /// Like `permit`, for code that runs after the request's handler has returned.
     ///
     /// # Errors
     /// As `permit`.
@@ -140,10 +143,10 @@ impl Store {
         Ok(Permit(auth.is_enabled().then_some(auth)))
     }
 
-    /// As `permit`, for a user whom `caller` has named before (`known`).
+    /// Like `permit`, for a user that `caller` identified earlier (`known`).
     ///
     /// # Errors
-    /// What `check` says.
+    /// The error from `check`.
     pub fn permit_known(
         &self,
         user: &str,
@@ -157,7 +160,7 @@ impl Store {
         Ok(Permit(auth.is_enabled().then_some(auth)))
     }
 
-    /// Refuses the call at hand unless a root makes it.
+    /// Denies the current request unless its caller has the root role.
     ///
     /// # Errors
     /// InvalidAuthToken, UserEmpty, PermissionDenied.
@@ -165,7 +168,7 @@ impl Store {
         self.permit(|auth, caller| auth.permit_root(caller)).await.map(drop)
     }
 
-    /// Refuses the call at hand unless a user makes it.
+    /// Denies the current request unless its caller is authenticated.
     ///
     /// # Errors
     /// As `require_root`.
@@ -173,10 +176,10 @@ impl Store {
         self.permit(|auth, caller| auth.permit_user(caller)).await.map(drop)
     }
 
-    /// Refuses who may not write every key that is attached to a lease.
+    /// Denies the renewal unless the caller may write every key that is attached to the lease.
     ///
     /// # Errors
-    /// InvalidAuthToken, UserEmpty, AuthOldRevision, PermissionDenied, or the database's.
+    /// InvalidAuthToken, UserEmpty, AuthOldRevision, PermissionDenied, or a database error.
     pub async fn permit_renewal(&self, credentials: &Credentials, lease: i64) -> Result<(), ApiError> {
         if !self.access().has_users() {
             return Ok(());
@@ -190,7 +193,7 @@ impl Store {
         self.each_attached(lease, |key| auth.permit_write(&caller, key, &[]))
     }
 
-    /// Refuses the call at hand unless its caller may read all these keys, which another member told of.
+    /// Denies the current request unless its caller may read all these keys, which another member reported.
     ///
     /// # Errors
     /// As `permit_renewal`, or a time-out without a quorum.
@@ -198,7 +201,7 @@ impl Store {
         if keys.is_empty() {
             return Ok(());
         }
-        // That one may have been ahead of the users and roles here.
+        // That member may have applied newer users and roles than this one.
         self.linearizable().await?;
         let check = |auth: &Auth, caller: &Caller| match auth.permit_root(caller) {
             Ok(()) => Ok(()),
@@ -219,7 +222,7 @@ impl Store {
         Ok((!may_read_all).then_some((auth, caller)))
     }
 
-    /// Until `check` refuses one.
+    /// Calls `check` for each key attached to the lease, and stops at the first error.
     fn each_attached(&self, lease: i64, mut check: impl FnMut(&[u8]) -> Result<(), ApiError>) -> Result<(), ApiError> {
         let mut refused = Ok(());
         let visited = each_attached(&self.served_view()?, lease, &[], |key| {

@@ -1,4 +1,4 @@
-//! What members ask of each other through the handle (`peer::Call`). Most of it only the leader can answer.
+//! Sends and serves RPCs between members (`peer::Call`). Most of them can be served only by the leader.
 
 use quorate_api::Error as ApiError;
 use quorate_core::log::MemberId;
@@ -9,13 +9,13 @@ use crate::lessor::TimeToLive;
 use crate::peer::{Call, IncomingCall, Reply};
 
 impl Store {
-    /// Answers all calls, each on a task of its own.
+    /// Serves incoming calls, each in a separate task.
     pub async fn answer_calls(self, mut calls: mpsc::Receiver<IncomingCall>) {
         while let Some(IncomingCall { from, call, reply }) = calls.recv().await {
             let store = self.clone();
             tokio::spawn(async move {
                 let answer = store.answer_call(from, call).await;
-                // The connection may have gone meanwhile.
+                // The connection may have closed by now.
                 let _ = reply.send(answer.unwrap_or_else(Reply::Failed));
             });
         }
@@ -36,11 +36,11 @@ impl Store {
         })
     }
 
-    /// Asks the leader over the peer transport, for as long as it leads: one that has died answers nobody, and the next one can be asked
-    /// long before the time-out.
+    /// Calls the leader over the peer transport. The call is aborted when the leader changes: a dead leader never
+    /// responds, and its successor can be called long before the timeout.
     ///
     /// # Errors
-    /// No leader, a broken connection, a leader that leads no more, or a time-out.
+    /// There is no leader, the connection broke, the leader changed, or the call timed out.
     pub async fn call_leader(&self, call: Call) -> Result<Reply, ApiError> {
         let (leader, term) = {
             let status = self.0.status.load();

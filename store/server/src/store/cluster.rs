@@ -1,4 +1,5 @@
-//! Membership and leadership through the handle: changes with etcd's strict checks, promotion of learners that caught up, hand-over.
+//! Membership and leadership operations: membership changes with etcd's strict checks, learner promotion, and
+//! leadership transfer.
 
 use quorate_api::Error as ApiError;
 use quorate_api::etcdserverpb as pb;
@@ -12,21 +13,22 @@ use crate::inbox::{Input, Inspection};
 use crate::peer::{Call, Reply};
 use crate::reconfig;
 
-/// Learners that a joint change may leave behind, whatever the flag says.
+/// A joint change may leave this many learners, even if the flag allows fewer.
 const JOINT_LEARNERS_MAX: u32 = 2;
 
 impl Store {
-    /// Changes the membership and waits until this member applied the change; `expected_index` guards it.
+    /// Changes the membership, and waits until this member has applied the change. `expected_index` guards against
+    /// concurrent changes.
     ///
     /// # Errors
-    /// etcd's of the Cluster service, or the guard's.
+    /// An error of etcd's Cluster service, or the guard failed.
     pub async fn change(&self, change: Change, expected_index: Option<Index>) -> Result<(), Refused> {
         if self.is_rebuilding() {
             // This member would not learn the result.
             return Err(ApiError::NoConnection.into());
         }
         let id = self.next_id();
-        // Two learners are what a joint change promotes, so that the number of voters stays odd.
+        // A joint change promotes two learners, so that the number of voters stays odd.
         let learners_max = match &change {
             Change::Joint(_) => self.0.learners_max.max(JOINT_LEARNERS_MAX),
             _ => self.0.learners_max,
@@ -44,10 +46,11 @@ impl Store {
         }
     }
 
-    /// As etcd's Cluster service does it: with the strict checks, whatever the configuration index is. Returns all members.
+    /// Changes the membership as etcd's Cluster service does: with the strict checks, and without a guard. Returns all
+    /// members.
     ///
     /// # Errors
-    /// etcd's of the Cluster service.
+    /// An error of etcd's Cluster service.
     pub async fn change_membership(&self, change: Change) -> Result<Vec<pb::Member>, ApiError> {
         let promotes = matches!(change, Change::Promote(_));
         let changed = self.change_checked(change).await;
@@ -57,7 +60,7 @@ impl Store {
         changed
     }
 
-    /// Counts a promotion that was asked of this member, and why it failed if it did; only on a leader, as etcd does.
+    /// Records the outcome of a promotion in the metrics. As in etcd, only the leader does so.
     pub fn note_promotion(&self, failed: Option<&impl std::fmt::Display>) {
         if !self.status().is_leader() {
             return;
@@ -74,9 +77,9 @@ impl Store {
         }
         match change {
             Change::Promote(id) => self.check_caught_up(id).await?,
-            // A leader that applies its own removal cannot tell the others any more that it is committed; of two voters the one
-            // that is left could then wait for ever for the vote of the one that went.
-            Change::Remove(id) if id == self.0.identity.member_id => self.lead_no_more().await,
+            // A leader that has applied its own removal can no longer tell the others that it is committed. With two
+            // voters, the remaining one could then wait indefinitely for the removed one's vote.
+            Change::Remove(id) if id == self.0.identity.member_id => self.step_down().await,
             _ => {}
         }
         self.change(change, None).await.map_err(|refused| match refused {
@@ -86,8 +89,9 @@ impl Store {
         Ok(self.members())
     }
 
-    /// Changes several members in one joint step, guarded, and waits until the cluster has left the joint configuration. If that takes
-    /// longer than a request may, the change goes on by itself, and the configuration says that it is joint.
+    /// Changes several members in one guarded joint change, and waits until the cluster has left the joint
+    /// configuration. If that exceeds the request timeout, the change continues in the background, and the
+    /// configuration shows that it is joint.
     ///
     /// # Errors
     /// As [`Store::change`]; learners that have not caught up, or an old or new majority that is not alive.
@@ -113,24 +117,24 @@ impl Store {
                 }
             }
         };
-        // In time or not: the caller reads the configuration.
+        // A timeout is not an error, because the caller reads the configuration.
         let _ = tokio::time::timeout(self.request_timeout(), left).await;
         Ok(())
     }
 
-    /// Hands leadership over if there is somebody to take it; if not, the change goes on as it is.
-    async fn lead_no_more(&self) {
+    /// Transfers leadership if another member can take it. Otherwise the removal proceeds anyway.
+    async fn step_down(&self) {
         if let Ok(successor) = self.successor().await
             && let Err(error) = self.move_leader(successor).await
         {
-            tracing::warn!(%error, "leadership was not handed over before this member's removal");
+            tracing::warn!(%error, "cannot transfer leadership before this member's removal");
         }
     }
 
-    /// A learner may vote from 90 % of the leader's log on.
+    /// A learner may be promoted once it has 90% of the leader's log.
     async fn check_caught_up(&self, id: MemberId) -> Result<(), ApiError> {
         if !self.membership().get(id).is_some_and(|member| member.learner) {
-            // The change itself tells apart unknown members and voters.
+            // The change itself reports the right error for an unknown member or a voter.
             return Ok(());
         }
         if !self.status().is_leader() {
@@ -155,7 +159,7 @@ impl Store {
     /// The most caught-up other voter.
     ///
     /// # Errors
-    /// Not the leader, or nobody else could lead.
+    /// This member is not the leader, or no other member can become the leader.
     pub async fn successor(&self) -> Result<MemberId, ApiError> {
         let this = self.0.identity.member_id;
         let progress = self.inspect().await?.progress;
@@ -163,7 +167,7 @@ impl Store {
         best.ok_or(if self.status().is_leader() { ApiError::BadLeaderTransferee } else { ApiError::NotLeader })
     }
 
-    /// What only the driver knows.
+    /// Queries the driver's state.
     ///
     /// # Errors
     /// The server is stopping.
@@ -175,10 +179,10 @@ impl Store {
         receiver.await.map_err(|_| ApiError::Stopped)
     }
 
-    /// Hands leadership to `target` and waits until it leads.
+    /// Transfers leadership to `target`, and waits until it is the leader.
     ///
     /// # Errors
-    /// etcd's of MoveLeader.
+    /// The errors of etcd's MoveLeader.
     pub async fn move_leader(&self, target: MemberId) -> Result<(), ApiError> {
         let status = self.status();
         if !status.is_leader() {

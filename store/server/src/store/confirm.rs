@@ -1,4 +1,5 @@
-//! Linearizable reads through the handle: what has to be confirmed and applied before this member answers from its own data.
+//! Linearizable reads (ReadIndex): what must be confirmed and applied before this member serves a read from its local
+//! data.
 
 use std::time::Duration;
 
@@ -17,7 +18,8 @@ impl Store {
         self.confirmed().await.map(|_| ())
     }
 
-    /// Like `linearizable`, for calls that etcd answers by a proposal: a time-out is reported like that of a proposal.
+    /// Like `linearizable`, for requests that etcd serves with a proposal: a timeout is reported like that of a
+    /// proposal.
     ///
     /// # Errors
     /// As `linearizable`, but a time-out is that of `propose`.
@@ -29,15 +31,16 @@ impl Store {
         }
     }
 
-    /// Like `linearizable`, but always with the driver's thread, for checks whether this member works.
+    /// Like `linearizable`, but always goes through the driver's thread. For health checks.
     ///
     /// # Errors
-    /// As `linearizable`, or that thread is blocked, for example by a disk that does not answer.
+    /// As `linearizable`, or that thread is blocked, for example by a stalled disk.
     pub async fn linearizable_by_round(&self) -> Result<(), ApiError> {
         self.confirmed_by_round(true).await.map(|_| ())
     }
 
-    /// Returns when this member is so close behind the others that it can serve a linearizable read within an election timeout, or when it stops.
+    /// Returns when this member has caught up enough to serve a linearizable read within an election timeout, or when
+    /// it stops.
     pub(crate) async fn until_current(self) {
         while !self.0.read_waiters.is_closed() {
             let until = tokio::time::Instant::now() + self.election_timeout();
@@ -50,33 +53,33 @@ impl Store {
         }
     }
 
-    /// Whether a quorum has confirmed to this member, since it started, what is committed.
+    /// Whether a quorum has confirmed a commit index to this member since it started.
     pub fn has_heard(&self) -> bool {
         self.0.read_waiters.confirmed_alone().is_some() || self.0.read_waiters.heard().is_some()
     }
 
-    /// How many entries this member has not applied of those that it knows to be committed.
+    /// The number of entries that this member knows to be committed but has not applied.
     pub fn known_lag(&self) -> u64 {
         let status = self.status();
         status.committed.max(self.0.read_waiters.heard().unwrap_or(0)).saturating_sub(status.applied)
     }
 
-    /// How many entries this member has not applied of those that a quorum was last heard to have committed; `None` when none was heard
-    /// since it started. Asks the others, for so long at most.
+    /// The number of unapplied entries up to the last commit index that a quorum confirmed; `None` if there has been no
+    /// confirmation since startup. Waits at most `timeout` for a new confirmation.
     ///
     /// # Errors
     /// Clients are not served: the member is fenced, or has not joined yet.
-    pub async fn lag(&self, patience: Duration) -> Result<Option<u64>, ApiError> {
+    pub async fn lag(&self, timeout: Duration) -> Result<Option<u64>, ApiError> {
         if let Some(reason) = self.closed() {
             return Err(ApiError::Unmapped(reason.to_owned()));
         }
-        // Without a quorum what was heard last counts.
-        let _ = tokio::time::timeout(patience, self.confirmed_by_round(false)).await;
+        // Without a quorum, the last confirmed index is used.
+        let _ = tokio::time::timeout(timeout, self.confirmed_by_round(false)).await;
         Ok(self.0.read_waiters.heard().map(|heard| heard.saturating_sub(self.status().applied)))
     }
 
-    /// Confirms that this member leads, by a round that began after the call, and waits until everything is applied here that was acknowledged
-    /// anywhere before it; returns the term.
+    /// Confirms this member's leadership with a ReadIndex round that starts after the call, and waits until everything
+    /// acknowledged anywhere before the call is applied locally. Returns the term.
     ///
     /// # Errors
     /// Not the leader, or a time-out without a quorum.
@@ -88,7 +91,7 @@ impl Store {
         if confirmed.leads { Ok(confirmed.term) } else { Err(ApiError::NotLeader) }
     }
 
-    /// As `confirm_leadership`, but waits for nothing to be applied.
+    /// Like `confirm_leadership`, but does not wait for entries to be applied.
     ///
     /// # Errors
     /// As `confirm_leadership`.
@@ -97,7 +100,7 @@ impl Store {
         if confirmed.leads { Ok(confirmed.term) } else { Err(ApiError::NotLeader) }
     }
 
-    /// The term in which this member leads, if it needs nobody to confirm that.
+    /// The term in which this member is the leader, if that needs no confirmation from other members.
     pub fn leads_alone(&self) -> Option<Term> {
         let confirmed = self.0.read_waiters.confirmed_alone()?;
         (self.is_leader() && !self.is_fenced()).then_some(confirmed.term)
@@ -113,17 +116,18 @@ impl Store {
 
     async fn confirmed_by_round(&self, until_applied: bool) -> Result<Confirmed, ApiError> {
         self.refuse_fenced()?;
-        // A member that is left behind applies nothing before its disk has room, which may take days. Others can be asked.
+        // A member that was left behind applies nothing until its disk has space, which may take days. Clients can use
+        // other members.
         let left_behind = until_applied && self.0.status.load().is_left_behind();
         let lacks_some = || left_behind && self.known_lag() > 0;
         let (token, answer) = self.0.read_waiters.wait(until_applied && !left_behind);
-        // Looked at after the caller is entered: whoever comes before the rebuild is given up by it.
+        // Checked after the waiter is registered, so that a rebuild that starts later fails the waiter.
         if until_applied && self.is_rebuilding() || lacks_some() {
             return Err(ApiError::NoConnection);
         }
         self.0.inbox.request_read(token);
-        let patience = if left_behind { self.election_timeout() } else { self.request_timeout() };
-        let until = self.deadline().min(tokio::time::Instant::now() + patience);
+        let timeout = if left_behind { self.election_timeout() } else { self.request_timeout() };
+        let until = self.deadline().min(tokio::time::Instant::now() + timeout);
         match tokio::time::timeout_at(until, answer).await {
             Ok(Ok(_)) if lacks_some() => Err(ApiError::NoConnection),
             Ok(Ok(confirmed)) => Ok(confirmed),

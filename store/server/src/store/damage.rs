@@ -1,4 +1,4 @@
-//! Integrity through the handle: what is compared with other members, and the replacement of a state that is wrong.
+//! Corruption handling: reporting corrupt data, quarantining the member, and rebuilding its state from the leader.
 
 use std::fmt::Display;
 use std::sync::atomic::Ordering;
@@ -16,15 +16,15 @@ use super::{ReadView, Store};
 use crate::backend::{self, Newest};
 use crate::inbox::{Input, Rebuilt};
 
-/// Between two looks whether a member that was rebuilt serves, if nothing changes.
-const SERVES_LOOK: Duration = Duration::from_secs(1);
+/// Interval between checks of whether a rebuilt member is serving, when no change is signalled.
+const SERVING_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Store {
-    /// Replaces this member's state by its leader's; answers when this member serves clients from it. Once begun it goes on when its caller does not
-    /// wait any more: the member's alarm stops the writes of all.
+    /// Replaces this member's state with the leader's, and returns once this member serves clients from it. A started
+    /// rebuild continues even if the caller goes away, because the member's alarm blocks writes in the whole cluster.
     ///
     /// # Errors
-    /// The server is stopping, another rebuild took this one's place, or the new data are damaged, too.
+    /// The server is stopping, another rebuild superseded this one, or the new data is corrupt too.
     pub async fn rebuild(&self) -> Result<Rebuilt, ApiError> {
         let (sender, done) = oneshot::channel();
         if !self.0.inbox.push(Input::Rebuild(sender)) {
@@ -39,40 +39,41 @@ impl Store {
         serving.await.map_err(|error| ApiError::Unmapped(error.to_string()))?
     }
 
-    /// Waits until this member has applied what was committed meanwhile, and its own alarm is taken back.
+    /// Waits until this member has applied the entries committed during the rebuild, and its alarm is disarmed.
     async fn serves_again(&self) -> Result<(), ApiError> {
         let (this, mut changes) = (self.identity().member_id, self.changes());
-        let mut is_taken_back = false;
+        let mut is_disarmed = false;
         while !self.0.inbox.is_closed() {
-            // One that was started with damaged data has yet to join the others.
+            // A member that started with corrupt data has not joined the cluster yet.
             let is_up_to_date = self.closed().is_none() && self.linearizable_by_round().await.is_ok();
             let is_corrupt = self.is_corrupt(this);
-            if self.is_damaged() || (is_taken_back && is_corrupt) {
+            if self.is_damaged() || (is_disarmed && is_corrupt) {
                 return Err(ApiError::Corrupt);
             }
             if is_up_to_date && !is_corrupt {
                 return Ok(());
             }
             if is_up_to_date {
-                // Of an alarm that was raised while the data were replaced this member hears only now.
-                is_taken_back = self.set_corrupt(false).await.is_ok();
+                // This member learns only now of an alarm that was raised during the rebuild.
+                is_disarmed = self.set_corrupt(false).await.is_ok();
             }
-            let _ = tokio::time::timeout(SERVES_LOOK, changes.changed()).await;
+            let _ = tokio::time::timeout(SERVING_CHECK_INTERVAL, changes.changed()).await;
         }
         Err(ApiError::Stopped)
     }
 
-    /// Whether this member waits for its leader's data. It applies nothing meanwhile, so who would wait for that is sent to another member.
+    /// Whether this member is waiting for the leader's data. It applies nothing until then, so requests that would wait
+    /// for that are sent to another member.
     pub fn is_rebuilding(&self) -> bool {
         self.0.rebuilding.load(Ordering::Acquire)
     }
 
-    /// Notes that this member begins or ends to wait for them.
+    /// Records the start or end of a rebuild.
     pub fn set_rebuilding(&self, rebuilding: bool) {
         let was_rebuilding = self.0.rebuilding.swap(rebuilding, Ordering::AcqRel);
         if rebuilding && !was_rebuilding {
             self.0.read_waiters.give_up();
-            // They may have been handed to the leader.
+            // These proposals may already have reached the leader.
             self.0.proposals.give_up(&ApiError::TimeoutDueToConnectionLost);
         }
     }
@@ -82,26 +83,27 @@ impl Store {
         self.status().alarms.is_corrupt(member)
     }
 
-    /// Whether this member's data are known to be wrong: its CORRUPT alarm is raised, or it found damage itself and nobody may know of it
-    /// yet.
+    /// Whether this member's data is known to be corrupt: its CORRUPT alarm is raised, or it has detected corruption
+    /// that other members may not know of yet.
     pub fn is_wrong(&self) -> bool {
         self.is_damaged() || self.is_corrupt(self.identity().member_id)
     }
 
-    /// Whether this member serves no data: they are wrong, or members differ and nobody knows whose are right.
+    /// Whether this member serves no data, because its data is corrupt, or members diverge and it is unknown which is
+    /// correct.
     pub fn is_quarantined(&self) -> bool {
         self.standing().quarantined
     }
 
-    /// As `view`, for what is made of the data.
+    /// Like `view`, for data that is served to clients.
     ///
     /// # Errors
-    /// As `view`; a quarantined member shows its data to nobody, also not to who asked before.
+    /// As `view`. A quarantined member also fails requests that arrived before the quarantine.
     pub fn served_view(&self) -> Result<ReadView, ApiError> {
         if self.is_quarantined() { Err(ApiError::Corrupt) } else { self.view() }
     }
 
-    /// Runs a read of a few rows, on those that `served_view` would show now.
+    /// Runs a small read on the rows that `served_view` would currently show.
     ///
     /// # Errors
     /// As `served_view`.
@@ -115,12 +117,12 @@ impl Store {
         })
     }
 
-    /// Completes when this member serves no data any more; never if that never comes.
+    /// Completes when this member is quarantined, which may be never.
     pub async fn quarantined(&self) {
         self.until_standing(|standing| standing.quarantined).await;
     }
 
-    /// What was read is not what was written. This member serves no data from now on, and CORRUPT is raised (`integrity::confess`).
+    /// Reports corrupt data. This member stops serving data, and CORRUPT is raised (`integrity::confess`).
     pub fn report_damage(&self, what: &dyn Display) {
         if self.0.damaged.swap(true, Ordering::AcqRel) {
             return;
@@ -128,12 +130,13 @@ impl Store {
         tracing::error!(
             member = format!("{:x}", self.identity().member_id),
             error = %what,
-            "this member's data are damaged, it serves none of them; rebuild it from the others: quoratectl member rebuild"
+            "this member's data is corrupt and is no longer served; rebuild it from the others: quoratectl \
+             member rebuild"
         );
         self.0.tell_changes();
     }
 
-    /// Reports damage if that is why a read failed; returns whether it was.
+    /// Reports corruption if it caused this read error, and returns whether it did.
     pub fn report_damage_of(&self, error: &mvcc::Error) -> bool {
         let damage = error.is_damage(backend::is_corruption);
         if damage {
@@ -142,8 +145,8 @@ impl Store {
         damage
     }
 
-    /// What a client is told when a read of the rows failed. Damage that the read met ends the serving of data here; another failure of the
-    /// database is logged.
+    /// Converts a read error into the error for the client. Corruption quarantines this member; other database failures
+    /// are logged.
     pub fn told(&self, error: mvcc::Error) -> ApiError {
         if let Some(told) = error.for_client() {
             return told;
@@ -155,8 +158,8 @@ impl Store {
         }
     }
 
-    /// As `report_damage_of`, of what kept a committed entry from being applied. What is wrong with the entry itself is the same on
-    /// every member, and no damage of this one.
+    /// Like `report_damage_of`, for an error that prevented a committed entry from being applied. An invalid entry
+    /// fails the same way on every member, and is not corruption of this one.
     pub fn report_damage_to_apply(&self, error: &apply::Error) -> bool {
         match error {
             apply::Error::Rows(rows) => self.report_damage_of(rows),
@@ -168,18 +171,18 @@ impl Store {
         }
     }
 
-    /// The state was replaced by another member's.
+    /// Clears the corruption flag after the state was replaced with another member's.
     pub fn damage_is_healed(&self) {
         self.0.damaged.store(false, Ordering::Release);
         self.0.tell_changes();
     }
 
-    /// Whether damage was found here and not repaired yet.
+    /// Whether corruption was detected locally and has not been repaired yet.
     pub fn is_damaged(&self) -> bool {
         self.0.damaged.load(Ordering::Acquire)
     }
 
-    /// Raises this member's own CORRUPT alarm, or takes it back; does nothing when it is so already.
+    /// Raises or disarms this member's CORRUPT alarm. Does nothing if the alarm is already in that state.
     ///
     /// # Errors
     /// As `propose`.

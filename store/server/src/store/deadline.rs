@@ -1,5 +1,6 @@
-//! Until when the client of the call at hand waits. It travels beside the call and not through it, so that every service obeys it: whatever
-//! the call waits for ends with it, and a proposal is not handed on after it.
+//! The client's deadline for the current request. It is task-local rather than passed as an argument, so that it
+//! applies to every service: everything the request waits for is cancelled at the deadline, and no proposal is passed
+//! on after it.
 
 use std::pin::pin;
 use std::task::Poll;
@@ -12,26 +13,27 @@ use super::overdue::Begun;
 use super::{Status, Store};
 
 tokio::task_local! {
-    static UNTIL: Instant;
+    static DEADLINE: Instant;
 }
 
-/// Runs a call whose client waits for so long; `None` when the call took longer, and was dropped.
-pub async fn within<F: Future>(patience: Duration, call: F) -> Option<F::Output> {
-    // Further away than any request lives.
-    let Some(until) = Instant::now().checked_add(patience) else { return Some(call.await) };
-    tokio::time::timeout_at(until, UNTIL.scope(until, call)).await.ok()
+/// Runs a request with the client's timeout. Returns `None` if the request timed out and was dropped.
+pub async fn within<F: Future>(timeout: Duration, call: F) -> Option<F::Output> {
+    // On overflow, the deadline is later than any request lives.
+    let Some(until) = Instant::now().checked_add(timeout) else { return Some(call.await) };
+    tokio::time::timeout_at(until, DEADLINE.scope(until, call)).await.ok()
 }
 
-/// How much longer the client of the call at hand waits, if it has said so.
+/// The remaining timeout of the current request, if its client set one.
 pub fn patience_left() -> Option<Duration> {
-    UNTIL.try_with(|until| until.saturating_duration_since(Instant::now())).ok()
+    DEADLINE.try_with(|until| until.saturating_duration_since(Instant::now())).ok()
 }
 
 impl Store {
-    /// When the request at hand is over: its client has gone by then, or it has taken as long as any may.
+    /// The deadline of the current request: the client's deadline or the server's request timeout, whichever is
+    /// earlier.
     pub(crate) fn deadline(&self) -> Instant {
         let longest = Instant::now() + self.request_timeout();
-        UNTIL.try_with(|until| longest.min(*until)).unwrap_or(longest)
+        DEADLINE.try_with(|until| longest.min(*until)).unwrap_or(longest)
     }
 
     /// Lets a write wait behind earlier requests, for as long as the cluster makes progress.

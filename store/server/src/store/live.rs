@@ -1,4 +1,5 @@
-//! What the operator changes on a running member: raft's timers, and the fence that keeps it out of raft.
+//! Settings that the operator changes on a running member: the raft timers, and the fence that excludes the member from
+//! raft.
 
 use std::sync::atomic::Ordering;
 
@@ -8,14 +9,14 @@ use tokio::sync::oneshot;
 use super::{Store, Timers};
 use crate::inbox::Input;
 
-/// What everybody is told who asks a fenced member for anything.
+/// The error for every request to a fenced member.
 pub const FENCED: &str =
     "etcdserver: this member is fenced: its operator keeps it out of the cluster; use another endpoint";
-/// What they are told who reach a member that has not joined the others yet.
+/// The error for requests to a member that has not joined the cluster yet.
 const JOINING: &str = "etcdserver: this member is catching up with its cluster; try again, or use another endpoint";
 
 impl Store {
-    /// Puts other timers in force; raft goes on as it is. Durable beforehand, by the caller.
+    /// Applies new timers without restarting raft. The caller must persist them first.
     ///
     /// # Errors
     /// The server is stopping.
@@ -27,8 +28,9 @@ impl Store {
         changed.await.map_err(|_| ApiError::Stopped)
     }
 
-    /// Keeps this member out of raft, or lets it in again. On return it is so: a fenced member sends nothing from then on. Durable
-    /// beforehand, by the caller. Returns whether it had heard of no leader for an election timeout.
+    /// Fences this member off from raft, or lifts the fence. The change is in effect on return: a fenced member sends
+    /// nothing from then on. The caller must persist the setting first. Returns whether the member had heard from no
+    /// leader for an election timeout.
     ///
     /// # Errors
     /// The server is stopping.
@@ -44,12 +46,12 @@ impl Store {
         self.0.fenced.load(Ordering::Acquire)
     }
 
-    /// Completes when this member is fenced; never if it never is.
+    /// Completes when this member is fenced, which may be never.
     pub async fn fenced(&self) {
         self.until_standing(|standing| standing.fenced).await;
     }
 
-    /// Completes when this member is not fenced, or not any more.
+    /// Completes when this member is not fenced.
     pub async fn unfenced(&self) {
         self.until_standing(|standing| !standing.fenced).await;
     }
@@ -58,18 +60,18 @@ impl Store {
         if self.is_fenced() { Err(ApiError::Unmapped(FENCED.to_owned())) } else { Ok(()) }
     }
 
-    /// Whether there is another voter that clients can ask.
+    /// Whether there is another voter that clients can use.
     pub fn has_others(&self) -> bool {
         self.membership().voter_ids().any(|id| id != self.identity().member_id)
     }
 
-    /// From now on clients are served, unless the member is fenced.
+    /// Starts serving clients, unless the member is fenced.
     pub fn open_doors(&self) {
         self.0.open.store(true, Ordering::Release);
     }
 
-    /// Why clients are not served now. A quarantined member may never join: it refuses by itself what is made of its data,
-    /// and is reached for the rest.
+    /// Why clients are currently not served. A quarantined member may never join, so it counts as open: it rejects
+    /// requests for data separately, and must be reachable for other requests.
     pub fn closed(&self) -> Option<&'static str> {
         if self.is_fenced() {
             Some(FENCED)

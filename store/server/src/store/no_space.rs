@@ -1,5 +1,5 @@
-//! This member's NOSPACE alarm: a write went over the quota, or its disk is full. Also answers other members that may
-//! have to raise theirs.
+//! Raises and disarms this member's NOSPACE alarm, for a write that exceeds the quota or a full disk. Also responds to
+//! other members that are deciding whether to raise theirs.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Mutex, PoisonError};
@@ -16,11 +16,11 @@ use super::Store;
 use crate::clock::millis;
 use crate::peer::DiskRoom;
 
-/// Counts proposals whose outcome is not known (any more): the alarm may still be raised.
+/// Counts alarm proposals with an unknown outcome, which may still raise the alarm.
 #[derive(Debug, Default)]
 struct Unsettled {
     all: AtomicU32,
-    /// Those of them that nobody waits for any more.
+    /// Those that are no longer awaited.
     given_up: AtomicU32,
 }
 
@@ -37,7 +37,8 @@ impl Unsettled {
         }
     }
 
-    /// What a proposal settles that begins now: those that were given up before are in the log before it, or never get there.
+    /// Returns how many abandoned proposals a new proposal settles: they are either before it in the log, or never get
+    /// there.
     fn begin_later(&self) -> u32 {
         self.given_up.swap(0, Ordering::AcqRel)
     }
@@ -55,12 +56,12 @@ impl Unsettled {
     }
 }
 
-/// Whether it was proposed, and what came of that.
+/// The state of this member's NOSPACE alarm proposals.
 pub struct NoSpaceAlarm {
     began: Instant,
     proposed: Mutex<NoSpace>,
     unsettled: Unsettled,
-    /// Answers other members whose disks are full.
+    /// State for responding to other members whose disks are full.
     answers: Mutex<RoomAnswers>,
 }
 
@@ -96,7 +97,7 @@ impl Store {
         });
     }
 
-    /// Proposes to disarm the alarm, also one that may still come.
+    /// Proposes to disarm the alarm, including one whose proposal may still be applied.
     pub(crate) fn disarm_no_space(&self) {
         let disarm = alarms::request(AlarmType::Nospace, self.0.identity.member_id, false);
         let before = self.0.no_space.unsettled.begin_later();
@@ -105,12 +106,12 @@ impl Store {
             let disarmed = store.propose_own(Request::Alarm(disarm)).await;
             store.0.no_space.unsettled.end_later(before, disarmed.is_ok());
             if let Err(error) = disarmed {
-                tracing::warn!(%error, "cannot take the NOSPACE alarm back");
+                tracing::warn!(%error, "cannot disarm the NOSPACE alarm");
             }
         });
     }
 
-    /// What a member hears from this one that asks because its own disk is full.
+    /// The response to a member that asks about disk space because its own disk is full.
     pub async fn disk_room(&self, asker: MemberId) -> DiskRoom {
         // An error means that this member is stopping.
         let hears = if self.is_leader() { self.inspect().await.ok().map(|inspection| inspection.hears) } else { None };
@@ -125,7 +126,7 @@ impl Store {
         state.answers.lock().unwrap_or_else(PoisonError::into_inner).answer(state.now_ms(), asker, this)
     }
 
-    /// Whether the alarm may still come although it is not raised.
+    /// Whether a proposal with an unknown outcome may still raise the alarm.
     pub(crate) fn no_space_may_come(&self) -> bool {
         self.0.no_space.unsettled.is_any()
     }
@@ -135,9 +136,9 @@ impl Store {
 mod tests {
     use super::*;
 
-    /// Otherwise the member would take itself for the one that has to disarm every later alarm, also that of its quota.
+    /// Otherwise the member would consider itself responsible for disarming every later alarm, including a quota alarm.
     #[test]
-    fn an_alarm_that_was_given_up_is_settled_by_the_next_proposal_that_succeeds() {
+    fn an_abandoned_alarm_proposal_is_settled_by_the_next_proposal_that_succeeds() {
         let unsettled = Unsettled::default();
         unsettled.begin();
         let too_early = unsettled.begin_later();

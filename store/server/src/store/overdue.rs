@@ -1,4 +1,5 @@
-//! What a client is told whose write was not applied in time. etcd's words differ by whether a leader took it, and its gRPC codes do, too.
+//! Chooses the error for a write that was not applied in time. etcd's message and gRPC code depend on whether a leader
+//! received the write.
 
 use std::time::Instant;
 
@@ -7,9 +8,9 @@ use quorate_core::log::{MemberId, Term};
 
 use super::Status;
 
-/// Whom this member followed, and since when that may have changed.
+/// The leader that this member followed at some instant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Followed {
+struct LeaderState {
     /// 0 when unknown.
     leader: MemberId,
     term: Term,
@@ -17,9 +18,9 @@ struct Followed {
     lost: Option<Instant>,
 }
 
-impl Followed {
-    fn now(status: &Status) -> Followed {
-        Followed { leader: status.leader, term: status.term, lost: status.leader_lost }
+impl LeaderState {
+    fn now(status: &Status) -> LeaderState {
+        LeaderState { leader: status.leader, term: status.term, lost: status.leader_lost }
     }
 }
 
@@ -27,24 +28,24 @@ impl Followed {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Begun {
     at: Instant,
-    followed: Followed,
+    followed: LeaderState,
 }
 
 impl Begun {
     pub fn now(status: &Status) -> Begun {
-        Begun { at: Instant::now(), followed: Followed::now(status) }
+        Begun { at: Instant::now(), followed: LeaderState::now(status) }
     }
 
-    /// Why it was not applied, by what is known now.
+    /// The timeout error for this write, given the current status.
     pub fn overdue(&self, status: &Status) -> Error {
-        self.judge(Followed::now(status))
+        self.judge(LeaderState::now(status))
     }
 
-    fn judge(&self, now: Followed) -> Error {
-        let led_meanwhile = now.lost.is_some_and(|lost| lost >= self.at);
+    fn judge(&self, now: LeaderState) -> Error {
+        let had_leader_since = now.lost.is_some_and(|lost| lost >= self.at);
         match (self.followed.leader, now.leader) {
-            // There was nobody to take it.
-            (0, 0) if !led_meanwhile => Error::ContextDeadlineExceeded,
+            // There was no leader to receive it.
+            (0, 0) if !had_leader_since => Error::ContextDeadlineExceeded,
             (_, 0) => Error::Timeout,
             _ if (self.followed.leader, self.followed.term) != (now.leader, now.term) => Error::TimeoutDueToLeaderFail,
             _ => Error::Timeout,
@@ -59,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_write_that_no_leader_took_is_told_from_one_whose_leader_was_lost_or_replaced() {
+    fn a_timeout_without_a_leader_differs_from_one_after_a_leader_loss_or_change() {
         let at = Instant::now();
         let (before, after) = (at.checked_sub(Duration::from_secs(1)), at.checked_add(Duration::from_secs(1)));
         for (then, now, lost, expected) in [
@@ -73,7 +74,7 @@ mod tests {
             ((0, 0), (0, 0), None, Error::ContextDeadlineExceeded),
             ((0, 2), (0, 4), after, Error::Timeout),
         ] {
-            let followed = |(leader, term), lost| Followed { leader, term, lost };
+            let followed = |(leader, term), lost| LeaderState { leader, term, lost };
             let begun = Begun { at, followed: followed(then, before) };
             assert_eq!(begun.judge(followed(now, lost)), expected, "{then:?} then, {now:?} now");
         }

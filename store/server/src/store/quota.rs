@@ -1,4 +1,5 @@
-//! Refuses writes that need space, before they are proposed: over the quota, on a full disk, and while NOSPACE is raised.
+//! Rejects writes that need space before they are proposed: over the quota, on a full disk, and while NOSPACE is
+//! raised.
 
 use quorate_api::Error as ApiError;
 use quorate_api::etcdserverpb::AlarmType;
@@ -9,7 +10,7 @@ use quorate_core::command::Request;
 use super::Store;
 
 impl Store {
-    /// etcd refuses a write that would go over the quota before proposing it, and raises the alarm.
+    /// As in etcd, rejects a write that would exceed the quota before proposing it, and raises the alarm.
     pub(super) async fn refuse_over_quota(&self, request: &Request) -> Result<(), ApiError> {
         let cost = match request {
             Request::Put(put) => apply::put_cost(put),
@@ -28,7 +29,8 @@ impl Store {
         drop(status);
         let mut fits = self.has_room_for(cost);
         if !fits {
-            // Another member may just have compacted the history and disarmed the alarm: it must not be raised again for a size of before.
+            // Another member may just have compacted the history and disarmed the alarm, which must not be raised again
+            // based on a stale size.
             self.agreed().await?;
             fits = self.has_room_for(cost);
         }
@@ -37,7 +39,7 @@ impl Store {
         }
         let member_id = self.0.identity.member_id;
         if self.0.status.load().alarms.lacks_space(member_id) {
-            // Clients that try again and again would fill the log with the same alarm.
+            // Retrying clients would otherwise fill the log with the same alarm.
             return Err(ApiError::NoSpace);
         }
         let alarm = alarms::request(AlarmType::Nospace, member_id, true);
@@ -52,9 +54,9 @@ impl Store {
         quota.is_none_or(|quota| self.0.status.load().db_size_in_use + cost < quota)
     }
 
-    /// Refuses a write that needs space while the alarm NOSPACE is raised, even if a compaction has made room. It would also be refused
-    /// when it is applied, but then refused writes would fill the log. Another member may have disarmed the alarm, so this one first
-    /// catches up.
+    /// Rejects a write that needs space while the NOSPACE alarm is raised, even if a compaction has freed space. The
+    /// write would also be rejected at apply time, but then rejected writes would fill the log. Another member may have
+    /// disarmed the alarm, so this member catches up first.
     async fn refuse_while_alarmed(&self) -> Result<(), ApiError> {
         if !self.0.status.load().alarms.is_raised(AlarmType::Nospace) {
             return Ok(());

@@ -1,4 +1,4 @@
-//! Frees the space of what was compacted, through the handle.
+//! Defragmentation: reclaims the disk space of compacted history.
 
 use std::time::{Duration, Instant};
 
@@ -14,12 +14,13 @@ use crate::inbox::Input;
 const SPACE_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
 impl Store {
-    /// Reclaims what was compacted, without stopping anything: finishes the sweep, then compacts the database, and answers when the
-    /// space is gone from `Status`. Once begun it goes on when its caller does not wait any more, as in etcd. There is one at a time, and who
-    /// gives up before its turn leaves none behind: otherwise impatient callers would pile them up.
+    /// Reclaims the space of compacted history without blocking requests: finishes the sweep, runs a RocksDB
+    /// compaction, and returns once `Status` shows the new size. As in etcd, a started defragmentation continues even
+    /// if the caller goes away. Only one runs at a time, and a caller that cancels while queued leaves none behind, so
+    /// that retrying callers do not pile them up.
     ///
     /// # Errors
-    /// The database's, its disk is full, or the server is stopping.
+    /// The database failed, its disk is full, or the server is stopping.
     pub async fn defragment(&self) -> Result<(), ApiError> {
         tokio::select! {
             biased;
@@ -46,11 +47,11 @@ impl Store {
         let done = tokio::spawn(async move {
             let disk = &store.0.metrics.disk;
             disk.defrag_inflight.inc();
-            let (began, before) = (Instant::now(), store.status().db_size);
+            let (started, before) = (Instant::now(), store.status().db_size);
             let timer = disk.defrag.start_timer();
             let result = store.reclaim().await;
             timer.observe_duration();
-            let (took, after) = (format!("{:?}", began.elapsed()), store.status().db_size);
+            let (took, after) = (format!("{:?}", started.elapsed()), store.status().db_size);
             match &result {
                 Ok(()) => tracing::info!(took, db_size_before = before, db_size = after, "finished defragmenting"),
                 Err(error) => tracing::warn!(took, %error, "defragmentation failed"),
@@ -85,10 +86,10 @@ impl Store {
         flushed.await.map_err(|error| failed(error.to_string()))?.map_err(|error| failed(error.to_string()))
     }
 
-    /// Completes when the rows that a compaction to `revision` gives up are gone from this member's database.
+    /// Completes when the rows made obsolete by a compaction to `revision` are deleted from this member's database.
     ///
     /// # Errors
-    /// The server is stopping, or its rows are damaged.
+    /// The server is stopping, or its data is corrupt.
     pub async fn swept(&self, revision: i64) -> Result<(), ApiError> {
         let (done, swept) = oneshot::channel();
         if !self.0.inbox.push(Input::SweepTo { revision, done }) {

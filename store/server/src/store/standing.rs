@@ -1,5 +1,5 @@
-//! Whom this member follows, and whether it is kept from serving. Every stream of a client waits for a change of it, so that its watchers are
-//! woken by nothing else, and not by each write as those of `Store::changes`.
+//! The member's serving state: its leader, and whether anything prevents it from serving. Every client stream waits for
+//! changes to this state, because `Store::changes` would wake the streams on every write.
 
 use std::sync::atomic::Ordering;
 
@@ -13,16 +13,16 @@ pub struct Standing {
     /// 0 when unknown.
     pub leader: MemberId,
     pub term: Term,
-    /// Its disk is full, and it does not follow the others.
+    /// The member's disk is full, and it has stopped following the leader.
     pub left_behind: bool,
-    /// The operator keeps the member out of raft.
+    /// The operator has fenced the member off from raft.
     pub fenced: bool,
-    /// It serves no data: they are wrong, or members differ and nobody knows whose are right.
+    /// The member serves no data, because its data is corrupt, or members diverge and it is unknown which is correct.
     pub quarantined: bool,
 }
 
 impl Standing {
-    /// Whether it takes what a leader has committed.
+    /// Whether the member is receiving committed entries from a leader.
     pub fn follows(&self) -> bool {
         self.leader != 0 && !self.left_behind
     }
@@ -41,10 +41,10 @@ impl Inner {
         }
     }
 
-    /// Wakes who waits for a change of what is published, and of the standing if that is another one.
+    /// Notifies the subscribers of the published status, and those of the serving state if it changed.
     pub fn tell_changes(&self) {
         self.changed.send_modify(|version| *version += 1);
-        // Looked up with the watch locked, so that the last of two callers sees what both changed.
+        // Computed under the channel's lock, so that the later of two concurrent callers sees both changes.
         self.standing.send_if_modified(|standing| {
             let before = std::mem::replace(standing, self.standing());
             before != *standing
@@ -57,7 +57,7 @@ impl Store {
         self.0.standing()
     }
 
-    /// Completes when the standing is so; never if it never is.
+    /// Completes when the serving state satisfies `ends`, which may be never.
     pub async fn until_standing(&self, ends: impl Fn(&Standing) -> bool) {
         let mut changes = self.0.standing.subscribe();
         while !ends(&self.standing()) {

@@ -1,4 +1,5 @@
-//! What is published and every RPC may look at: who this member is, where it stands, its limits, and a consistent view of rows.
+//! The published state that every RPC can read: the member's identity, status and limits, and a consistent view of the
+//! database.
 
 use std::ops::Deref;
 use std::time::{Duration, Instant};
@@ -17,13 +18,13 @@ use crate::clock::millis;
 use crate::memory::{Charge, Room};
 use crate::version;
 
-/// Who this member is; fixed for the life of the process.
+/// This member's identity, fixed for the life of the process.
 #[derive(Debug, Clone)]
 pub struct Identity {
     pub cluster_id: u64,
     pub member_id: MemberId,
     pub name: String,
-    /// Rises with each start of this member.
+    /// Incremented at each start of this member.
     pub boot: u64,
 }
 
@@ -39,7 +40,7 @@ pub struct Limits {
 /// The timers of raft; they may change while the server runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Timers {
-    /// Between a leader's heartbeats; raft's tick.
+    /// The leader's heartbeat interval, which is also raft's tick.
     pub heartbeat: Duration,
     /// At least five heartbeats.
     pub election: Duration,
@@ -51,7 +52,7 @@ impl Timers {
         millis(self.heartbeat)
     }
 
-    /// Ticks of an election timeout, whole and never less than raft needs.
+    /// The election timeout in whole ticks, never less than raft requires.
     pub fn election_ticks(&self) -> usize {
         let ticks = self.election.as_millis() / self.heartbeat.as_millis().max(1);
         usize::try_from(ticks).unwrap_or(usize::MAX).clamp(2, ELECTION_TICKS_MAX)
@@ -65,13 +66,14 @@ pub struct DiskFull {
     pub reason: String,
     /// Whether it is the disk of the log, which may be another one than that of the database.
     pub is_log: bool,
-    /// Writes that grow are refused here: too few others have room to go on without this member, or it would not hear what became of them.
+    /// Writes that need space are rejected here: too few other members have space to continue without this one, or this
+    /// member would not learn the outcome.
     pub refuses_growth: bool,
-    /// As far as is known, other members can store what this one refuses, so clients are sent to them.
+    /// As far as is known, other members can store the writes that this one rejects, so clients are sent to them.
     pub sends_away: bool,
     /// Its log or its database can store nothing more.
     pub is_stuck: bool,
-    /// The others have gone on, and this member does not follow them before it has room.
+    /// The other members have continued without this one, which does not follow them until it has free space.
     pub left_behind: bool,
 }
 
@@ -88,21 +90,22 @@ pub struct Status {
     pub revision: i64,
     pub compact_revision: i64,
     pub feature_level: u32,
-    /// Enabled, or canceled while the level has yet to rise.
+    /// The downgrade, while it is enabled, or canceled but the level has not risen yet.
     pub downgrade: Option<Downgrade>,
-    /// Whether the version before this one can read what is on this member's disk.
+    /// Whether the previous version can read this member's data directory.
     pub is_downgradable: bool,
     pub alarms: Alarms,
     pub db_size_in_use: u64,
     /// The highest size in use since this member was last defragmented.
     pub db_size: u64,
-    /// When this member last knew a leader and lost it; for the text of time-outs.
+    /// When this member last lost its leader. Determines the error for timeouts.
     pub leader_lost: Option<Instant>,
     /// This member is not part of the configuration any more.
     pub removed: bool,
-    /// While this member cannot store more.
+    /// Set while this member's disk is full.
     pub disk_full: Option<DiskFull>,
-    /// It was left behind, and can store again, but has not got what it missed. That may take long, or more room for a snapshot.
+    /// The member was left behind and has space again, but has not caught up yet. That may take long, or need more
+    /// space for a snapshot.
     pub catches_up: bool,
 }
 
@@ -120,25 +123,25 @@ impl Status {
         self.downgrade.as_ref().filter(|_| self.feature_level == feature::FOUNDING)
     }
 
-    /// etcd's number for the cluster and its storage: that of the oldest version that may take this member's place.
+    /// etcd's cluster and storage version: that of the oldest version that can replace this member's binary.
     pub fn cluster_version(&self) -> &str {
         let downgrade = self.downgrade.as_ref().filter(|_| self.is_downgradable);
         downgrade.map_or(version::ETCD_CLUSTER, |downgrade| &downgrade.target)
     }
 
-    /// The highest feature level that this member can use; while a downgrade is enabled, the present one.
+    /// The highest feature level that this member can use, or the current level while a downgrade is enabled.
     pub fn known_feature_level(&self) -> u32 {
         if self.is_downgrading() { self.feature_level } else { feature::KNOWN }
     }
 
-    /// The oldest release that can take this member's place on its disk.
+    /// The oldest release that can run on this member's data directory.
     pub fn oldest_release(&self) -> &'static str {
-        // Until the disk is prepared for a downgrade, it holds what was written before.
+        // Until the data directory is prepared for a downgrade, it holds data in the newer format.
         let is_prepared = self.downgrade.is_none() || self.is_downgradable;
         feature::oldest_release(if is_prepared { self.feature_level } else { feature::KNOWN })
     }
 
-    /// Whether the others go on without this member, because its disk is or was full.
+    /// Whether the other members continue without this one, because its disk is or was full.
     pub fn is_left_behind(&self) -> bool {
         self.catches_up || self.disk_full.as_ref().is_some_and(|full| full.left_behind)
     }
@@ -152,7 +155,7 @@ pub struct ReadView {
 }
 
 impl ReadView {
-    /// As it is, for a walk over everything: what is read takes no place in the cache from what is in use.
+    /// The same view for a full scan, whose reads do not evict hot data from the cache.
     pub fn past_the_cache(self) -> ReadView {
         ReadView { snapshot: self.snapshot.past_the_cache(), ..self }
     }
@@ -162,7 +165,7 @@ impl ReadView {
         ReadView { snapshot: self.snapshot.clone(), state: self.state, room: self.room.fork() }
     }
 
-    /// As it is, with the room that watchers have.
+    /// The same view with the memory allowance for watchers.
     pub fn for_watchers(self) -> ReadView {
         ReadView { room: self.room.for_watchers(), ..self }
     }
@@ -172,7 +175,7 @@ impl ReadView {
         &self.room
     }
 
-    /// Ends the view. What was read through it counts until the charge is dropped.
+    /// Closes the view. What was read through it stays charged until the returned charge is dropped.
     pub fn into_charge(self) -> Option<Charge> {
         self.room.into_charge()
     }

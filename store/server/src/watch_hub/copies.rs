@@ -1,5 +1,5 @@
-//! A copy of the newest revision for each thread on which many streams want it. Otherwise each of them would take the ring's lock and count a reference to
-//! the same events, and processors would wait for each other.
+//! Per-thread copies of the newest revision, for threads on which many streams read it. Otherwise every stream would
+//! take the ring's lock and update the same reference count, and CPUs would contend.
 
 use std::sync::{Arc, Mutex};
 
@@ -8,12 +8,12 @@ use quorate_core::watch::Block;
 use super::lock;
 use crate::places::Places;
 
-/// The stream that asks for a revision as this one on its thread copies it.
+/// A revision is copied on this many requests for it on one thread.
 const ASKED_MIN: usize = 8;
-/// A larger revision is not copied: to send it takes far longer than the waiting does.
+/// Larger revisions are not copied, because sending them takes far longer than the contention.
 const BYTES_MAX: usize = 16 << 10;
 
-/// See the module.
+/// Each thread's copy of the newest revision.
 #[derive(Default)]
 pub(super) struct Copies(Places<Mutex<Newest>>);
 
@@ -25,7 +25,7 @@ struct Newest {
 }
 
 impl Copies {
-    /// This thread's copy of a revision, if it has one. `original` is called when it is time to make it.
+    /// This thread's copy of a revision, if it has one. `original` is called to make the copy.
     pub fn get(&self, revision: i64, original: impl FnOnce() -> Option<Arc<Block>>) -> Option<Arc<Block>> {
         let mut newest = lock(self.0.here());
         if revision < newest.revision {

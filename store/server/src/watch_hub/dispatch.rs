@@ -1,4 +1,5 @@
-//! Wakes the streams that want an event. Above `DISPATCHED_AT_ONCE_MAX` a task does it, so that this does not delay what is to be applied.
+//! Wakes the streams that watch an event's key. Above `INLINE_DISPATCH_MAX` a separate task does this, so that it does
+//! not delay applying entries.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -11,14 +12,14 @@ use tokio::runtime::Handle;
 use super::{Hub, lock};
 use crate::wake_ups::WakeUps;
 
-/// Who is woken for which keys.
+/// Maps watched key ranges to streams.
 pub(super) struct Index {
-    /// Each range of each stream once, however many of its watchers have it.
+    /// Each range appears once per stream, however many of the stream's watchers use it.
     pub ranges: IntervalIndex<usize>,
     pub streams: Slab<Arc<Wake>>,
 }
 
-/// How a stream's task learns that there is something for it.
+/// Notifies a stream's task of new events.
 pub(super) struct Wake {
     waiting: Mutex<Waiting>,
     /// The runtime of the task.
@@ -32,7 +33,7 @@ struct Waiting {
 }
 
 impl Wake {
-    /// For a task of the present runtime.
+    /// For a task of the current runtime.
     pub fn here() -> Wake {
         Wake { waiting: Mutex::default(), runtime: Handle::try_current().ok() }
     }
@@ -67,8 +68,8 @@ pub(super) async fn run(hub: Arc<Hub>) {
 }
 
 impl Hub {
-    /// Looks at the next published revisions; whether there were any. The index is locked first, so that the store does not go back to an earlier
-    /// revision meanwhile.
+    /// Dispatches the next published revisions, and returns whether there were any. The index is locked first, so that
+    /// the store cannot roll back to an earlier revision during the dispatch.
     pub(super) fn dispatch(&self, index: MutexGuard<'_, Index>) -> bool {
         let mut wake_ups = WakeUps::new(Waker::wake);
         let look = Look::after(self.dispatched.load(Ordering::Acquire), self.feed().ring());
@@ -90,7 +91,7 @@ impl Hub {
         true
     }
 
-    /// From now on the stream is woken for this range; returns how far events were dispatched before.
+    /// Subscribes the stream to this range. Returns the revision up to which events were already dispatched.
     pub(super) fn watch(&self, stream: usize, range: &KeyRange) -> i64 {
         let mut index = lock(&self.index);
         index.ranges.insert(range, stream);

@@ -1,7 +1,8 @@
-//! The watchers of a stream that belong to a user. They are checked again whenever permissions change. If a user may not read all keys of a
-//! watcher any more, each event is checked, and the watcher continues until the first event that the user may not read. So revoking and
-//! granting a permission does no harm if nothing was written in between. Watchers that were created while authentication was off continue, as in
-//! etcd: when it is turned on, no client has a token yet, and all would lose their watches.
+//! Permission checks for a stream's watchers, repeated whenever permissions change. If the user may no longer read all
+//! keys of a watcher, each event is checked, and the watcher continues until the first event that the user may not
+//! read. Revoking and regranting a permission is therefore harmless if nothing was written in between. As in etcd,
+//! watchers that were created while authentication was disabled continue: when it is enabled, no client has a token
+//! yet, and all would lose their watches.
 
 use std::collections::BTreeMap;
 
@@ -12,10 +13,10 @@ use tokio::sync::watch;
 
 use super::Source;
 
-/// What a request without a key begins at: the smallest one.
+/// The smallest key, at which a request without a key starts.
 const FIRST_KEY: &[u8] = &[0];
 
-/// See the module.
+/// Tracks the permissions of one stream's watchers.
 pub(super) struct Guard {
     permissions: Option<watch::Receiver<u64>>,
     /// One stream has one client.
@@ -27,19 +28,19 @@ pub(super) struct Guard {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Reach {
     Everything,
-    /// Some of them, or none.
+    /// Only some of them, or none.
     Less,
 }
 
-/// A refusal as etcd tells it of a watcher: in the words of Go's gRPC.
+/// Formats a watcher's cancel reason as etcd does, like a Go gRPC error.
 pub(super) fn reason(error: &Error) -> String {
     format!("rpc error: code = {:?} desc = {error}", error.code())
 }
 
-/// Asks whether a request may be served, and as which user.
+/// Checks whether a request is permitted, and returns its user.
 pub(super) async fn authorize(source: &impl Source, request: &pb::WatchRequest) -> Result<Option<String>, Error> {
     match &request.request_union {
-        // With a negative revision it is refused anyway, and as in etcd for that.
+        // A negative revision is rejected anyway, and as in etcd that error takes precedence.
         Some(RequestUnion::CreateRequest(create)) if create.start_revision >= 0 => {
             let key: &[u8] = if create.key.is_empty() { FIRST_KEY } else { &create.key };
             source.authorize(key, &create.range_end).await
@@ -53,7 +54,7 @@ impl Guard {
         Guard { permissions, user: String::new(), watchers: BTreeMap::new() }
     }
 
-    /// Notes what a request led to that was let in as this user.
+    /// Records the watchers that an authorized request created or canceled.
     pub fn note(&mut self, user: Option<String>, handled: &Handled) {
         if let Some(ended) = handled.purge {
             self.watchers.remove(&ended);
@@ -67,7 +68,7 @@ impl Guard {
                     self.user = user;
                     self.watchers.insert(message.head.watch_id, Reach::Everything);
                 }
-                // Its id may have been that of another.
+                // The id may previously have belonged to another watcher.
                 None => _ = self.watchers.remove(&message.head.watch_id),
             }
         }
@@ -79,9 +80,9 @@ impl Guard {
         if !permissions.has_changed().unwrap_or(false) {
             return Vec::new();
         }
-        // Marked as seen before the permissions are looked at.
+        // Mark the change as seen before reading the permissions.
         permissions.mark_unchanged();
-        // The other watchers have ended.
+        // Forget watchers that no longer exist.
         self.watchers.retain(|id, _| watchers.range(*id).is_some());
         if !source.still_knows(&self.user) {
             return std::mem::take(&mut self.watchers).into_keys().collect();

@@ -1,4 +1,5 @@
-//! Keeps the stretches of the log that streams share (`quorate_core::watch::Stretches`) for as long as streams catch up, and counts their memory.
+//! Caches the chunks of the change log that streams share while they catch up (`quorate_core::watch::Stretches`), and
+//! accounts for their memory.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -10,17 +11,19 @@ use tokio::sync::Notify;
 use super::lock;
 use crate::memory::{Budget, Charge, Part};
 
-/// The most that the stretches take: 600 000 changes of keys as long as those of Kubernetes. And their part of the memory budget, at most.
+/// The cache's size limit, enough for 600 000 changes of typical Kubernetes keys. The cache also takes at most the
+/// budget divided by `BUDGET_PART`.
 const BYTES_MAX: usize = 64 << 20;
 const BUDGET_PART: usize = 8;
-/// They are freed when none was used for so long, or twice as long. Clients that have lost a member come back over some seconds.
+/// The cache is freed after being unused for between one and two times this long. Clients that lost a member reconnect
+/// over several seconds.
 const UNUSED_MAX: Duration = Duration::from_secs(10);
 
-/// See the module.
+/// The shared cache of change log chunks.
 pub(super) struct History {
     kept: Mutex<Option<Kept>>,
     budget: Arc<Budget>,
-    /// Something is kept now.
+    /// Notified when the cache becomes non-empty.
     began: Notify,
 }
 
@@ -29,7 +32,7 @@ struct Kept {
     database: u64,
     stretches: Stretches,
     charge: Charge,
-    /// Since `free_unused` looked last.
+    /// Whether the cache was used since the last `free_unused`.
     is_used: bool,
 }
 
@@ -45,7 +48,7 @@ impl History {
         kept.stretches.find(revision)
     }
 
-    /// Keeps a stretch, unless that would take more than half of the memory that requests have left.
+    /// Caches a chunk, unless the cache would then take more than half of the memory that requests have left.
     pub fn keep(&self, database: u64, stretch: Arc<Stretch>) {
         let mut kept = lock(&self.kept);
         kept.take_if(|kept| kept.database != database);
@@ -68,7 +71,7 @@ impl History {
         kept.is_some()
     }
 
-    /// Frees what is unused, for ever. No timer runs while nothing is kept.
+    /// Runs indefinitely, freeing the cache when it is unused. No timer runs while the cache is empty.
     pub async fn tend(&self) {
         loop {
             self.began.notified().await;
@@ -92,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stretch_serves_only_the_database_that_it_was_read_from() {
+    fn a_chunk_serves_only_the_database_that_it_was_read_from() {
         let history = History::new(Budget::new(1 << 20));
         let found = || [1, 2].map(|database| history.find(database, FIRST).is_some());
         history.keep(1, stretch());
@@ -102,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn stretches_are_counted_until_nobody_uses_them_and_leave_the_last_memory_to_requests() {
+    fn chunks_are_charged_until_unused_and_leave_the_last_memory_to_requests() {
         let budget = Budget::new(1 << 20);
         let history = History::new(Arc::clone(&budget));
         history.keep(1, stretch());

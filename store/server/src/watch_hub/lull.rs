@@ -1,29 +1,30 @@
-//! Lets a stream read the log only in a lull between its requests. A client that resumes its watches creates one when the last is answered, so a read
-//! after each would make them all wait as many times.
+//! Debounces a stream's log reads until there is a gap between its requests. A client that resumes its watches creates
+//! each one after the response to the previous one, so a read after every request would delay them all that many times.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Longer than the way to a client and back.
+/// The debounce interval: longer than a round trip to a client.
 pub(super) const LULL: Duration = Duration::from_millis(5);
-/// Requests delay a read by no more than this. So long etcd lets all watchers wait that are behind.
+/// Maximum delay of a read. etcd delays all unsynced watchers by this long.
 const DELAY_MAX: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Default)]
 pub(super) struct Lull {
-    /// When the first request came that has delayed the next read.
+    /// When the first request that delayed the next read arrived.
     since: Option<Instant>,
 }
 
 impl Lull {
-    /// A request was answered while the client resumes its watches. Returns until when the log is not to be read, unless that has been delayed for long enough.
+    /// Records a request from a client that is resuming its watches. Returns the time until which log reads are
+    /// delayed, or `None` if they have been delayed long enough.
     pub fn after_request(&mut self, now: Instant) -> Option<Instant> {
         let latest = *self.since.get_or_insert(now) + DELAY_MAX;
         (now < latest).then(|| latest.min(now + LULL))
     }
 
-    /// The log is read now.
+    /// Records that the log is being read.
     pub fn read(&mut self) {
         self.since = None;
     }
@@ -34,7 +35,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn requests_in_a_row_delay_a_read_of_the_log_but_not_for_ever() {
+    fn consecutive_requests_delay_a_log_read_for_a_bounded_time() {
         let (mut lull, began) = (Lull::default(), Instant::now());
         let at = |ms| began + Duration::from_millis(ms);
         assert_eq!(

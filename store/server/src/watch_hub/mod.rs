@@ -1,11 +1,12 @@
-//! The watches of this member: the ring of recent events, the index of watched keys, and a task for each client stream
-//! (`docs/design/services.md`, "Watch"). What decides, from publishing to the order of messages, is `quorate_core::watch`.
+//! The watch hub: the ring buffer of recent events, the index of watched keys, and a task for each client stream
+//! (`docs/design/services.md`, "Watch"). The logic, from publishing to message order, is in `quorate_core::watch`.
 //!
-//! The storage thread publishes. If that is quick, it also finds the streams that want an event and wakes them; else a dispatcher task does. Each
-//! stream's task takes what it wants out of the ring, as fast as its client reads. A stream that falls out of the ring reads the log.
+//! The storage thread publishes events. If it is cheap, the same thread also finds and wakes the interested streams;
+//! otherwise a dispatcher task does. Each stream's task takes its events from the ring as fast as its client reads. A
+//! stream that falls behind the ring reads the change log.
 //!
-//! Invariant: a revision is published before anybody who waits for it is answered, so a watcher made after an answer
-//! starts above it.
+//! Invariant: a revision is published before any request that waits for it gets its response, so a watcher created
+//! after that response starts above the revision.
 
 mod copies;
 mod dispatch;
@@ -44,34 +45,37 @@ use dispatch::{Index, Wake};
 use history::History;
 use shares::Shares;
 
-/// Reads of the log by streams that catch up at one time: they share the disk with everybody else, and each takes milliseconds.
+/// Maximum number of concurrent log reads by streams that are catching up. They share the disk with everything else,
+/// and each takes milliseconds.
 const CATCH_UPS_MAX: usize = 2;
-/// The default of `Settings::previous_at_once`. So many take about a millisecond, in which the thread serves nobody else. More are looked up on a
-/// thread for blocking work, such as those of the keys of an expired lease.
+/// The default of `Settings::previous_at_once`. This many lookups block the thread for about a millisecond. Larger
+/// batches, such as the keys of an expired lease, are looked up on a blocking thread.
 const PREVIOUS_AT_ONCE: usize = 64;
-/// Streams that look up more at one time.
+/// Maximum number of streams that concurrently look up such larger batches.
 const LOOK_UPS_MAX: usize = 2;
-/// Up to so many events times watchers, whoever publishes also dispatches. Writers wait for as many steps only if every watcher wants every event.
-/// Mostly few do, and the dispatcher's thread need not be woken.
-const DISPATCHED_AT_ONCE_MAX: usize = 4_096;
-/// The ring's part of the memory budget, at most.
+/// The publisher dispatches inline while events times watchers is at most this. Writes wait for that many steps only if
+/// every watcher matches every event. Usually few do, and waking the dispatcher's thread is avoided.
+const INLINE_DISPATCH_MAX: usize = 4_096;
+/// The ring takes at most the memory budget divided by this.
 const RING_PART: usize = 4;
-/// The default of `Settings::recent_bytes_max`, and its part of the memory budget, at most. A large Kubernetes cluster writes 30 000 objects of 1 KB
-/// again and again. They take 38 MB. The rest is for what is written once, such as events, and would otherwise drive them out.
+/// The default of `Settings::recent_bytes_max`, which is also limited to the memory budget divided by `RECENT_PART`. A
+/// large Kubernetes cluster repeatedly rewrites 30 000 objects of 1 KB, which take 38 MB. The rest is for objects that
+/// are written once, such as events, which would otherwise evict them.
 const RECENT_BYTES_MAX: usize = 64 << 20;
 const RECENT_PART: usize = 4;
 
-/// What a member's watches are set to.
+/// The watch settings of a member.
 #[derive(Debug, Clone, Copy)]
 pub struct Settings {
-    /// Between two progress messages of a quiet watcher that asked for them; up to a tenth is added at random.
+    /// Interval between progress notifications to an idle watcher that requested them. Up to a tenth is added as
+    /// jitter.
     pub progress_interval: Duration,
     /// From this size on a message is split for watchers that asked for fragments.
     pub fragment_bytes: usize,
-    /// A stream that needs more previous values than this at once does not look them up on the thread of its connection.
+    /// A stream that needs more previous values than this in one batch looks them up on a blocking thread.
     pub previous_at_once: usize,
     pub ring: Limits,
-    /// Memory for the newest versions of keys, in which changes find their previous values.
+    /// Memory for caching the newest versions of keys, which provide the previous values for events.
     pub recent_bytes_max: usize,
 }
 
@@ -80,11 +84,11 @@ impl Settings {
     pub const PROGRESS_INTERVAL_MIN: Duration = Duration::from_millis(100);
     /// etcd's default progress interval.
     pub const PROGRESS_INTERVAL: Duration = Duration::from_secs(600);
-    /// What a message may have beyond the largest request.
+    /// How much larger than the largest request a message may be.
     pub const FRAGMENT_SLACK_BYTES: usize = 512 << 10;
 
-    /// etcd's settings for a server that takes requests of `request_bytes_max`; an interval of zero is the default one. With little
-    /// memory the ring is smaller, and streams that fall out of it read the log.
+    /// etcd's settings for a server that accepts requests of up to `request_bytes_max`. An interval of zero selects the
+    /// default. With little memory the ring is smaller, and streams that fall behind it read the log.
     pub fn new(progress_interval: Duration, request_bytes_max: usize, memory_bytes_max: usize) -> Settings {
         let progress_interval =
             if progress_interval.is_zero() { Settings::PROGRESS_INTERVAL } else { progress_interval };
@@ -98,12 +102,12 @@ impl Settings {
     }
 }
 
-/// What the metrics show.
+/// The values of the watch metrics.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Counts {
     pub streams: usize,
     pub watchers: usize,
-    /// Watchers that do not follow the ring, or whose client has to read before they get more.
+    /// Watchers that are behind the ring, or whose client must read before they get more events.
     pub slow_watchers: usize,
     /// Events queued for clients.
     pub pending_events: usize,
@@ -111,21 +115,22 @@ pub struct Counts {
     pub events_total: u64,
 }
 
-/// See the module. Clones share it.
+/// A handle to the member's watches. Clones share the same state.
 #[derive(Clone)]
 pub struct WatchHub(Arc<Hub>);
 
 struct Hub {
     settings: Settings,
-    /// Streams lock it all the time, and only read the fields beside it.
+    /// On a separate cache line, because streams lock it constantly but only read the neighboring fields.
     feed: Apart<Mutex<Feed>>,
-    /// Where events find their previous values. Empty while nobody wants those. It has a lock of its own, because streams wait for that of `feed`.
+    /// The cache of previous values. Empty while no watcher requests them. It has a separate lock, because streams
+    /// contend for that of `feed`.
     recent: Mutex<Recent>,
     recent_charge: Charge,
     copies: Copies,
     history: History,
     index: Mutex<Index>,
-    /// The newest revision whose events are in the ring (or were, or nobody watched).
+    /// The newest published revision. Its events are or were in the ring, unless there were no streams.
     published: AtomicI64,
     compacted: AtomicI64,
     /// Streams were woken for all events up to here, or there were none. Changed under the lock of `index`, or by the first stream under that of `feed`.
@@ -134,7 +139,7 @@ struct Hub {
     catch_ups: Arc<Semaphore>,
     look_ups: Arc<Semaphore>,
     stopped: CancellationToken,
-    /// Ends the streams that are open now.
+    /// Cancels the currently open streams.
     streams: Mutex<CancellationToken>,
     counters: Arc<Counters>,
     shares: Arc<Shares>,
@@ -151,7 +156,7 @@ struct Counters {
     events: Places<Events>,
 }
 
-/// Events for clients, counted in one place.
+/// One thread's counters of events for clients.
 #[derive(Default)]
 struct Events {
     queued: AtomicU64,
@@ -160,7 +165,7 @@ struct Events {
 }
 
 impl WatchHub {
-    /// A hub over a store that stands at `revision`, with its dispatcher. Call it inside a tokio runtime.
+    /// Creates a hub for a store at `revision`, and spawns its dispatcher. Must be called inside a tokio runtime.
     pub fn start(
         revision: i64,
         compact_revision: i64,
@@ -197,8 +202,8 @@ impl WatchHub {
         WatchHub(hub)
     }
 
-    /// The storage thread's: the store is at `revision` now, through these events, in order, and those of the revisions that are `left_out`. Quick, and
-    /// never waits for a client.
+    /// Called by the storage thread: the store has advanced to `revision` through these events, in order, and those of
+    /// the `left_out` revisions. Fast, and never waits for a client.
     pub fn publish(&self, revision: i64, compact_revision: i64, events: Vec<mvcc::Event>, left_out: &[mvcc::LeftOut]) {
         let hub = &self.0;
         hub.compacted.fetch_max(compact_revision, Ordering::AcqRel);
@@ -206,10 +211,10 @@ impl WatchHub {
             assert!(revision <= hub.published.load(Ordering::Acquire), "revision {revision} has events");
             return;
         }
-        // Encoding happens outside of the lock, and not at all when nobody watches.
+        // Encode outside the lock, and only if there are streams.
         let watched = hub.feed().streams() > 0;
         let watchers = gauge(&hub.counters.watchers);
-        let is_quick = left_out.is_empty() && events.len().saturating_mul(watchers.max(1)) <= DISPATCHED_AT_ONCE_MAX;
+        let is_quick = left_out.is_empty() && events.len().saturating_mul(watchers.max(1)) <= INLINE_DISPATCH_MAX;
         let encoded = watched.then(|| encode(events));
         if let Some(encoded) = &encoded {
             hub.follow(encoded);
@@ -221,7 +226,7 @@ impl WatchHub {
             return;
         }
         drop(feed);
-        // If the dispatcher is behind, there would be more to do than these events.
+        // If the dispatcher is behind, dispatching inline would cover more than these events.
         if is_quick
             && hub.dispatched.load(Ordering::Acquire) >= before
             && let Ok(index) = hub.index.try_lock()
@@ -233,21 +238,24 @@ impl WatchHub {
         }
     }
 
-    /// The storage thread's: a snapshot at `revision` is about to replace the store. If the former data were wrong, they may have had more revisions.
-    /// Then streams end, because they have told of changes that never happened, and none may look for those in the new rows.
+    /// Called by the storage thread before a snapshot at `revision` replaces the store. Corrupt data may have had a
+    /// higher revision. In that case all streams are closed, because they have reported changes that never happened,
+    /// and must not look for them in the new data.
     pub fn prepare_reset(&self, revision: i64, compact_revision: i64) {
         let hub = &self.0;
         if revision < hub.published.load(Ordering::Acquire) {
             hub.compacted.store(compact_revision, Ordering::Release);
-            // The token stays in its place, so that streams end, too, that open before `reset`.
+            // Keep the cancelled token, so that streams that open before `reset` are closed too.
             lock(&hub.streams).cancel();
         }
     }
 
-    /// The storage thread's: the store was replaced by a snapshot at `revision`. Streams read what they missed from its log, unless it went back.
+    /// Called by the storage thread after a snapshot at `revision` replaced the store. Streams read what they missed
+    /// from its log, unless the revision went back.
     pub fn reset(&self, revision: i64, compact_revision: i64) {
         let hub = &self.0;
-        // It may be lower than before: wrong data may have been compacted at a revision that is yet to come.
+        // The compact revision may decrease: corrupt data may have been compacted at a revision that does not exist
+        // yet.
         hub.compacted.store(compact_revision, Ordering::Release);
         hub.forget_recent();
         let goes_back = revision < hub.published.load(Ordering::Acquire);
@@ -257,7 +265,7 @@ impl WatchHub {
         hub.published.store(revision, Ordering::Release);
         if goes_back {
             hub.dispatched.store(revision, Ordering::Release);
-            // A stream that opens takes its token first, so it ends, too, unless it begins at this revision.
+            // An opening stream takes its token first, so it is closed too, unless it starts at this revision.
             std::mem::replace(&mut *lock(&hub.streams), hub.stopped.child_token()).cancel();
         }
         drop(feed);
@@ -267,7 +275,7 @@ impl WatchHub {
         hub.work.notify_one();
     }
 
-    /// Ends every stream and refuses new ones, as when the server stops.
+    /// Closes every stream and rejects new ones, for example on shutdown.
     pub fn stop(&self) {
         self.0.stopped.cancel();
     }
@@ -296,10 +304,11 @@ impl Hub {
         self.counters.with_previous.load(Ordering::Relaxed) > 0
     }
 
-    /// Gives events their previous values before they are published, as far as those are in memory.
+    /// Attaches cached previous values to events before they are published.
     fn follow(&self, published: &Published) {
         let mut recent = lock(&self.recent);
-        // Asked under the lock: whoever leaves as the last one takes the lock afterwards, and finds everything that is to be forgotten.
+        // Checked under the lock: the last such watcher to leave takes the lock afterwards, and so clears everything
+        // added here.
         if self.wants_previous() {
             recent.follow(published);
             self.recent_charge.set(recent.bytes());
@@ -311,25 +320,26 @@ impl Hub {
         let forgotten = std::mem::replace(&mut *recent, Recent::new(self.settings.recent_bytes_max));
         self.recent_charge.set(0);
         drop(recent);
-        // Freeing tens of thousands of versions takes milliseconds, in which nobody should wait for the lock.
+        // Freeing tens of thousands of versions takes milliseconds, so it happens outside the lock.
         drop(forgotten);
     }
 
-    /// Opens a stream, not yet woken for anything: its place in the index, and how it is woken.
+    /// Opens a stream with no subscriptions yet. Returns its slot in the index, and its `Wake`.
     fn open(&self) -> (usize, Arc<Wake>) {
         let mut feed = self.feed();
         if let Some(head) = feed.open() {
-            // Before the next stream can open, which would miss the events that are passed over here.
+            // Must happen before the next stream can open, which would otherwise miss the events that are skipped here.
             self.dispatched.fetch_max(head, Ordering::AcqRel);
         }
-        // Waking thousands of streams holds the index for long, and whoever publishes would wait for the feed meanwhile.
+        // Waking thousands of streams holds the index for a long time, during which the publisher would wait for the
+        // feed.
         drop(feed);
         let wake = Arc::new(Wake::here());
         (lock(&self.index).streams.insert(Arc::clone(&wake)), wake)
     }
 
     fn close(&self, stream: usize) {
-        // This is freed without the lock.
+        // Free the events outside the lock.
         let events = self.feed().close();
         drop(events);
         lock(&self.index).streams.remove(stream);
@@ -340,7 +350,7 @@ fn gauge(count: &AtomicI64) -> usize {
     usize::try_from(count.load(Ordering::Relaxed)).unwrap_or(0)
 }
 
-/// A panic ends the process; until then what the lock holds is as good as it was.
+/// Ignores poisoning: a panic exits the process, and until then the guarded state remains usable.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

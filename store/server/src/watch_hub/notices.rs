@@ -1,5 +1,5 @@
-//! What a stream seldom hears of: that it must end, or that permissions have changed. Whoever waits for such a thing takes a lock that all
-//! streams share, each time that it looks. So here it is looked at only after a wake-up, and not for each event.
+//! Rare notifications for a stream: that it must close, or that permissions have changed. Polling their futures takes a
+//! lock that all streams share, so they are polled only after a wake-up, not for every event.
 
 use std::task::{Context, Poll, ready};
 
@@ -13,11 +13,11 @@ use tonic::Status;
 
 enum Notice {
     End(Status),
-    /// Permissions have changed. This is who tells of the next change.
+    /// Permissions have changed. Holds the receiver for the next change.
     Permissions(watch::Receiver<u64>),
 }
 
-/// See the module.
+/// The futures of one stream's rare notifications.
 pub(super) struct Notices(FuturesUnordered<BoxFuture<'static, Notice>>);
 
 impl Notices {
@@ -27,7 +27,7 @@ impl Notices {
         lost: impl Future<Output = Status> + Send + 'static,
         permissions: Option<watch::Receiver<u64>>,
     ) -> Notices {
-        // Clients in Go resume elsewhere after this; "no leader" would end their watches.
+        // This error makes Go clients resume on another member; "no leader" would end their watches.
         let stopped = stopped.cancelled_owned().map(|()| Notice::End(Error::Stopped.into()));
         let ends = [stopped.boxed(), lost.map(Notice::End).boxed()];
         Notices(ends.into_iter().chain(permissions.map(changed)).collect())
@@ -52,7 +52,7 @@ impl Notices {
 fn changed(mut permissions: watch::Receiver<u64>) -> BoxFuture<'static, Notice> {
     let change = async move {
         if permissions.changed().await.is_err() {
-            // There will be no other.
+            // The sender is gone, so there are no more changes.
             std::future::pending::<()>().await;
         }
         Notice::Permissions(permissions)
@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn each_change_of_permissions_is_told_until_the_stream_must_end() {
+    async fn each_permission_change_is_reported_until_the_stream_must_end() {
         let (stopped, permissions) = (CancellationToken::new(), watch::Sender::new(0));
         let lost = std::future::pending::<Status>();
         let mut notices = Notices::new(stopped.clone(), lost, Some(permissions.subscribe()));

@@ -1,4 +1,5 @@
-//! The queue between a stream's task and its client, where each side can wait for the other. Its content is `quorate_core::watch::Queue`.
+//! The queue between a stream's task and its client, in which each side can wait for the other. It wraps
+//! `quorate_core::watch::Queue`.
 
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -16,7 +17,7 @@ use crate::memory::{Budget, Charge, Counter, Part, Share, Tally};
 /// The task's end.
 pub(super) struct Outbox(Arc<Shared>);
 
-/// The client's end: what the RPC answers with. Dropping it ends the task.
+/// The client's end, which the RPC returns as its response stream. Dropping it stops the task.
 pub struct Responses(Arc<Shared>);
 
 struct Shared {
@@ -24,7 +25,7 @@ struct Shared {
     counters: Arc<Counters>,
     budget: Arc<Budget>,
     shares: Arc<Shares>,
-    /// What waits here, but for what `shares` charges.
+    /// The charge for the queued messages, except for the bytes that `shares` charges.
     charge: Charge,
 }
 
@@ -33,35 +34,35 @@ struct Ends {
     queue: Queue,
     /// The part of the queue's bytes that `shares` charges.
     shared_bytes: usize,
-    /// What the last read of the log has queued, until the client has taken all of it.
+    /// The bytes that the last log read queued, counted until the client has taken all of them.
     from_log: Option<Tally>,
     /// The client is gone.
     abandoned: bool,
     task: TaskState,
     reader: Option<Waker>,
-    /// The task was told that there is no room, and waits to hear that there is.
+    /// The task found the queue full, and waits for space.
     starved: bool,
-    /// The task has yet to hear that there is room, or that the client is gone.
+    /// The task has not yet seen that there is space, or that the client is gone.
     is_drained: bool,
     writer: Option<Waker>,
 }
 
-/// Wakes the task: there is room, or the client is gone.
-fn tell_drained(mut ends: MutexGuard<'_, Ends>) {
+/// Wakes the task because there is space, or the client is gone.
+fn notify_drained(mut ends: MutexGuard<'_, Ends>) {
     ends.is_drained = true;
     let writer = ends.writer.take();
     drop(ends);
     writer.into_iter().for_each(Waker::wake);
 }
 
-/// What becomes of the task at the other end.
+/// The state of the stream's task.
 #[derive(Default)]
 enum TaskState {
     #[default]
     Runs,
-    /// Nothing is told of it after the messages.
+    /// The stream ends after the queued messages, without a status.
     Ended,
-    /// The status is told after the messages, once.
+    /// The status is sent once, after the queued messages.
     Failed(Status),
 }
 
@@ -74,8 +75,8 @@ pub(super) fn outbox(counters: Arc<Counters>, shares: Arc<Shares>, budget: &Arc<
 }
 
 impl Shared {
-    /// While memory is short a stream gets its next events when its client has read what waits: until then it falls behind, and reads
-    /// what it missed from the log.
+    /// While memory is short, a stream gets more events only after its client has read all queued ones. Until then it
+    /// falls behind, and later reads what it missed from the log.
     fn has_room(&self, ends: &Ends) -> bool {
         ends.queue.has_room() && (ends.queue.is_empty() || !self.budget.is_short())
     }
@@ -115,7 +116,7 @@ impl Outbox {
         }
     }
 
-    /// Drops the events that wait for a watcher that is no more.
+    /// Drops the queued events of a canceled watcher.
     pub fn purge(&self, watch_id: i64) {
         let mut ends = lock(&self.0.ends);
         let Ends { queue, shared_bytes, .. } = &mut *ends;
@@ -125,7 +126,7 @@ impl Outbox {
         self.0.count(|events| &events.dropped, dropped);
     }
 
-    /// Whether it takes more events. `None` if the client is gone.
+    /// Whether the queue accepts more events. `None` if the client is gone.
     pub fn has_room(&self) -> Option<bool> {
         let mut ends = lock(&self.0.ends);
         let room = self.0.has_room(&ends);
@@ -141,7 +142,7 @@ impl Outbox {
         lock(&self.0.ends).abandoned
     }
 
-    /// Ready if the client has made room since the last time, or is gone.
+    /// Ready if the client has freed space since the last call, or is gone.
     pub fn poll_drained(&self, context: &Context<'_>) -> Poll<()> {
         let mut ends = lock(&self.0.ends);
         if std::mem::take(&mut ends.is_drained) {
@@ -151,12 +152,12 @@ impl Outbox {
         Poll::Pending
     }
 
-    /// The stream is over, for this reason.
+    /// Ends the stream with this status.
     pub fn fail(&self, status: Status) {
         self.end(TaskState::Failed(status));
     }
 
-    /// Of two ends the first counts.
+    /// Only the first call sets the state.
     fn end(&self, state: TaskState) {
         let mut ends = lock(&self.0.ends);
         if matches!(ends.task, TaskState::Runs) {
@@ -175,12 +176,12 @@ impl Drop for Outbox {
 }
 
 impl Responses {
-    /// Goes on charging a message that was taken from here, for whoever sends it slowly.
+    /// Keeps charging a dequeued message to the budget, for a caller that sends it slowly.
     pub fn hold(&self, message: Message) -> Held {
         self.0.shares.hold(message)
     }
 
-    /// Those of a stream that has ended.
+    /// The responses of a stream that has already ended.
     #[cfg(test)]
     pub(crate) fn of(messages: Vec<Message>, end: Status, budget: &Arc<Budget>) -> Responses {
         let (outbox, responses) = outbox(Arc::default(), Arc::new(Shares::new(budget)), budget);
@@ -204,7 +205,7 @@ impl Stream for Responses {
             let requests = !took_requests && ends.queue.takes_requests();
             self.0.count(|events| &events.sent, message.events.len());
             if room || requests {
-                tell_drained(ends);
+                notify_drained(ends);
             }
             return Poll::Ready(Some(Ok(message)));
         }
@@ -232,6 +233,6 @@ impl Drop for Responses {
         let dropped = ends.queue.clear();
         self.0.charge.set(0);
         self.0.count(|events| &events.dropped, dropped);
-        tell_drained(ends);
+        notify_drained(ends);
     }
 }

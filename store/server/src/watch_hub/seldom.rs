@@ -1,41 +1,42 @@
-//! Keeps a task from looking at what seldom happens. Beside the next event, a stream waits for requests, for its timer and for its end. With a thousand
-//! streams none of that is in the processor's cache, and it would be looked at twice for each event.
+//! Avoids polling futures that are rarely ready. In addition to the next event, a stream waits for requests, its timer
+//! and its cancellation. With a thousand streams none of these is in the CPU cache, and each would otherwise be polled
+//! twice per event.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, Wake, Waker};
 
-/// See the module. Invariant: it is used by one task alone.
+/// Polls a future only after it was woken. Invariant: it is used by a single task.
 pub(super) struct Seldom {
-    bell: Arc<Bell>,
-    /// Rings the bell.
+    flag: Arc<WakeFlag>,
+    /// Sets the flag, and wakes the task.
     waker: Waker,
 }
 
-struct Bell {
-    has_rung: AtomicBool,
+struct WakeFlag {
+    is_woken: AtomicBool,
     task: OnceLock<Waker>,
 }
 
-impl Wake for Bell {
+impl Wake for WakeFlag {
     fn wake(self: Arc<Self>) {
-        self.has_rung.store(true, Ordering::Release);
+        self.is_woken.store(true, Ordering::Release);
         self.task.get().inspect(|task| task.wake_by_ref());
     }
 }
 
 impl Seldom {
     pub fn new() -> Seldom {
-        let bell = Arc::new(Bell { has_rung: AtomicBool::new(true), task: OnceLock::new() });
-        Seldom { waker: Waker::from(Arc::clone(&bell)), bell }
+        let flag = Arc::new(WakeFlag { is_woken: AtomicBool::new(true), task: OnceLock::new() });
+        Seldom { waker: Waker::from(Arc::clone(&flag)), flag }
     }
 
-    /// Calls `look` only if it was ready the last time, or has been woken since.
+    /// Calls `look` only if it was ready last time, or has been woken since.
     pub fn poll<T>(&self, context: &Context<'_>, look: impl FnOnce(&mut Context<'_>) -> Poll<T>) -> Poll<T> {
-        if !self.bell.has_rung.swap(false, Ordering::AcqRel) {
+        if !self.flag.is_woken.swap(false, Ordering::AcqRel) {
             return Poll::Pending;
         }
-        self.bell.task.get_or_init(|| context.waker().clone());
+        self.flag.task.get_or_init(|| context.waker().clone());
         let found = look(&mut Context::from_waker(&self.waker));
         if found.is_ready() {
             self.look_again();
@@ -43,9 +44,10 @@ impl Seldom {
         found
     }
 
-    /// Must be called when the task has waited for the same things in another way, because they do not ring the bell then.
+    /// Forces the next poll. Must be called after the task has polled the same futures directly, because they then do
+    /// not set the flag.
     pub fn look_again(&self) {
-        self.bell.has_rung.store(true, Ordering::Release);
+        self.flag.is_woken.store(true, Ordering::Release);
     }
 }
 
@@ -66,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_ready_is_looked_at_again_only_after_it_has_woken_the_task() {
+    fn a_pending_future_is_polled_again_only_after_a_wake_up() {
         let (seldom, task) = (Seldom::new(), Arc::new(Task::default()));
         let waker = Waker::from(Arc::clone(&task));
         let (sender, mut receiver) = tokio::sync::mpsc::channel(2);

@@ -1,5 +1,5 @@
-//! Charges the memory budget for the bytes of events that wait for clients. Messages share these bytes, so they are charged once, however many watchers
-//! and streams wait for them.
+//! Charges the memory budget for events that are queued for clients. Messages share the events' bytes, so the bytes are
+//! charged once, however many watchers and streams hold them.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -19,12 +19,12 @@ const MESSAGE_BYTES_MIN: usize = 1 << 10;
 const PIECE_BYTES_MIN: usize = 64;
 /// Smaller copies are not worth comparing: the connection holds as much for a stream anyway.
 const LARGE_BYTES_MIN: usize = 16 << 10;
-/// Each has a lock of its own.
+/// Each shard has a separate lock.
 const SHARDS: usize = 16;
-/// A shard that was emptied keeps room for so many pieces.
-const ROOM_KEPT: usize = 64;
+/// The capacity, in pieces, that an emptied shard retains.
+const CAPACITY_KEPT: usize = 64;
 
-/// See the module.
+/// Reference counts of the event bytes that queued messages share.
 pub(super) struct Shares {
     shards: [Apart<Shard>; SHARDS],
     budget: Arc<Budget>,
@@ -33,7 +33,8 @@ pub(super) struct Shares {
 }
 
 struct Shard {
-    /// How many messages hold a piece, by its address and length. Invariant: one of them does, so nothing else has this address.
+    /// The number of messages that hold each piece, by its address and length. Invariant: at least one does, so the
+    /// address is not reused.
     holders: Mutex<HashMap<(usize, usize), usize>>,
     charge: Charge,
 }
@@ -78,7 +79,8 @@ impl Shares {
         }
     }
 
-    /// Counts a message as a holder of its pieces, until `remove`. Returns the part of its charge that they have.
+    /// Counts a message as a holder of its pieces, until `remove`. Returns the part of its charge that those pieces
+    /// make up.
     pub fn add(&self, message: &Message) -> usize {
         self.each(message, |holders, piece, charge| {
             *holders.or_insert_with(|| {
@@ -88,7 +90,7 @@ impl Shares {
         })
     }
 
-    /// Returns what `add` did.
+    /// Undoes `add`, and returns the same amount.
     pub fn remove(&self, message: &Message) -> usize {
         self.each(message, |holders, piece, charge| match holders {
             Entry::Occupied(mut holders) if *holders.get() > 1 => *holders.get_mut() -= 1,
@@ -102,7 +104,7 @@ impl Shares {
                     held.remove();
                 }
             }
-            Entry::Vacant(_) => unreachable!("a message is removed as it was added"),
+            Entry::Vacant(_) => unreachable!("a message is removed only after it was added"),
         })
     }
 
@@ -114,7 +116,7 @@ impl Shares {
             let mut holders = lock(holders);
             count(holders.entry((address, piece.len())), piece, charge);
             if holders.is_empty() {
-                holders.shrink_to(ROOM_KEPT);
+                holders.shrink_to(CAPACITY_KEPT);
             }
             piece.len()
         };

@@ -1,5 +1,5 @@
-//! What a stream needs of the store beside the events that are published to it. The server's store is one; a map in memory,
-//! in the tests here, is the other. With the hub it makes the port of a stream's session.
+//! `Source`, what a stream needs from the store in addition to published events. It is implemented by the server's
+//! store, and by an in-memory map in tests. Together with the hub, it implements the `Port` of a stream's session.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -18,13 +18,14 @@ use crate::memory::Room;
 pub trait Source: Clone + Send + Sync + 'static {
     type View: View;
 
-    /// The rows as they are now, and their revisions.
+    /// A view of the current rows, and their revisions.
     ///
     /// # Errors
-    /// The database's.
+    /// The database failed.
     fn view(&self) -> Result<(Self::View, mvcc::State), Error>;
 
-    /// Tells the database of a view from those before and after it, whose logs may differ from its own. `None` = streams share no reads.
+    /// Distinguishes a view's database from earlier and later ones, whose logs may differ. `None` means that streams do
+    /// not share reads.
     fn database(&self, _view: &Self::View) -> Option<u64> {
         None
     }
@@ -32,20 +33,21 @@ pub trait Source: Clone + Send + Sync + 'static {
     /// A header of this member that shows exactly this revision.
     fn header(&self, revision: i64) -> ResponseHeader;
 
-    /// What the client is told when a read of the rows failed.
+    /// Converts a read error into the error for the client.
     fn told(&self, error: mvcc::Error) -> Error {
         error.for_client().unwrap_or_else(|| Error::Unmapped(error.to_string()))
     }
 
-    /// Asks whether the stream's client may watch the keys that a request names, and as which user; `None` while there are no users.
+    /// Checks whether the stream's client may watch these keys, and returns its user; `None` while authentication is
+    /// disabled.
     ///
     /// # Errors
-    /// As etcd's of a read.
+    /// The same errors as for a read in etcd.
     fn authorize(&self, _key: &[u8], _range_end: &[u8]) -> impl Future<Output = Result<Option<String>, Error>> + Send {
         std::future::ready(Ok(None))
     }
 
-    /// Whether the user still exists. This is true for everybody if authentication is off.
+    /// Whether the user still exists. Always true if authentication is disabled.
     fn still_knows(&self, _user: &str) -> bool {
         true
     }
@@ -60,7 +62,7 @@ pub trait Source: Clone + Send + Sync + 'static {
         true
     }
 
-    /// Changes with somebody's permissions, before the events that follow are published; `None` where there never are users.
+    /// Notified when any permissions change, before later events are published. `None` if the source never has users.
     fn permissions(&self) -> Option<watch::Receiver<u64>> {
         None
     }
@@ -71,24 +73,24 @@ pub trait Source: Clone + Send + Sync + 'static {
 pub(super) struct Member<S> {
     pub hub: Arc<Hub>,
     pub source: S,
-    /// The stream's place in the index.
+    /// The stream's slot in the index.
     pub place: usize,
-    /// Ends the stream: the hub stops, or the store went back to an earlier revision.
+    /// Cancelled when the hub stops, or the store rolls back to an earlier revision.
     pub ends: CancellationToken,
 }
 
 impl<S> Member<S> {
-    /// Whether the stream may have told of changes that never happened.
+    /// Whether the store rolled back, so that the stream may have reported changes that never happened.
     pub fn went_back(&self) -> bool {
         self.ends.is_cancelled() && !self.hub.stopped.is_cancelled()
     }
 }
 
-/// What ends a stream.
+/// An error that ends a stream.
 pub(super) enum Failed {
-    /// As its client sees it.
+    /// An error that is already in its form for the client.
     Told(Error),
-    /// A read of the rows.
+    /// A failed database read.
     Read(mvcc::Error),
 }
 

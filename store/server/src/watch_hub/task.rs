@@ -1,5 +1,5 @@
-//! One client stream: reads its requests, and makes messages for as long as the client takes them. The decisions are those of
-//! `quorate_core::watch::Session`.
+//! The task for one watch stream: reads its requests, and produces messages as fast as the client consumes them. The
+//! logic is in `quorate_core::watch::Session`.
 
 use std::future::{self, poll_fn};
 use std::pin::{Pin, pin};
@@ -26,14 +26,14 @@ use super::source::{Failed, Member};
 use super::{Hub, Source, WatchHub, lock};
 use crate::memory::{Part, Share, Watchers};
 
-/// How long a read of the log waits that found no room, because others hold it.
-const ROOM_AGAIN: Duration = Duration::from_millis(500);
-/// The jitter of the progress interval: at most this part of it is added.
+/// Delay before retrying a log read for which the memory budget had no headroom.
+const MEMORY_RETRY_INTERVAL: Duration = Duration::from_millis(500);
+/// The jitter added to the progress interval is at most the interval divided by this.
 const JITTER_DIVISOR: u32 = 10;
 
 impl WatchHub {
-    /// Serves one stream: `requests` as the client sends them, and the answer to pass on. `lost` completes when the stream
-    /// must end for a reason of its own, such as a lost leader. Call it inside a tokio runtime.
+    /// Serves one stream: takes the client's `requests`, and returns the response stream. `lost` completes when the
+    /// stream must end for an external reason, such as a lost leader. Must be called inside a tokio runtime.
     pub fn serve<S, R, L>(&self, source: S, mut requests: R, lost: L) -> Responses
     where
         S: Source,
@@ -41,7 +41,8 @@ impl WatchHub {
         L: Future<Output = Status> + Send + 'static,
     {
         let (outbox, responses) = outbox(Arc::clone(&self.0.counters), Arc::clone(&self.0.shares), &self.0.budget);
-        // Before it can be woken: else it could be woken for revisions that the store then goes back behind, and would not end.
+        // Take the token before the stream can be woken. Otherwise it could be woken for revisions that the store then
+        // rolls back, and would not end.
         let ends = lock(&self.0.streams).clone();
         let (place, wake) = self.0.open();
         let guard = Guard::new(source.permissions());
@@ -62,7 +63,7 @@ impl WatchHub {
             lull: Lull::default(),
             turn: None,
         };
-        // The future of a function has room for its arguments twice, so this one only borrows them.
+        // An async function's future stores its arguments twice, so this one only borrows them.
         tokio::spawn(async move {
             if let End::With(status) = task.serve(&mut requests).await {
                 if task.member.went_back() {
@@ -81,11 +82,11 @@ fn next_tick(hub: &Hub) -> Instant {
     Instant::now() + interval + jitter
 }
 
-/// A stream's place among those that wait for a permit. A permit that was given to it is held until this is awaited or dropped.
+/// A stream's position in the queue for a permit. A granted permit is held until this is awaited or dropped.
 type Turn = Pin<Box<dyn Future<Output = Result<OwnedSemaphorePermit, AcquireError>> + Send>>;
 
-/// Waits until a stream may read the log. If this is interrupted, the stream keeps its place. After a request, and after a read that found no
-/// memory, it waits for a while first.
+/// Waits until a stream may read the log. If this is cancelled, the stream keeps its position in the queue. After a
+/// request, or a read that found no memory, it first waits until `read_due`.
 async fn turn_to_read(
     hub: &Hub,
     read_due: Option<Instant>,
@@ -99,7 +100,7 @@ async fn turn_to_read(
     permit.map_err(|_| Error::Stopped.into())
 }
 
-/// Waits until a stream may look up many previous values, unless it ends before.
+/// Waits until a stream may look up many previous values, unless the stream ends first.
 async fn turn_to_look_up(hub: &Hub, outbox: &Outbox, notices: &mut Notices) -> Result<OwnedSemaphorePermit, End> {
     let mut turn = pin!(Arc::clone(&hub.look_ups).acquire_owned());
     while !outbox.is_abandoned() {
@@ -117,7 +118,7 @@ async fn turn_to_look_up(hub: &Hub, outbox: &Outbox, notices: &mut Notices) -> R
     Err(End::ClientGone)
 }
 
-/// The watchers of a stream.
+/// The watcher counts of a stream.
 #[derive(Clone, Copy, Default)]
 struct Counted {
     watchers: usize,
@@ -133,28 +134,28 @@ struct Task<S: Source> {
     session: Session,
     guard: Guard,
     others: Others,
-    /// Stands before `others`, the outbox and the requests.
+    /// Skips polling `others`, the outbox and the requests unless they woke the task.
     seldom: Seldom,
-    /// As it stands in the hub's counters.
+    /// This stream's current contribution to the hub's counters.
     counted: Counted,
-    /// Its part of the watchers of the connection.
+    /// This stream's contribution to its connection's watcher count.
     watchers: Option<Watchers>,
-    /// The log is not read before it.
+    /// The log is not read before this time.
     read_due: Option<Instant>,
     lull: Lull,
-    /// While it waits to read the log.
+    /// Set while the stream waits to read the log.
     turn: Option<Turn>,
 }
 
-/// What a stream waits for beside events and its client.
+/// What a stream waits for in addition to events and its client.
 struct Others {
     notices: Notices,
     progress: Pin<Box<Sleep>>,
 }
 
-/// What has happened, other than an event.
-enum Heard {
-    /// Permissions have changed, or the client has made room, or is gone.
+/// A reason to wake up, other than an event.
+enum Wakeup {
+    /// Permissions have changed, or the client has freed space or is gone.
     Change,
     Tick,
     Request(Box<pb::WatchRequest>),
@@ -163,25 +164,25 @@ enum Heard {
 }
 
 impl Others {
-    /// Requests come last, because only of them there can be any number.
-    fn poll<R>(&mut self, context: &mut Context<'_>, outbox: &Outbox, requests: Option<&mut R>) -> Poll<Heard>
+    /// Polls requests last, because only they are unbounded in number.
+    fn poll<R>(&mut self, context: &mut Context<'_>, outbox: &Outbox, requests: Option<&mut R>) -> Poll<Wakeup>
     where
         R: Stream<Item = Result<pb::WatchRequest, Status>> + Unpin,
     {
         if let Poll::Ready(status) = self.notices.poll_next(context) {
-            return Poll::Ready(status.map_or(Heard::Change, |status| Heard::End(status.into())));
+            return Poll::Ready(status.map_or(Wakeup::Change, |status| Wakeup::End(status.into())));
         }
         if self.progress.as_mut().poll(context).is_ready() {
-            return Poll::Ready(Heard::Tick);
+            return Poll::Ready(Wakeup::Tick);
         }
         if outbox.poll_drained(context).is_ready() {
-            return Poll::Ready(Heard::Change);
+            return Poll::Ready(Wakeup::Change);
         }
         let Some(requests) = requests.filter(|_| outbox.takes_requests()) else { return Poll::Pending };
         Pin::new(requests).poll_next(context).map(|request| match request {
-            Some(Ok(request)) => Heard::Request(request.into()),
-            Some(Err(status)) => Heard::End(status.into()),
-            None => Heard::LastRequest,
+            Some(Ok(request)) => Wakeup::Request(request.into()),
+            Some(Err(status)) => Wakeup::End(status.into()),
+            None => Wakeup::LastRequest,
         })
     }
 }
@@ -207,7 +208,8 @@ impl<S: Source> Drop for Task<S> {
 }
 
 impl<S: Source> Task<S> {
-    /// Tells the hub's counters what changed since the last call. Without room in the outbox all watchers are slow, as in etcd.
+    /// Adds the changes since the last call to the hub's counters. If the outbox is full, all watchers count as slow,
+    /// as in etcd.
     fn count(&mut self, has_room: bool) {
         let stream = self.session.watchers();
         let (watchers, with_previous) = (stream.len(), stream.with_previous_len());
@@ -235,12 +237,13 @@ impl<S: Source> Task<S> {
 }
 
 impl<S: Source> Task<S> {
-    /// Its future has room for everything that is awaited here, as long as the stream lives. So what happens seldom is awaited in a box.
+    /// This future is as large as everything that it awaits, and lives as long as the stream, so rare operations are
+    /// boxed.
     async fn serve<R>(&mut self, requests: &mut R) -> End
     where
         R: Stream<Item = Result<pb::WatchRequest, Status>> + Unpin,
     {
-        // A client that has said all it wants may go on listening.
+        // A client that has half-closed the stream may keep receiving.
         let mut half_closed = false;
         let mut needs_log = false;
         loop {
@@ -256,7 +259,8 @@ impl<S: Source> Task<S> {
                 Next::default()
             };
             self.count(room);
-            // Every other time only the live watchers are looked at. If the others do not need the log any more, the turn is for another stream.
+            // Every second pass serves only the live watchers. If the others no longer need the log, release the queue
+            // position for another stream.
             let needed_log = std::mem::replace(&mut needs_log, next.read_log);
             if !(next.read_log || needed_log && next.more) {
                 self.turn = None;
@@ -267,25 +271,25 @@ impl<S: Source> Task<S> {
                 self.others.poll(context, &self.outbox, (!half_closed).then_some(&mut *requests))
             };
             let done = tokio::select! {
-                heard = poll_fn(|context| self.seldom.poll(context, &mut hear)) => match heard {
-                    // Changed permissions are looked at before the next messages are sent.
-                    Heard::Change => Ok(()),
-                    Heard::Tick => {
+                wakeup = poll_fn(|context| self.seldom.poll(context, &mut hear)) => match wakeup {
+                    // Changed permissions are checked before the next messages are sent.
+                    Wakeup::Change => Ok(()),
+                    Wakeup::Tick => {
                         self.tick();
                         Ok(())
                     }
-                    Heard::Request(request) => {
+                    Wakeup::Request(request) => {
                         Box::pin(self.handle(*request)).await;
                         Ok(())
                     }
-                    Heard::LastRequest => {
+                    Wakeup::LastRequest => {
                         half_closed = true;
                         Ok(())
                     }
-                    Heard::End(status) => Err(End::With(*status)),
+                    Wakeup::End(status) => Err(End::With(*status)),
                 },
-                // It stands behind the requests, and `select!` begins at a random branch. So a request that waits is mostly taken first, but many
-                // of them cannot keep the log from being read.
+                // This branch follows the requests, and `select!` starts at a random branch. So a waiting request is
+                // usually handled first, but many requests cannot starve log reads.
                 turn = turn_to_read(&self.member.hub, self.read_due, &mut self.turn), if next.read_log => match turn {
                     Ok(turn) => Box::pin(self.catch_up(turn)).await,
                     Err(end) => Err(end),
@@ -310,39 +314,39 @@ impl<S: Source> Task<S> {
 
     /// Makes at most one chunk of messages.
     async fn deliver(&mut self) -> Result<Next, End> {
-        let began = Instant::now();
-        // In this order: see the session.
+        let started = Instant::now();
+        // The order matters: `Session::deliver` requires `dispatched` to be read before the wanted revisions are taken.
         let dispatched = self.member.dispatched();
         let made = self.session.deliver(&self.member, dispatched, self.wake.take());
         let (messages, next) = made.map_err(|failed| self.end_of(failed))?;
         if next.look_up {
             return Box::pin(self.look_up()).await;
         }
-        self.send_timed(messages, began);
+        self.send_timed(messages, started);
         Ok(next)
     }
 
     /// Finishes a chunk that needs many previous values.
     async fn look_up(&mut self) -> Result<Next, End> {
         self.turn = None;
-        // The chunk may have left the ring before its turn comes, and is not in the outbox yet.
+        // The chunk may leave the ring while it waits for a permit, and is not in the outbox yet.
         let held = self.member.hub.budget.charge(Part::Watches, self.session.unfinished_bytes());
         let turn = turn_to_look_up(&self.member.hub, &self.outbox, &mut self.others.notices).await?;
         self.seldom.look_again();
-        let began = Instant::now();
-        let made = self.elsewhere(move |session, member| {
+        let started = Instant::now();
+        let made = self.read_blocking(move |session, member| {
             let made = session.look_up(member);
             drop(turn);
             made
         });
         let (messages, next) = made.await?;
         drop(held);
-        self.send_timed(messages, began);
+        self.send_timed(messages, started);
         Ok(next)
     }
 
-    /// Lets the session read the database on a thread for blocking work.
-    async fn elsewhere<T: Send + 'static>(
+    /// Lets the session read the database on a blocking thread.
+    async fn read_blocking<T: Send + 'static>(
         &mut self,
         read: impl FnOnce(&mut Session, &Member<S>) -> Result<T, Failed> + Send + 'static,
     ) -> Result<T, End> {
@@ -363,22 +367,24 @@ impl<S: Source> Task<S> {
         read.map_err(|failed| self.end_of(failed))
     }
 
-    /// What this member cannot read another one may have. After any other code than this, clients in Go give up their watches.
+    /// Ends the stream with `Unavailable`, because another member may be able to read the data. Any other code makes Go
+    /// clients abandon their watches.
     fn end_of(&self, failed: Failed) -> End {
         let error = match failed {
             Failed::Told(error) => error,
-            // Events of the former rows name versions that the present ones never had. That is no damage.
+            // Events from before the rollback refer to versions that the current data never had, which is not
+            // corruption.
             Failed::Read(_) if self.member.went_back() => Error::Stopped,
             Failed::Read(error) => self.member.source.told(error),
         };
         End::With(Status::unavailable(error.message()))
     }
 
-    /// As `send`, of events that were looked for since then.
-    fn send_timed(&mut self, messages: Vec<Message>, began: Instant) {
+    /// Like `send`, and records the time since `started` in the metrics.
+    fn send_timed(&mut self, messages: Vec<Message>, started: Instant) {
         let events = messages.iter().map(|message| message.events.len()).sum();
         self.send(messages);
-        self.member.hub.send_loop.sent(began.elapsed(), events);
+        self.member.hub.send_loop.sent(started.elapsed(), events);
     }
 
     /// Sends events, and cancels the watchers whose user may not read the next event or was deleted.
@@ -401,43 +407,44 @@ impl<S: Source> Task<S> {
         let reason = || guard::reason(&Error::PermissionDenied);
         for watch_id in gone {
             let handled = self.session.end(&self.member, watch_id, reason());
-            self.tell(handled);
+            self.send_result(handled);
         }
         for watch_id in refused {
-            // What already waits for the client was written before the change.
+            // Keep the events that are already queued, because they were written before the change.
             let handled = self.session.end(&self.member, watch_id, reason());
-            self.tell(Handled { purge: None, ..handled });
+            self.send_result(Handled { purge: None, ..handled });
         }
     }
 
     /// Reads a chunk of the log.
     async fn catch_up(&mut self, permit: OwnedSemaphorePermit) -> Result<(), End> {
-        let began = Instant::now();
+        let started = Instant::now();
         if let Some(Err(limit)) = self.watchers.as_ref().map(|tally| tally.share().check_history()) {
-            // After this code clients resume their watches. Waiting could block a client that reads its streams one at a time.
+            // This code makes clients resume their watches. Waiting could block a client that reads its streams one at
+            // a time.
             return Err(End::With(Status::unavailable(limit.to_string())));
         }
         self.lull.read();
-        let read = self.elsewhere(move |session, member| {
+        let read = self.read_blocking(move |session, member| {
             let read = session.catch_up(member);
             drop(permit);
             read
         });
         let messages = read.await?;
-        self.read_due = self.session.lacks_room().then(|| Instant::now() + ROOM_AGAIN);
+        self.read_due = self.session.lacks_room().then(|| Instant::now() + MEMORY_RETRY_INTERVAL);
         self.outbox.count_history(&messages);
-        self.send_timed(messages, began);
+        self.send_timed(messages, started);
         Ok(())
     }
 
     async fn handle(&mut self, request: pb::WatchRequest) {
         let authorized = {
             let mut authorization = pin!(guard::authorize(&self.member.source, &request));
-            let at_once = futures::poll!(authorization.as_mut());
-            match at_once {
+            let first_poll = futures::poll!(authorization.as_mut());
+            match first_poll {
                 Poll::Ready(authorized) => authorized,
                 Poll::Pending => {
-                    // It may take seconds, in which others can read the log.
+                    // Authorization may take seconds, so let other streams read the log.
                     self.turn = None;
                     authorization.await
                 }
@@ -458,16 +465,16 @@ impl<S: Source> Task<S> {
             }
             Err(error) => self.session.refuse(&self.member, guard::reason(&error)),
         };
-        self.tell(handled);
-        // One that waits for its turn keeps its place, and would keep others from theirs.
+        self.send_result(handled);
+        // Do not delay a stream that is already queued for a permit, because it would block the streams behind it.
         if self.turn.is_none() && self.session.is_resuming() {
             self.read_due = self.read_due.max(self.lull.after_request(Instant::now()));
         }
         timer.observe_duration();
     }
 
-    /// Sends what a request led to.
-    fn tell(&self, handled: Handled) {
+    /// Sends the result of a request.
+    fn send_result(&self, handled: Handled) {
         if let Some(watch_id) = handled.purge {
             self.outbox.purge(watch_id);
         }

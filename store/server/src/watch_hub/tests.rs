@@ -1,4 +1,4 @@
-//! The hub over a real state machine in memory, with clients that read when the test says so.
+//! Tests of the hub over a real in-memory state machine, with clients that read only when the test tells them to.
 
 mod crowd;
 mod fixture;
@@ -29,7 +29,7 @@ fn settings() -> Settings {
 }
 
 #[tokio::test]
-async fn a_watcher_is_announced_before_its_events_and_gets_one_message_a_revision() {
+async fn a_watcher_is_announced_before_its_events_and_gets_one_message_per_revision() {
     let store = Store::new(settings());
     store.apply(&[put("a", "0")]);
     let mut client = Client::open(&store);
@@ -67,7 +67,7 @@ async fn a_start_below_the_compacted_revision_is_announced_and_then_canceled() {
     assert!(client.next().await.created);
     let caught_up = client.next().await;
     assert_eq!((caught_up.events.len(), revision(&caught_up)), (3, 6));
-    // Unlike in etcd, whose canceled watcher keeps back the progress of its stream for ever.
+    // Unlike in etcd, where a canceled watcher blocks its stream's progress indefinitely.
     client.request_progress();
     assert_eq!(client.next().await.watch_id, -1);
 }
@@ -111,7 +111,7 @@ async fn the_previous_value_is_that_of_the_revision_before_and_never_of_the_same
     let mut client = Client::open(&store);
     client.create(pb::WatchCreateRequest { prev_kv: true, ..key("a") });
     assert!(client.next().await.created);
-    // One transaction deletes the key and puts it again: both see what stood before the transaction.
+    // One transaction deletes the key and puts it again. Both events refer to the state before the transaction.
     store.apply(&[delete("a"), put("a", "new")]);
     let response = client.next().await;
     let previous = |event: &quorate_api::mvccpb::Event| event.prev_kv.as_ref().map(|kv| kv.value.clone());
@@ -130,7 +130,7 @@ async fn the_previous_value_is_that_of_the_revision_before_and_never_of_the_same
 }
 
 #[tokio::test]
-async fn previous_values_are_read_only_if_they_were_written_before_anybody_wanted_them() {
+async fn previous_values_are_read_from_the_database_only_if_written_before_a_watcher_wanted_them() {
     let budget = Budget::new(1 << 30);
     let store = Store::within(settings(), budget.clone());
     let mut events = Client::open(&store);
@@ -178,7 +178,8 @@ async fn many_previous_values_are_looked_up_on_another_thread_than_that_of_the_c
     }
 }
 
-/// A store whose streams look up each previous value on another thread, and nobody's turn to do so comes before the permit is dropped.
+/// A store whose streams look up every previous value on another thread, and cannot do so until the returned permit is
+/// dropped.
 async fn without_turns() -> (Store, Arc<Budget>, OwnedSemaphorePermit) {
     let budget = Budget::new(1 << 30);
     let store = Store::within(Settings { previous_at_once: 0, ..settings() }, budget.clone());
@@ -187,7 +188,7 @@ async fn without_turns() -> (Store, Arc<Budget>, OwnedSemaphorePermit) {
     (store, budget, turns)
 }
 
-/// Opens a watcher that wants previous values, and writes what makes it wait for its turn.
+/// Opens a watcher that wants previous values, and writes a key so that the watcher waits for a permit.
 async fn waits_for_turn(store: &Store, budget: &Budget) -> Client {
     let mut client = Client::open(store);
     client.create(pb::WatchCreateRequest { prev_kv: true, ..key("a") });
@@ -204,7 +205,7 @@ async fn waits_for_turn(store: &Store, budget: &Budget) -> Client {
 }
 
 #[tokio::test]
-async fn what_waits_for_previous_values_comes_once_and_in_order_and_shows_none_that_was_compacted_meanwhile() {
+async fn events_waiting_for_previous_values_arrive_once_in_order_without_compacted_values() {
     let (store, budget, turns) = without_turns().await;
     store.apply(&[put("a", "old")]);
     let mut client = waits_for_turn(&store, &budget).await;
@@ -233,7 +234,7 @@ async fn a_stream_that_waits_for_previous_values_ends_with_its_client_and_with_t
 }
 
 #[tokio::test]
-async fn a_cancel_drops_what_waits_and_frees_the_watcher_at_once() {
+async fn a_cancel_drops_queued_events_and_frees_the_watcher_immediately() {
     let store = Store::new(settings());
     let mut client = Client::open(&store);
     client.create(from_key("a"));
@@ -253,7 +254,7 @@ async fn a_cancel_drops_what_waits_and_frees_the_watcher_at_once() {
     assert_eq!(client.next().await.watch_id, 1, "nothing follows a cancel, and an unknown id is not answered");
 }
 
-/// etcd's client in Go drops what comes for others before the last part.
+/// etcd's Go client drops messages for other watchers that arrive before the last fragment.
 #[tokio::test]
 async fn a_cancel_between_the_parts_of_a_message_waits_for_the_last_one() {
     let store = Store::new(settings());
@@ -289,7 +290,7 @@ async fn a_client_that_goes_away_leaves_nothing_behind() {
 }
 
 #[tokio::test]
-async fn a_half_closed_stream_goes_on_delivering() {
+async fn a_half_closed_stream_keeps_delivering() {
     let store = Store::new(settings());
     let mut client = Client::open(&store);
     client.create(from_key("a"));
@@ -300,7 +301,7 @@ async fn a_half_closed_stream_goes_on_delivering() {
 }
 
 #[tokio::test]
-async fn a_client_that_does_not_read_holds_little_and_delays_nobody() {
+async fn a_client_that_does_not_read_holds_little_memory_and_delays_no_other_client() {
     let store = Store::new(Settings { ring: Limits { events: 20, bytes: usize::MAX }, ..settings() });
     let (mut slow, mut quick) = (Client::open(&store), Client::open(&store));
     slow.create(from_key("a"));
@@ -320,7 +321,7 @@ async fn a_client_that_does_not_read_holds_little_and_delays_nobody() {
 }
 
 #[tokio::test]
-async fn with_a_full_memory_budget_a_stream_gets_more_only_when_it_has_read_what_waits() {
+async fn with_a_full_memory_budget_a_stream_gets_more_only_after_draining_its_queue() {
     let budget = Budget::new(1);
     let others = budget.charge(Part::Requests, 1);
     let ring = Limits { events: 20, bytes: usize::MAX };
@@ -351,7 +352,7 @@ async fn with_a_full_memory_budget_a_stream_gets_more_only_when_it_has_read_what
 }
 
 #[tokio::test]
-async fn who_cannot_be_given_all_events_of_a_revision_begins_behind_it() {
+async fn a_watcher_that_cannot_get_all_events_of_a_revision_must_restart_after_it() {
     let store = Store::within(settings(), Budget::new(1));
     store.apply(&[put("a", "1")]);
     let large: Vec<_> = (0..5).map(|number| put(&format!("b{number}"), &"x".repeat(1 << 20))).collect();
@@ -405,7 +406,7 @@ async fn a_revision_that_is_too_large_for_one_watcher_ends_no_other_of_its_strea
 }
 
 #[tokio::test]
-async fn watchers_whose_events_do_not_fit_together_get_them_one_after_the_other() {
+async fn watchers_whose_events_do_not_fit_together_get_them_one_at_a_time() {
     let store = Store::within(settings(), Budget::new(1));
     let large = "x".repeat(3 << 19);
     store.apply(&[put("b", &large), put("c", &large)]);
@@ -423,7 +424,7 @@ async fn watchers_whose_events_do_not_fit_together_get_them_one_after_the_other(
 }
 
 #[tokio::test]
-async fn a_watcher_whose_events_find_no_room_gets_them_when_others_have_given_it_back() {
+async fn a_watcher_whose_events_exceed_the_free_memory_gets_them_once_it_is_released() {
     let budget = Budget::new(32 << 20);
     let store = Store::within(settings(), budget.clone());
     store.apply(&(0..6).map(|number| put(&format!("b{number}"), &"x".repeat(1 << 20))).collect::<Vec<_>>());
@@ -445,8 +446,8 @@ async fn settle() {
     }
 }
 
-/// Lets the lull after a request pass, at whose end a stream asks for its turn.
-async fn await_lull() {
+/// Waits out the debounce interval after a request, after which a stream queues for a permit.
+async fn await_debounce() {
     settle().await;
     // This timer is set after the stream's and in the same runtime, so it never ends before it.
     tokio::time::sleep(super::lull::LULL).await;
@@ -454,7 +455,7 @@ async fn await_lull() {
 }
 
 #[tokio::test]
-async fn new_events_do_not_set_back_a_stream_that_waits_for_its_turn_to_read_the_log() {
+async fn new_events_do_not_requeue_a_stream_that_waits_to_read_the_log() {
     let store = Store::new(settings());
     store.apply(&[put("a", "1")]);
     let turns = || Arc::clone(&store.hub.0.catch_ups).acquire_many_owned(u32::try_from(CATCH_UPS_MAX).unwrap());
@@ -462,7 +463,7 @@ async fn new_events_do_not_set_back_a_stream_that_waits_for_its_turn_to_read_the
     let mut client = Client::open(&store);
     client.create(since(2));
     assert!(client.next().await.created);
-    await_lull().await;
+    await_debounce().await;
     let mut later = std::pin::pin!(turns());
     assert!(futures::poll!(later.as_mut()).is_pending());
     store.apply(&[put("a", "2")]);
@@ -472,7 +473,7 @@ async fn new_events_do_not_set_back_a_stream_that_waits_for_its_turn_to_read_the
 }
 
 #[tokio::test]
-async fn requests_and_live_events_do_not_set_back_a_stream_that_waits_for_its_turn_either() {
+async fn requests_and_live_events_do_not_requeue_a_stream_that_waits_to_read_the_log() {
     let store = Store::new(settings());
     store.apply(&[put("a", "1")]);
     let turns = || Arc::clone(&store.hub.0.catch_ups).acquire_many_owned(u32::try_from(CATCH_UPS_MAX).unwrap());
@@ -481,7 +482,7 @@ async fn requests_and_live_events_do_not_set_back_a_stream_that_waits_for_its_tu
     client.create(key("live"));
     client.create(since(2));
     assert!(client.next().await.created && client.next().await.created);
-    await_lull().await;
+    await_debounce().await;
     let mut later = std::pin::pin!(turns());
     assert!(futures::poll!(later.as_mut()).is_pending());
     client.request_progress();
@@ -508,7 +509,7 @@ async fn a_requested_progress_follows_every_event_up_to_it() {
 
 /// In a large Kubernetes cluster the ring lasts for seconds, and most kinds of objects do not change for hours.
 #[tokio::test]
-async fn a_quiet_watcher_is_told_its_progress_however_much_others_wrote_and_compacted_since() {
+async fn an_idle_watcher_gets_progress_regardless_of_other_writes_and_compactions() {
     let store = Store::new(Settings { ring: Limits { events: 5, bytes: usize::MAX }, ..settings() });
     let (mut quiet, mut busy) = (Client::open(&store), Client::open(&store));
     quiet.create(key("quiet"));
@@ -525,16 +526,16 @@ async fn a_quiet_watcher_is_told_its_progress_however_much_others_wrote_and_comp
 }
 
 #[tokio::test]
-async fn a_quiet_watcher_that_asked_for_it_is_told_the_progress_at_each_interval() {
+async fn an_idle_watcher_with_progress_notify_gets_progress_at_each_interval() {
     let store = Store::new(Settings { progress_interval: Duration::from_millis(100), ..settings() });
     let mut client = Client::open(&store);
     client.create(pb::WatchCreateRequest { progress_notify: true, ..key("a") });
     assert!(client.next().await.created);
     store.apply(&[put("elsewhere", "1")]);
-    for told in 0..3 {
+    for received in 0..3 {
         let mut progress = client.next().await;
         // An interval may have ended before that change.
-        while told == 0 && revision(&progress) < 2 {
+        while received == 0 && revision(&progress) < 2 {
             progress = client.next().await;
         }
         assert_eq!((progress.watch_id, progress.events.len(), revision(&progress)), (0, 0, 2));
@@ -542,7 +543,7 @@ async fn a_quiet_watcher_that_asked_for_it_is_told_the_progress_at_each_interval
 }
 
 #[tokio::test]
-async fn a_long_message_is_split_only_for_those_who_ask() {
+async fn a_long_message_is_fragmented_only_on_request() {
     let store = Store::new(settings());
     let mut client = Client::open(&store);
     client.create(pb::WatchCreateRequest { fragment: true, ..from_key("a") });
@@ -569,7 +570,7 @@ async fn streams_end_when_the_hub_stops() {
 }
 
 #[tokio::test]
-async fn the_first_stream_holds_up_nobody_who_publishes_and_the_next_one_begins_behind_what_it_passed_over() {
+async fn the_first_stream_does_not_block_the_publisher_and_the_next_starts_after_the_skipped_events() {
     let store = Store::new(settings());
     (0..3).for_each(|_| store.apply(&[put("a", "0")]));
     let (hub, index) = (&store.hub.0, lock(&store.hub.0.index));

@@ -1,7 +1,8 @@
-//! Members by their SRV records: the targets of `_etcd-server-ssl._tcp.DOMAIN` speak TLS, those of `_etcd-server._tcp.DOMAIN` do not.
+//! DNS discovery. The SRV targets of `_etcd-server-ssl._tcp.DOMAIN` use TLS, and those of `_etcd-server._tcp.DOMAIN` do
+//! not.
 //!
-//! All members build the same list, including names, because each of them writes it as the first entries of its log. So, other than in
-//! etcd, the list does not contain this member's own `--name`; that is published when it runs.
+//! All members must build the same list, including names, because each writes it as the first entries of its log. So,
+//! unlike in etcd, the list does not contain this member's `--name`, which is published once the member runs.
 
 use std::net::SocketAddr;
 
@@ -17,14 +18,14 @@ pub struct Found {
     pub own: String,
 }
 
-/// Asks for the members of a cluster.
+/// Looks up the members of a cluster.
 ///
 /// # Errors
 /// Neither service has records, or this member is not among their targets.
 pub async fn named(resolver: &Resolver, cluster: &DnsCluster, config: &Config) -> Result<Found, Error> {
-    let mut own_places = Vec::new();
+    let mut own_addresses = Vec::new();
     for url in &config.advertise_peer_urls {
-        own_places.extend(places(url).await);
+        own_addresses.extend(places(url).await);
     }
     let mut members: Vec<InitialMember> = Vec::new();
     let mut own = None;
@@ -33,7 +34,7 @@ pub async fn named(resolver: &Resolver, cluster: &DnsCluster, config: &Config) -
         if members.iter().any(|member| member.name == url.address()) {
             continue;
         }
-        if own.is_none() && places(&url).await.iter().any(|place| own_places.contains(place)) {
+        if own.is_none() && places(&url).await.iter().any(|address| own_addresses.contains(address)) {
             own = Some(url.address().to_owned());
         }
         tracing::info!(%url, "got a member from DNS");
@@ -63,13 +64,13 @@ async fn urls(resolver: &Resolver, cluster: &DnsCluster) -> Result<Vec<Url>, Err
     all.map(url).collect()
 }
 
-/// The addresses of a URL; none if its host name has none now.
+/// Resolves a URL to its addresses; empty if the host name does not currently resolve.
 pub async fn places(url: &Url) -> Vec<(Scheme, SocketAddr)> {
-    let Some(place) = url.host_port() else { return Vec::new() };
-    match tokio::net::lookup_host(place).await {
+    let Some(host_port) = url.host_port() else { return Vec::new() };
+    match tokio::net::lookup_host(host_port).await {
         Ok(found) => found.map(|address| (url.scheme(), address)).collect(),
         Err(error) => {
-            tracing::warn!(%url, %error, "a peer URL has no address now");
+            tracing::warn!(%url, %error, "cannot resolve a peer URL");
             Vec::new()
         }
     }
@@ -84,7 +85,8 @@ mod tests {
     use super::*;
     use crate::config::{Request, read};
 
-    /// Answers questions for the service without TLS with these ports of `localhost`, and knows no other.
+    /// Responds to SRV queries for the plaintext service with these ports on `localhost`, and to all others with
+    /// NXDOMAIN.
     async fn serve(socket: UdpSocket, ports: Vec<u16>) {
         let mut question = [0; 512];
         loop {
@@ -119,7 +121,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn every_member_finds_the_same_list_and_its_own_place_in_it() {
+    async fn every_member_discovers_the_same_list_and_finds_itself_in_it() {
         let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
         let resolver = Resolver::asking(vec![socket.local_addr().unwrap()]);
         tokio::spawn(serve(socket, vec![1, 2, 3]));

@@ -1,5 +1,5 @@
-//! Discovery as in etcd 3: the members of a new cluster write their URLs below a token in another etcd cluster. When there are as many as
-//! its key `_config/size` says, they found the cluster. Later ones are refused.
+//! etcd v3 discovery: the members of a new cluster register their URLs under a token in another etcd cluster. Once as
+//! many have registered as the `_config/size` key specifies, they bootstrap the cluster. Later members are rejected.
 
 use std::io;
 use std::sync::Arc;
@@ -27,23 +27,24 @@ use crate::config::{Config, InitialMember, Registry, RegistryEndpoint, RegistryU
 use crate::peer::Stream;
 use crate::{config, tls};
 
-/// Time between the first two tries to reach the other cluster. It doubles up to the maximum below. As in etcd, a member tries for as long
-/// as it runs.
-const PAUSE_MIN: Duration = Duration::from_secs(1);
-const PAUSE_MAX: Duration = Duration::from_secs(8);
+/// Initial delay of the exponential backoff for reaching the discovery cluster. As in etcd, a member retries
+/// indefinitely.
+const BACKOFF_MIN: Duration = Duration::from_secs(1);
+const BACKOFF_MAX: Duration = Duration::from_secs(8);
 
-/// Registers this member, and waits until there are enough of them.
+/// Registers this member and waits until enough members have registered.
 ///
 /// # Errors
-/// There is no size, enough have registered before, what they wrote is no list of members, or the other cluster lets nobody in like this.
+/// The size is missing, the cluster is already full, the registered values are not a valid member list, or the
+/// discovery cluster denies access.
 pub async fn registered(config: &Config, registry: &Registry) -> Result<Vec<InitialMember>, Error> {
-    let mut pause = PAUSE_MIN;
+    let mut pause = BACKOFF_MIN;
     loop {
         match register(config, registry).await {
             Err(Error::Unavailable(reason)) => {
-                tracing::warn!(reason, pause = ?pause, "cannot register this member at --discovery-endpoints, trying again");
+                tracing::warn!(reason, pause = ?pause, "cannot register this member at --discovery-endpoints; retrying");
                 tokio::time::sleep(pause).await;
-                pause = (pause * 2).min(PAUSE_MAX);
+                pause = (pause * 2).min(BACKOFF_MAX);
             }
             done => return done,
         }
@@ -54,12 +55,12 @@ async fn register(config: &Config, registry: &Registry) -> Result<Vec<InitialMem
     let session = Session::open(registry).await?;
     let size = session.size().await?;
     let own = own_key(config, registry);
-    check_place(&session.members().await?.0, &own, size)?;
+    check_position(&session.members().await?.0, &own, size)?;
     let urls = config.advertise_peer_urls.iter().map(|url| format!("{}={url}", config.name));
     session.put(&own, urls.collect::<Vec<_>>().join(",")).await?;
     loop {
         let (members, revision) = session.members().await?;
-        check_place(&members, &own, size)?;
+        check_position(&members, &own, size)?;
         if members.len() >= size {
             return listed(&members[..size], &config.name);
         }
@@ -68,24 +69,24 @@ async fn register(config: &Config, registry: &Registry) -> Result<Vec<InitialMem
     }
 }
 
-/// Key and value of a member that has registered.
+/// The key and value of a registered member.
 type Registered = (String, String);
 
-fn folder(registry: &Registry) -> String {
+fn key_prefix(registry: &Registry) -> String {
     format!("/_etcd/registry/{}", registry.token)
 }
 
-/// The key has the id that this member would have if it founded a cluster alone.
+/// This member's key, which contains the id that it would have if it bootstrapped a cluster alone.
 fn own_key(config: &Config, registry: &Registry) -> String {
     let urls = config.advertise_peer_urls.iter().map(Url::to_string).collect();
     let alone = membership::founding(&[(config.name.clone(), urls, String::new())], &registry.token);
-    format!("{}/members/{:x}", folder(registry), alone.members[0].id)
+    format!("{}/members/{:x}", key_prefix(registry), alone.members[0].id)
 }
 
 /// Checks that this member is among the first `size`.
-fn check_place(members: &[Registered], own: &str, size: usize) -> Result<(), Error> {
-    let place = members.iter().position(|(key, _)| key == own).unwrap_or(members.len());
-    if place < size { Ok(()) } else { Err(Error::Full(size)) }
+fn check_position(members: &[Registered], own: &str, size: usize) -> Result<(), Error> {
+    let position = members.iter().position(|(key, _)| key == own).unwrap_or(members.len());
+    if position < size { Ok(()) } else { Err(Error::Full(size)) }
 }
 
 fn listed(members: &[Registered], own: &str) -> Result<Vec<InitialMember>, Error> {
@@ -98,7 +99,7 @@ fn listed(members: &[Registered], own: &str) -> Result<Vec<InitialMember>, Error
     }
 }
 
-/// A connection to the first endpoint that answers.
+/// A connection to the first reachable endpoint.
 struct Session<'a> {
     registry: &'a Registry,
     channel: Channel,
@@ -112,15 +113,15 @@ impl Session<'_> {
             let request = pb::AuthenticateRequest { name: name.clone(), password: password.clone() };
             let request = session.request(request);
             let answer = match AuthClient::new(session.channel.clone()).authenticate(request).await {
-                // As etcd's client: nobody is asked who he is.
+                // As in etcd's client, continue without a token if authentication is disabled.
                 Err(status) if status.message() == ApiError::AuthNotEnabled.message() => return Ok(session),
-                answer => answer.map_err(refused)?,
+                answer => answer.map_err(classify_error)?,
             };
             let token: MetadataValue<Ascii> = answer
                 .into_inner()
                 .token
                 .parse()
-                .map_err(|_| Error::Unavailable("the token of the user is no text".to_owned()))?;
+                .map_err(|_| Error::Unavailable("the auth token is not valid ASCII".to_owned()))?;
             session.token = Some(token);
         }
         Ok(session)
@@ -143,26 +144,26 @@ impl Session<'_> {
     async fn get(&self, key: String, range_end: String) -> Result<pb::RangeResponse, Error> {
         let request = pb::RangeRequest { key: key.into(), range_end: range_end.into(), ..Default::default() };
         let answer = KvClient::new(self.channel.clone()).range(self.request(request)).await;
-        answer.map(tonic::Response::into_inner).map_err(refused)
+        answer.map(tonic::Response::into_inner).map_err(classify_error)
     }
 
-    /// How many members the cluster is to have.
+    /// The expected cluster size.
     async fn size(&self) -> Result<usize, Error> {
-        let key = format!("{}/_config/size", folder(self.registry));
+        let key = format!("{}/_config/size", key_prefix(self.registry));
         let answer = self.get(key.clone(), String::new()).await?;
         let found = answer.kvs.first().ok_or(Error::SizeMissing(key))?;
         let text = String::from_utf8_lossy(&found.value).into_owned();
         text.parse::<usize>().ok().filter(|size| *size > 0).ok_or(Error::Size(text))
     }
 
-    /// The keys of members, from the first to the one behind the last.
+    /// The half-open key range of the registered members.
     fn range(&self) -> (String, String) {
-        let folder = folder(self.registry);
+        let key_prefix = key_prefix(self.registry);
         // `0` follows `/`.
-        (format!("{folder}/members/"), format!("{folder}/members0"))
+        (format!("{key_prefix}/members/"), format!("{key_prefix}/members0"))
     }
 
-    /// Who has registered, the first one first, at which revision.
+    /// The registered members in registration order, and the revision of the read.
     async fn members(&self) -> Result<(Vec<Registered>, i64), Error> {
         let (first, end) = self.range();
         let mut answer = self.get(first, end).await?;
@@ -175,7 +176,7 @@ impl Session<'_> {
     async fn put(&self, key: &str, value: String) -> Result<(), Error> {
         let request = pb::PutRequest { key: key.to_owned().into(), value: value.into(), ..Default::default() };
         let answer = KvClient::new(self.channel.clone()).put(self.request(request)).await;
-        answer.map(|_| ()).map_err(refused)
+        answer.map(|_| ()).map_err(classify_error)
     }
 
     /// Returns when another member has registered.
@@ -188,12 +189,12 @@ impl Session<'_> {
             ..Default::default()
         };
         let request = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
-        // The requests do not end before the watch does.
+        // Keep the request stream open for as long as the watch runs.
         let requests = tokio_stream::once(request).chain(tokio_stream::pending());
         let answers = WatchClient::new(self.channel.clone()).watch(self.with_token(requests)).await;
-        let mut answers = answers.map_err(refused)?.into_inner();
+        let mut answers = answers.map_err(classify_error)?.into_inner();
         loop {
-            match answers.message().await.map_err(refused)? {
+            match answers.message().await.map_err(classify_error)? {
                 Some(answer) if answer.canceled => return Err(Error::Unavailable(answer.cancel_reason)),
                 Some(answer) if answer.events.is_empty() => {}
                 Some(_) => return Ok(()),
@@ -203,8 +204,8 @@ impl Session<'_> {
     }
 }
 
-/// Sorts errors of the other cluster. A retry can help against most, but not against a wrong user, a wrong password or a wrong server.
-fn refused(status: Status) -> Error {
+/// Classifies an error from the discovery cluster. Most are retried, except for a wrong user, password or server.
+fn classify_error(status: Status) -> Error {
     let reason = format!("{:?}: {}", status.code(), status.message());
     match ApiError::from_message(status.message()) {
         ApiError::AuthFailed | ApiError::UserEmpty | ApiError::PermissionDenied => Error::Refused(reason),
@@ -239,13 +240,13 @@ async fn open(
 ) -> Result<Channel, tonic::transport::Error> {
     let RegistryEndpoint { host, port, .. } = endpoint;
     let authority = if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
-    let place = endpoint.clone();
+    let target = endpoint.clone();
     let connector = tower::service_fn(move |_: http::Uri| {
-        let (place, tls) = (place.clone(), tls.clone());
-        async move { dial(&place, tls).await.map(TokioIo::new) }
+        let (target, tls) = (target.clone(), tls.clone());
+        async move { dial(&target, tls).await.map(TokioIo::new) }
     });
     let (interval, timeout) = registry.keepalive;
-    // TLS is the connector's business.
+    // The connector handles TLS.
     let channel = Endpoint::from_shared(format!("http://{authority}"))?.connect_timeout(registry.dial_timeout);
     let channel = match interval {
         Duration::ZERO => channel,
@@ -254,12 +255,12 @@ async fn open(
     channel.connect_with_connector(connector).await
 }
 
-async fn dial(place: &RegistryEndpoint, tls: Option<TlsConnector>) -> io::Result<Stream> {
-    let tcp = TcpStream::connect((place.host.as_str(), place.port)).await?;
+async fn dial(target: &RegistryEndpoint, tls: Option<TlsConnector>) -> io::Result<Stream> {
+    let tcp = TcpStream::connect((target.host.as_str(), target.port)).await?;
     tcp.set_nodelay(true)?;
-    let stream: Stream = match tls.filter(|_| place.is_tls) {
+    let stream: Stream = match tls.filter(|_| target.is_tls) {
         Some(tls) => {
-            let name = ServerName::try_from(place.host.clone()).map_err(io::Error::other)?;
+            let name = ServerName::try_from(target.host.clone()).map_err(io::Error::other)?;
             Box::new(tls.connect(name, tcp).await?)
         }
         None => Box::new(tcp),
@@ -272,13 +273,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_another_try_cannot_change_ends_the_search() {
-        let is_final = |code, error: ApiError| matches!(refused(Status::new(code, error.message())), Error::Refused(_));
+    fn only_permanent_errors_stop_discovery() {
+        let is_final =
+            |code, error: ApiError| matches!(classify_error(Status::new(code, error.message())), Error::Refused(_));
         assert!(is_final(Code::InvalidArgument, ApiError::AuthFailed));
         assert!(is_final(Code::InvalidArgument, ApiError::UserEmpty));
         assert!(is_final(Code::PermissionDenied, ApiError::PermissionDenied));
         assert!(is_final(Code::Unimplemented, ApiError::Unmapped("unknown service".to_owned())));
-        // A token may have grown old while the others were waited for.
+        // The token may have expired while waiting for the other members.
         assert!(!is_final(Code::Unauthenticated, ApiError::InvalidAuthToken));
         assert!(!is_final(Code::InvalidArgument, ApiError::AuthOldRevision));
         assert!(!is_final(Code::Unavailable, ApiError::NoLeader));
@@ -291,7 +293,7 @@ mod tests {
         for (own, size, is_in_time) in
             [("c", 2, true), ("a", 2, true), ("b", 2, false), ("d", 3, false), ("d", 4, true)]
         {
-            assert_eq!(check_place(&members, own, size).is_ok(), is_in_time, "{own} of {size}");
+            assert_eq!(check_position(&members, own, size).is_ok(), is_in_time, "{own} of {size}");
         }
         let names: Vec<String> = listed(&members[..2], "a").unwrap().into_iter().map(|member| member.name).collect();
         assert_eq!(names, ["a", "c"]);

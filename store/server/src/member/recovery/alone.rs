@@ -1,14 +1,16 @@
-//! Carries out a recovery: makes this member the only voter of its cluster, with all its data. This happens at a start, before raft runs.
+//! Performs a recovery: makes this member the only voter of its cluster, keeping all its data. This runs at startup,
+//! before raft starts.
 //!
-//! It works like installing a snapshot of the member's own data (`snapshot::OwnCopy`). After a crash at any step, either the old state is
-//! still valid, and the next start repeats all steps, or the new one is. The steps: copy of the database → whole log applied to it, then
-//! the recovery as one more entry → files synced → a synced marker in the log, with a higher term than all others → the pointer file → the
-//! member-local file (new cluster id, no fence).
+//! It works like installing a snapshot of the member's own data (`snapshot::OwnCopy`). After a crash at any step,
+//! either the old state is still valid and the next start repeats all steps, or the new state is valid. The steps are:
+//! copy the database → apply the whole log to the copy, then the recovery as one more entry → sync the files → sync a
+//! marker in the WAL, with a higher term than all others → write the pointer file → write the member-local file (new
+//! cluster id, no fence).
 //!
-//! All entries of the log are applied, also those above the known commit index. The dead majority may have acknowledged some of them
-//! without anybody else knowing that they are committed. An entry that was never acknowledged does no harm: the client does not know the
-//! result of that write anyway. The marker cuts the log, so that members that join later get a snapshot, and no configuration of the old
-//! cluster.
+//! All log entries are applied, including those above the known commit index: the lost majority may have acknowledged
+//! some of them without any other member learning that they are committed. Applying an unacknowledged entry is
+//! harmless, because the client does not know the outcome of that write anyway. The marker truncates the log, so
+//! members that join later receive a snapshot and never see a configuration of the old cluster.
 
 use quorate_core::apply::{self, Applied, Holds, Limits, Machine, Parts};
 use quorate_core::backend::WriteBatch;
@@ -24,12 +26,12 @@ use crate::directory::{self, Directory, Seed};
 use crate::snapshot::{self, OwnCopy};
 use crate::wal::{self, Wal, WalReader};
 
-/// Bytes of entries that are read and applied at once.
+/// Bytes of entries that are read and applied per batch.
 const REPLAY_BYTES: u64 = 4 << 20;
 
-/// How much of a request is held in memory before it is written. There are no watchers.
+/// How much of a request is buffered in memory before it is written. There are no watchers.
 const HOLDS: Holds = Holds { rows_bytes: 32 << 20, events_bytes: 0 };
-/// Nobody waits for an answer.
+/// No client waits for a response.
 const LIMITS: Limits = Limits { quota_bytes: None, answer_bytes: None, answers_to: Some((0, 0)) };
 
 /// Why a recovery failed. The old state is still valid, unless the error says that the marker was written.
@@ -37,7 +39,7 @@ const LIMITS: Limits = Limits { quota_bytes: None, answer_bytes: None, answers_t
 pub enum Error {
     #[error(transparent)]
     Snapshot(#[from] snapshot::Error),
-    #[error("a copy of its database does not open: {0}")]
+    #[error("cannot open the copy of its database: {0}")]
     Open(#[from] backend::OpenError),
     #[error("its log cannot be applied: {0}; recover another voter, or restore a backup")]
     State(#[from] apply::Error),
@@ -60,7 +62,7 @@ impl From<quorate_core::backend::Error> for Error {
 }
 
 impl Error {
-    /// Whether it can be repeated when the disk has room.
+    /// Whether the recovery can be retried once the disk has free space.
     pub fn is_no_space(&self) -> bool {
         match self {
             Error::Snapshot(error) => error.is_no_space(),
@@ -71,7 +73,7 @@ impl Error {
         }
     }
 
-    /// Whether what the directory holds cannot be recovered, now or ever.
+    /// Whether the data directory is permanently unrecoverable.
     pub fn is_refusal(&self) -> bool {
         match self {
             Error::Snapshot(error) => error.is_refusal(),
@@ -85,13 +87,14 @@ impl Error {
     }
 }
 
-/// Performs a recovery if the member-local file contains one or `--force-new-cluster` is set, and returns the database to use. As in
-/// etcd, the flag keeps the id of the cluster. On a member that is already alone it only starts a timeline, which a rolled-back data
-/// directory needs for its backups. The flag has no effect if this start creates the log (`had_log` is false), or if the last start had
-/// the flag too: left in a unit file, it would drop all members that have joined since, with the writes that they have acknowledged.
+/// Performs a recovery if the member-local file holds a pending one or `--force-new-cluster` is set, and returns the
+/// database to use. As in etcd, the flag keeps the cluster id. On a single-member cluster it only starts a new
+/// timeline, which a rolled-back data directory needs for its backups. The flag is ignored if this start creates the
+/// log (`had_log` is false), or if the previous start had the flag too: left in a unit file, it would drop all members
+/// that have joined since, along with the writes that they acknowledged.
 ///
 /// # Errors
-/// Why it cannot be; a later start tries again.
+/// The recovery failed. The next start retries it.
 pub fn carry_out(
     config: &Config,
     directory: &Directory,
@@ -100,7 +103,7 @@ pub fn carry_out(
     had_log: bool,
 ) -> Result<Backend, Error> {
     let member = directory.member();
-    let bound = member.identity.as_ref().expect("a member is opened after it was founded or admitted");
+    let bound = member.identity.as_ref().expect("a member is opened only after bootstrap or admission");
     let forced = config.force_new_cluster && had_log;
     if let Some(recovery) = member.pending_recovery() {
         let (from, into) = (recovery.from_cluster_id, recovery.cluster_id);
@@ -108,15 +111,16 @@ pub fn carry_out(
             incident = recovery.incident,
             from = format!("{from:x}"),
             into = format!("{into:x}"),
-            "this member goes on as the only one of a new cluster"
+            "recovering this member as the only member of a new cluster"
         );
     } else if forced && !directory.is_marked_forced() {
-        tracing::warn!("--force-new-cluster is set: this member continues as the only one of its cluster");
+        tracing::warn!("--force-new-cluster is set: this member continues as the only member of its cluster");
     } else {
         if forced {
             tracing::warn!(
-                "--force-new-cluster is ignored, because the last start had it, too: this member stays in its cluster. Remove the flag. If the \
-                 quorum is lost again, or backups need a new timeline, start this member once without it, and then with it"
+                "--force-new-cluster is ignored, because the previous start also had it: this member stays in \
+                 its cluster. Remove the flag. If quorum is lost again, or backups need a new timeline, start \
+                 this member once without the flag, and then with it"
             );
         }
         return Ok(backend);
@@ -129,11 +133,11 @@ pub fn carry_out(
         Ok(())
     })?;
     fail::fail_point!("recover::after_identity");
-    tracing::info!("this member is the only one of its cluster");
+    tracing::info!("this member is now the only member of its cluster");
     Ok(backend)
 }
 
-/// Replaces the state by one in which this member is the only one. Repeating this only uses up one more index and term.
+/// Replaces the state with one in which this is the only member. Repeating this only consumes one more index and term.
 fn alone(
     config: &Config,
     directory: &Directory,
@@ -145,14 +149,15 @@ fn alone(
     let database = Backend::open(copy.path(), backend::Options::of_this_machine())?;
     let term = wal.hard_state().term + 1;
     let peer_urls: Vec<String> = config.advertise_peer_urls.iter().map(ToString::to_string).collect();
-    // Who asked for the recovery has started this member where it is now. Its disk may be a copy from elsewhere.
+    // After a requested recovery, the member's current URLs apply, because its disk may be a copy from another
+    // location.
     let moved = directory.member().pending_recovery().map(|_| peer_urls.clone());
     let fallback = membership::Member { id, name: config.name.clone(), peer_urls, ..Default::default() };
     let (meta, survivor) = apply_all(&database, &wal.reader(), term, fallback, moved, HOLDS)?;
     let received = copy.finish(&database)?;
     drop(database);
     drop(copy);
-    assert_eq!(*received.meta(), meta, "the snapshot is of the recovered state");
+    assert_eq!(*received.meta(), meta, "the snapshot holds the recovered state");
     fail::fail_point!("recover::before_marker");
     let number = wal.last_group() + 1;
     let hard_state = Some(HardState { term, vote: 0, commit: meta.index });
@@ -163,8 +168,8 @@ fn alone(
     Ok((installed, Seed { id, name, peer_urls, learner: false, disk_id }))
 }
 
-/// Applies the log to its end and then the recovery, and makes all of it durable in `database`. `moved`: where the survivor is reached now, if that
-/// is not what the configuration says.
+/// Applies the whole log and then the recovery, and makes the result durable in `database`. `moved` overrides the
+/// survivor's peer URLs in the configuration.
 fn apply_all(
     database: &Backend,
     log: &WalReader,
@@ -180,7 +185,7 @@ fn apply_all(
     let last = log.last_index();
     while machine.applied().index < last {
         let entries = log.entries(machine.applied().index + 1, last + 1, REPLAY_BYTES)?;
-        // A membership change has a turn of its own.
+        // Each membership change is applied in a separate batch.
         for turn in entries.chunk_by(|a, b| a.kind == EntryKind::Normal && b.kind == EntryKind::Normal) {
             apply_turn(database, &mut machine, turn, holds)?;
         }
@@ -194,11 +199,11 @@ fn apply_all(
     database.write(&batch)?;
     database.flush()?;
     tracing::info!(entries = last - from, revision = machine.revision(), "applied the log to its end");
-    let survivor = machine.membership().get(id).expect("the recovery left this member").clone();
+    let survivor = machine.membership().get(id).expect("the recovery keeps this member").clone();
     Ok((SnapshotMeta { index: at.index, term: at.term, conf_state: machine.conf_state() }, survivor))
 }
 
-/// Writes parts at once. If a crash leaves half a request in the copy, the next start makes a new copy.
+/// Writes each part immediately. If a crash leaves half a request in the copy, the next start makes a new copy.
 struct Direct<'a>(&'a Backend);
 
 impl Parts for Direct<'_> {
@@ -265,7 +270,7 @@ mod tests {
         asked(Request::Put(pb::PutRequest { key: key.to_owned().into(), ..Default::default() }))
     }
 
-    /// A log of these entries after the founding of members 1 to 3, of which `committed` are known as committed.
+    /// A log with the bootstrap entries of members 1 to 3 followed by `more`, with commit index `committed`.
     fn log(volume: &TempDir, committed: Index, more: Vec<(EntryKind, Bytes)>) -> Wal {
         let options = wal::Options { segment_bytes: 64 << 10, ..wal::Options::new([7; 16]) };
         let (mut wal, _) = Wal::open(&volume.path().join("wal"), options, 0).unwrap();
@@ -279,7 +284,7 @@ mod tests {
         wal
     }
 
-    /// What `apply_all` makes of a log on an empty database.
+    /// The result of `apply_all` for such a log on an empty database.
     fn applied(committed: Index, more: Vec<(EntryKind, Bytes)>) -> (SnapshotMeta, Member, Machine) {
         applied_holding(HOLDS, committed, more)
     }
@@ -303,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn the_whole_log_is_applied_also_what_nobody_knows_as_committed() {
+    fn the_whole_log_is_applied_including_entries_not_known_to_be_committed() {
         let (meta, survivor, machine) =
             applied(4, vec![put("a"), put("b"), (EntryKind::Normal, Bytes::new()), put("c")]);
         assert_eq!(meta, SnapshotMeta { index: 8, term: TERM + 1, conf_state: alone() });
@@ -313,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_that_is_larger_than_what_may_be_held_comes_to_the_same() {
+    fn a_request_larger_than_the_buffer_gives_the_same_result() {
         let delete = || {
             let range = pb::DeleteRangeRequest { key: "a".into(), range_end: "z".into(), prev_kv: true };
             vec![put("a"), put("b"), put("c"), asked(Request::DeleteRange(range)), put("d")]
@@ -324,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_of_members_at_the_end_of_the_log_do_no_harm() {
+    fn membership_changes_at_the_end_of_the_log_are_harmless() {
         let urls = vec!["http://moved:2380".to_owned()];
         let moved = Change::UpdatePeerUrls { id: SURVIVOR, peer_urls: urls.clone() };
         let (meta, survivor, machine) = applied(
@@ -346,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn copy_of_a_disk_that_runs_elsewhere_is_reached_there() {
+    fn a_relocated_copy_of_a_disk_gets_its_new_peer_urls() {
         let volume = TempDir::new().unwrap();
         let wal = log(&volume, 3, vec![put("a")]);
         let database = Backend::open(&volume.path().join("db"), backend::Options::of_this_machine()).unwrap();
@@ -357,7 +362,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_in_use_before_a_compaction_at_the_end_of_the_log_is_the_databases_size() {
+    fn a_compaction_at_the_end_of_the_log_keeps_the_peak_database_size() {
         let volume = TempDir::new().unwrap();
         let compact = asked(Request::Compact(pb::CompactionRequest { revision: 3, physical: false }));
         let wal = log(&volume, 3, vec![put("a"), put("a"), changed(Change::AddVoter(member(9))), compact]);

@@ -1,4 +1,4 @@
-//! Snapshots that do not arrive, or that nobody takes, and members that say nothing while one is sent.
+//! Tests of failed snapshot transfers: interrupted transfers, snapshots that raft ignores, and silent peers.
 
 use quorate_core::apply::AppliedIndex;
 use quorate_core::backend::{Family, WriteBatch};
@@ -14,10 +14,10 @@ use crate::peer::tests::{peers, until};
 use crate::snapshot::FileEntry;
 use crate::wal::{self, Wal};
 
-/// Far more than anything here takes.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// Far longer than anything here takes.
+const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// What a member needs to send and receive snapshots, in folders of this volume. It waits only for a moment for a sender that is silent.
+/// A member's snapshot transport, with its directories on this volume and a very short silence timeout.
 fn member(volume: &TempDir) -> Snapshots {
     let options = wal::Options { segment_bytes: 64 << 10, ..wal::Options::new([7; 16]) };
     let (log, _) = Wal::open(&volume.path().join("log"), options, 0).unwrap();
@@ -38,7 +38,7 @@ fn member(volume: &TempDir) -> Snapshots {
     }))
 }
 
-/// The entries of the folder with the databases.
+/// The number of entries in the databases directory.
 fn databases(snapshots: &Snapshots) -> usize {
     std::fs::read_dir(snapshots.0.directory.databases()).unwrap().count()
 }
@@ -61,7 +61,7 @@ fn build(directory: &Directory, rows: &Backend, index: Index) -> Outgoing {
     Outgoing::build(rows, directory).unwrap()
 }
 
-/// Receives the state of another member at this entry; `rows` is the other's database.
+/// Receives another member's state at this index. `rows` is that member's database.
 fn receive(snapshots: &Snapshots, rows: &Backend, index: Index) -> Received {
     let directory = &snapshots.0.directory;
     let outgoing = build(directory, rows, index);
@@ -73,7 +73,7 @@ fn receive(snapshots: &Snapshots, rows: &Backend, index: Index) -> Received {
 }
 
 #[tokio::test]
-async fn what_arrived_of_a_snapshot_is_deleted_when_the_rest_does_not_come() {
+async fn a_partial_snapshot_is_deleted_when_the_transfer_is_not_resumed() {
     let volume = TempDir::new().unwrap();
     let directory = Directory::open(&volume.path().join("data"), None).unwrap();
     let databases = || std::fs::read_dir(directory.databases()).unwrap().count();
@@ -84,7 +84,7 @@ async fn what_arrived_of_a_snapshot_is_deleted_when_the_rest_does_not_come() {
     assert_eq!(databases(), before + 1);
     let (sender, mut incoming) = mpsc::channel(1);
     let deleted = async {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         while databases() > before && Instant::now() < deadline {
             tokio::task::yield_now().await;
         }
@@ -95,9 +95,9 @@ async fn what_arrived_of_a_snapshot_is_deleted_when_the_rest_does_not_come() {
     assert_eq!(databases(), before);
 }
 
-/// As when another member leads before all of it has arrived.
+/// For example when the leader changes during the transfer.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_snapshot_that_raft_does_not_take_is_deleted_at_once_and_the_next_one_stays() {
+async fn a_snapshot_that_raft_ignores_is_deleted_immediately_and_the_next_one_is_kept() {
     let volume = TempDir::new().unwrap();
     let rows = open_rows(&volume);
     let snapshots = member(&volume);
@@ -113,9 +113,10 @@ async fn a_snapshot_that_raft_does_not_take_is_deleted_at_once_and_the_next_one_
     assert!(snapshots.take_received(&next_meta).is_some());
 }
 
-/// A process whose disk does not answer says nothing, and its machine keeps the connection. Meanwhile another member leads.
+/// A process with a stalled disk sends nothing while its machine keeps the connection open, and another member becomes
+/// the leader.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_sender_that_says_nothing_more_gives_way_to_the_next_one() {
+async fn a_silent_sender_is_dropped_in_favor_of_the_next() {
     let volume = TempDir::new().unwrap();
     let (sender, incoming) = mpsc::channel(2);
     tokio::spawn(member(&volume).receive_all(incoming));
@@ -123,31 +124,31 @@ async fn a_sender_that_says_nothing_more_gives_way_to_the_next_one() {
     for stream in [hangs, next] {
         assert!(sender.send(IncomingSnapshot { from: 2, stream: Box::new(stream) }).await.is_ok());
     }
-    // An empty message is no snapshot, so this connection ends when its turn has come.
+    // An empty message is not a snapshot, so this connection is closed as soon as it is handled.
     other_end.write_u32(0).await.unwrap();
-    let ended = tokio::time::timeout(PATIENCE, other_end.read_u8()).await;
+    let ended = tokio::time::timeout(TIMEOUT, other_end.read_u8()).await;
     assert!(ended.expect("its turn does not come").is_err());
 }
 
-/// It led when it began to send. The snapshot of the next leader waits for the end of this one.
+/// The next leader's snapshot would have to wait for this transfer to finish.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_that_leads_no_more_stops_sending_its_snapshot() {
+async fn a_former_leader_stops_sending_its_snapshot() {
     let volume = TempDir::new().unwrap();
     let (rows, snapshots) = (open_rows(&volume), member(&volume));
     let built = build(&snapshots.0.directory, &rows, 7);
     let (stream, _other_end) = duplex(64);
     let mut stream: Stream = Box::new(stream);
     let sent = snapshots.send_files(&mut stream, &built, Progress { file: 0, offset: 0 });
-    let sent = tokio::time::timeout(PATIENCE, sent).await;
+    let sent = tokio::time::timeout(TIMEOUT, sent).await;
     assert!(matches!(sent, Ok(Err(Error::NotNeeded))), "{sent:?}");
 }
 
 #[tokio::test]
-async fn a_receiver_that_never_begins_is_given_up() {
+async fn a_receiver_that_never_starts_times_out() {
     let (stream, mut other_end) = duplex(64);
     let mut stream: Stream = Box::new(stream);
     assert!(matches!(begun(&mut stream, Duration::from_millis(10)).await, Err(Error::NotBegun)));
     other_end.write_u32(3).await.unwrap();
     other_end.write_u64(5).await.unwrap();
-    assert_eq!(begun(&mut stream, PATIENCE).await.unwrap(), Progress { file: 3, offset: 5 });
+    assert_eq!(begun(&mut stream, TIMEOUT).await.unwrap(), Progress { file: 3, offset: 5 });
 }

@@ -1,11 +1,11 @@
-//! Many streams that want the same events, so that most get them from the copy of their thread.
+//! Tests with many streams that watch the same events, so that most get them from their thread's copy.
 
 use quorate_api::etcdserverpb as pb;
 
 use super::fixture::{Client, Store, delete, key, put};
 use super::settings;
 
-/// Every other one wants previous values.
+/// Opens many streams, every second one with previous values.
 async fn crowd(store: &Store) -> Vec<Client> {
     let mut clients = Vec::new();
     for number in 0..30 {
@@ -40,7 +40,7 @@ async fn each_of_many_streams_gets_every_event_with_the_previous_value_that_it_w
 }
 
 #[tokio::test]
-async fn after_a_snapshot_that_goes_back_none_gets_what_had_the_same_revision_before() {
+async fn after_a_rollback_no_stream_gets_the_old_events_of_a_reused_revision() {
     let store = Store::new(settings());
     let mut before = crowd(&store).await;
     store.apply(&[put("a", "wrong")]);

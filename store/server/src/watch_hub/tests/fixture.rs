@@ -1,4 +1,4 @@
-//! A store in memory with a hub, and clients of it.
+//! Test fixture: an in-memory store with a watch hub, and its clients.
 
 use std::collections::HashSet;
 use std::sync::{Arc, Mutex};
@@ -23,8 +23,8 @@ use crate::memory::{Budget, Room};
 use crate::metrics::Metrics;
 use crate::watch_hub::{Counts, Responses, Settings, Source, WatchHub};
 
-/// Nothing in these tests takes long: what is awaited longer will not come.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// Nothing in these tests is slow, so anything that takes longer has failed.
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Clone)]
 pub struct Store {
@@ -34,7 +34,7 @@ pub struct Store {
     readers: Arc<Mutex<HashSet<ThreadId>>>,
 }
 
-/// The rows at one moment, the room for what is read of them, and the threads that looked some up.
+/// A snapshot of the rows, the memory allowance for reading them, and the threads that have read them.
 pub struct Rows(Memory, Room, Arc<Mutex<HashSet<ThreadId>>>);
 
 impl View for Rows {
@@ -184,7 +184,7 @@ pub async fn wait_until(store: &Store, wanted: impl Fn(&Counts) -> bool) {
             tokio::task::yield_now().await;
         }
     };
-    tokio::time::timeout(PATIENCE, reached).await.unwrap_or_else(|_| panic!("counts stay {:?}", store.hub.counts()));
+    tokio::time::timeout(TIMEOUT, reached).await.unwrap_or_else(|_| panic!("counts stay {:?}", store.hub.counts()));
 }
 
 pub struct Client {
@@ -225,7 +225,7 @@ impl Client {
     }
 
     pub async fn next_result(&mut self) -> Result<pb::WatchResponse, Status> {
-        let next = tokio::time::timeout(PATIENCE, self.responses.next());
+        let next = tokio::time::timeout(TIMEOUT, self.responses.next());
         let message = next.await.expect("a response comes").expect("the stream goes on")?;
         let mut bytes = Vec::new();
         message.encode(&mut bytes);

@@ -1,4 +1,4 @@
-//! Streams while a snapshot replaces the store.
+//! Tests of watch streams while a snapshot replaces the store.
 
 use quorate_api::etcdserverpb as pb;
 use tonic::Code;
@@ -26,7 +26,7 @@ async fn after_a_snapshot_was_installed_nothing_is_skipped_or_repeated() {
 }
 
 #[tokio::test]
-async fn after_a_snapshot_that_goes_back_streams_end_and_new_ones_get_every_event() {
+async fn after_a_rollback_streams_end_and_new_ones_get_every_event() {
     let store = Store::new(settings());
     let mut before = Client::open(&store);
     before.create(from_key("a"));
@@ -54,7 +54,7 @@ async fn after_a_snapshot_that_goes_back_streams_end_and_new_ones_get_every_even
 }
 
 #[tokio::test]
-async fn after_a_snapshot_that_goes_back_nobody_hears_of_compactions_of_the_wrong_data() {
+async fn after_a_rollback_compactions_of_the_corrupt_data_do_not_apply() {
     let store = Store::new(settings());
     (0..5).for_each(|_| store.apply(&[put("a", "wrong")]));
     store.compact(5);

@@ -1,4 +1,5 @@
-//! Random writers, watchers, readers of every pace and compactions beside a model that keeps every event.
+//! Model test: random writes, watchers, compactions and readers of any speed, checked against a model that keeps every
+//! event.
 
 use std::collections::BTreeMap;
 
