@@ -1,0 +1,88 @@
+//! Exports spans to a collector, with OTLP over gRPC. Spans are sent in batches from a bounded queue, so a slow or
+//! unreachable collector loses spans and never delays the traced work.
+
+use std::time::Duration;
+
+use opentelemetry::KeyValue;
+use opentelemetry::trace::TracerProvider;
+use opentelemetry_otlp::{ExporterBuildError, SpanExporter, WithExportConfig};
+use opentelemetry_sdk::Resource;
+use opentelemetry_sdk::trace::{Sampler, SdkTracerProvider};
+use tracing::Subscriber;
+use tracing_subscriber::Layer;
+use tracing_subscriber::registry::LookupSpan;
+
+/// The sampling rate that records every trace. etcd and Kubernetes also count per million.
+pub const MILLION: u32 = 1_000_000;
+
+/// How long a stopping process waits for the last spans. An unreachable collector must not delay a restart noticeably.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The collector, and the identity under which spans are reported.
+#[derive(Debug, Clone, Copy)]
+pub struct Settings<'a> {
+    /// The collector's `host:port`. The connection has no TLS, as in etcd.
+    pub address: &'a str,
+    pub service_name: &'a str,
+    /// Omitted if empty.
+    pub instance_id: &'a str,
+    /// The sampling rate for spans without a parent. Other spans follow their parent's decision.
+    pub sampled_per_million: u32,
+}
+
+/// The exporter cannot be created.
+#[derive(Debug, thiserror::Error)]
+#[error("cannot export traces to {address:?}: {source}. Use the host:port of a collector that accepts OTLP over gRPC")]
+pub struct Error {
+    address: String,
+    source: ExporterBuildError,
+}
+
+/// A running exporter. Cheap to clone.
+#[derive(Clone)]
+pub struct Exporter(SdkTracerProvider);
+
+impl Exporter {
+    /// Starts the exporter in the current Tokio runtime. It connects when it has the first spans.
+    ///
+    /// # Errors
+    /// The address, or an `OTEL_EXPORTER_OTLP_*` environment variable, is invalid.
+    pub fn start(settings: Settings<'_>) -> Result<Exporter, Error> {
+        let Settings { address, service_name, instance_id, sampled_per_million } = settings;
+        let exporter = SpanExporter::builder().with_tonic().with_endpoint(format!("http://{address}")).build();
+        let exporter = exporter.map_err(|source| Error { address: address.to_owned(), source })?;
+        let instance = (!instance_id.is_empty()).then(|| KeyValue::new("service.instance.id", instance_id.to_owned()));
+        let resource = Resource::builder().with_service_name(service_name.to_owned()).with_attributes(instance).build();
+        let roots = Sampler::TraceIdRatioBased(f64::from(sampled_per_million) / f64::from(MILLION));
+        let provider = SdkTracerProvider::builder()
+            .with_resource(resource)
+            .with_sampler(Sampler::ParentBased(Box::new(roots)))
+            .with_batch_exporter(exporter);
+        Ok(Exporter(provider.build()))
+    }
+
+    /// The layer that passes a subscriber's spans to this exporter.
+    pub fn layer<S: Subscriber + for<'a> LookupSpan<'a>>(&self) -> impl Layer<S> + use<S> {
+        let layer = tracing_opentelemetry::layer().with_tracer(self.0.tracer("quorate"));
+        layer.with_location(false).with_threads(false).with_target(false).with_tracked_inactivity(false)
+    }
+
+    /// Sends the queued spans and stops the exporter, within [`FLUSH_TIMEOUT`].
+    pub async fn shutdown(&self) {
+        let provider = self.0.clone();
+        // The SDK blocks until the export, which runs in this runtime, has finished. It logs its own failures.
+        let _ = tokio::task::spawn_blocking(move || provider.shutdown_with_timeout(FLUSH_TIMEOUT)).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn an_invalid_address_is_named_in_the_error() {
+        let settings = Settings { address: "no host", service_name: "etcd", instance_id: "", sampled_per_million: 0 };
+        let error = Exporter::start(settings).err().unwrap().to_string();
+        assert!(error.starts_with("cannot export traces to \"no host\"") && error.contains("host:port"), "{error}");
+    }
+}
