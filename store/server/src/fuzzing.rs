@@ -13,14 +13,14 @@ use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::protocol::Role;
 use tokio_util::io::InspectReader;
 
-use crate::access::jwt::WebTokens;
+use crate::api::gateway::pieces::Pieces;
+use crate::api::gateway::{decode, websocket};
+use crate::api::listen::authority::AnyAuthority;
 use crate::config::{self, Jwt, SignMethod};
-use crate::gateway::pieces::Pieces;
-use crate::gateway::{decode, websocket};
-use crate::listen::authority::AnyAuthority;
-use crate::memory::{Budget, Part};
-use crate::rewrite::apply;
-use crate::tls::server_name::Mask;
+use crate::net::rewrite::apply;
+use crate::net::tls::server_name::Mask;
+use crate::state::auth::jwt::WebTokens;
+use crate::sys::memory::{Budget, Part};
 
 /// Checks that a stream of JSON values is split identically for any chunking, and that an accepted request encodes to
 /// valid Protobuf.

@@ -15,50 +15,17 @@
 //! - what it tells: `metrics`, `logging`, `traces`, `manager` (systemd)
 //! - for all of them: `clock`, `places` (where each thread counts by itself)
 
-pub mod access;
-pub mod backend;
-pub mod backup;
-pub mod clock;
-pub mod compactor;
+pub mod api;
 pub mod config;
-pub mod count_index;
-pub mod descriptors;
-pub mod directory;
-pub mod driver;
-pub mod fatal;
 #[doc(hidden)]
 pub mod fuzzing;
-pub mod gateway;
-pub mod http;
-pub mod inbox;
-pub mod integrity;
-pub mod lessor;
-pub mod listen;
-pub mod logging;
-pub mod manager;
+pub mod maintenance;
 pub mod member;
-pub mod memory;
-pub mod metrics;
-pub mod native;
-pub mod paced;
+pub mod net;
 pub mod peer;
-mod places;
-pub mod priority;
-pub mod reconfig;
-pub mod resident;
-mod rewrite;
-pub mod rpc;
-pub mod scrub;
-pub mod slices;
-pub mod snapshot;
+pub mod raft;
+pub mod state;
 pub mod storage;
-pub mod store;
-pub mod tls;
-pub mod traces;
+pub mod sys;
+pub mod telemetry;
 pub mod version;
-pub mod volume;
-pub mod waiters;
-pub mod wake_ups;
-pub mod wal;
-pub mod watch_hub;
-pub mod witness;

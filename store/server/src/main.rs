@@ -4,7 +4,10 @@
 use std::process::ExitCode;
 
 use quorate::config::{self, Config, Request};
-use quorate::{backup, descriptors, logging, member, native, resident, slices, version};
+use quorate::maintenance::etcd_snapshot;
+use quorate::sys::{fd_limit, malloc, mlock, sched};
+use quorate::telemetry::logging;
+use quorate::{member, version};
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -29,19 +32,19 @@ fn settings(arguments: impl Iterator<Item = String>) -> Result<Config, ExitCode>
 }
 
 fn main() -> ExitCode {
-    quorate::descriptors::restrict_umask();
+    quorate::sys::fd_limit::restrict_umask();
     let mut arguments = std::env::args().skip(1).peekable();
     if arguments.next_if(|first| first == "snapshot").is_some() {
-        return backup::command(arguments);
+        return etcd_snapshot::command(arguments);
     }
     // The kernel zeroes a huge page on first touch, which stalls the thread that serves all clients: 7 ms in a virtual
     // machine whose host has not backed that memory yet (`docs/design/memory.md`, "Allocator and scheduler"). The
     // allocator requests such pages.
     let small_pages = nix::sys::prctl::set_thp_disable(true);
-    let limits_native_memory = native::limit();
+    let limits_native_memory = malloc::limit();
     // Must run before other threads start, because they inherit the setting.
-    let short_slices = slices::shorten();
-    let descriptors = descriptors::raise();
+    let short_slices = sched::shorten();
+    let descriptors = fd_limit::raise();
     // Activates the failpoints named in the FAILPOINTS variable. Release builds never have failpoints.
     #[cfg(feature = "failpoints")]
     let _points = fail::FailScenario::setup();
@@ -81,7 +84,7 @@ fn main() -> ExitCode {
         tracing::warn!(%error, "cannot raise the soft limit of open files; fewer clients can connect");
     }
     if config.memory_lock
-        && let Err(error) = resident::lock()
+        && let Err(error) = mlock::lock()
     {
         log.fatal(
             "--memory-mlock: grant this process CAP_IPC_LOCK, or raise its locked memory limit (LimitMEMLOCK)",

@@ -5,7 +5,7 @@ use quorate_core::compactor::Keep;
 
 use super::error::Error;
 use super::value;
-use crate::clock::millis;
+use crate::sys::clock::millis;
 
 const HOUR_MS: u64 = 3_600_000;
 

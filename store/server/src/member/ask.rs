@@ -11,9 +11,9 @@ use quorate_api::admin;
 
 use super::Error;
 use crate::config::{Config, InitialMember};
-use crate::directory::Directory;
+use crate::net::tls::Plane;
 use crate::peer;
-use crate::tls::Plane;
+use crate::storage::datadir::Directory;
 
 /// How long to wait for a newer configuration after the first response.
 const GRACE_PERIOD: Duration = Duration::from_secs(1);

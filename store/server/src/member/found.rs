@@ -11,8 +11,8 @@ use quorate_core::membership::{self, Membership};
 
 use super::{Error, ask, discovery, lifecycle};
 use crate::config::{Config, Founding, InitialMember, Url, url::Scheme};
-use crate::directory::Directory;
-use crate::tls::Plane;
+use crate::net::tls::Plane;
+use crate::storage::datadir::Directory;
 
 /// How long to wait for other members to report that they already know this member, as in etcd. A member that is not
 /// running yet refuses the connection immediately.

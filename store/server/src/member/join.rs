@@ -9,8 +9,8 @@ use quorate_api::admin;
 
 use super::{Error, ask, comma_separated};
 use crate::config::{Config, InitialMember, Url, url::Scheme};
-use crate::directory::{Admission, Directory, Identity, Origin, Seed};
-use crate::tls::Plane;
+use crate::net::tls::Plane;
+use crate::storage::datadir::{Admission, Directory, Identity, Origin, Seed};
 
 /// How long to wait for the other members to respond. Each of their URLs times out after 5 s.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(15);

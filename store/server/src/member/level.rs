@@ -8,7 +8,7 @@ use quorate_api::Error as ApiError;
 use quorate_core::command::Request;
 use quorate_core::feature;
 
-use crate::store::{Status, Store};
+use crate::state::store::{Status, Store};
 use crate::version;
 
 /// Interval between checks of whether the level can be raised.

@@ -12,13 +12,13 @@ use tokio::sync::watch;
 
 use super::Error;
 use super::recovery::{self, Decision, Held};
-use crate::clock::unix_seconds;
+use crate::api::listen::Drain;
 use crate::config::{AdminAccess, Config};
-use crate::directory::{self, Directory, Identity, Origin, Owner, Recovery, Seed, Tombstone};
-use crate::listen::Drain;
-use crate::logging;
-use crate::store::Store;
-use crate::tls::{self, Plane};
+use crate::net::tls::{self, Plane};
+use crate::state::store::Store;
+use crate::storage::datadir::{self, Directory, Identity, Origin, Owner, Recovery, Seed, Tombstone};
+use crate::sys::clock::unix_seconds;
+use crate::telemetry::logging;
 
 /// The phase of a member, as `Admin.MemberState` shows it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -57,7 +57,7 @@ pub enum Refused {
     #[error("the data directory is unusable and is left untouched: {0}")]
     Refusal(String),
     #[error(transparent)]
-    Directory(#[from] directory::Error),
+    Directory(#[from] datadir::Error),
     #[error(transparent)]
     Recovery(#[from] recovery::Refused),
 }
@@ -175,7 +175,7 @@ impl Lifecycle {
     }
 
     /// The member-local state; `None` if the directory could not be opened.
-    pub fn member(&self) -> Option<directory::Member> {
+    pub fn member(&self) -> Option<datadir::Member> {
         self.directory.as_ref().map(Directory::member)
     }
 
@@ -238,7 +238,7 @@ impl Lifecycle {
 
     /// Whether the data directory's owner differs from the one that this process was started for. Either the custom
     /// resource was recreated while its volumes were retained, or the volume is from another cluster.
-    fn awaits_adoption(&self, member: &directory::Member) -> bool {
+    fn awaits_adoption(&self, member: &datadir::Member) -> bool {
         member.identity.is_some() && self.owner.is_some() && member.owner != self.owner
     }
 
@@ -248,7 +248,7 @@ impl Lifecycle {
     pub async fn bound(&self) {
         let mut bound = self.bound.subscribe();
         loop {
-            let is_open = |member: &directory::Member| {
+            let is_open = |member: &datadir::Member| {
                 member.tombstone.is_none() && member.identity.is_some() && !self.awaits_adoption(member)
             };
             if self.member().as_ref().is_some_and(is_open) {
@@ -328,7 +328,7 @@ impl Lifecycle {
             return Err(Refused::OtherDisk { member: member_id, added: own.disk_id.clone(), actual });
         }
         let identity = Identity { cluster_id, member_id, name: self.member_name.clone() };
-        let admission = directory::Admission { origin: Origin::Admitted, members };
+        let admission = datadir::Admission { origin: Origin::Admitted, members };
         self.directory()?.bind(&identity, admission, Some(owner))?;
         self.changed();
         Ok(())
@@ -391,7 +391,7 @@ impl Lifecycle {
     ///
     /// # Errors
     /// A disk error occurred.
-    pub fn bury(&self) -> Result<(), directory::Error> {
+    pub fn bury(&self) -> Result<(), datadir::Error> {
         let Some(directory) = &self.directory else { return Ok(()) };
         let Some(identity) = directory.member().identity else { return Ok(()) };
         let index = self.store().map_or(0, |store| store.membership().index());
@@ -415,7 +415,7 @@ pub fn bind_founded(
     token: &str,
     name: &str,
     owner: Option<Owner>,
-) -> Result<Identity, directory::Error> {
+) -> Result<Identity, datadir::Error> {
     let founding = membership::founding(members, token);
     let own = founding.by_name(name).expect("the caller checked that this member is in the list");
     let identity = Identity { cluster_id: founding.cluster_id, member_id: own.id, name: name.to_owned() };
@@ -430,6 +430,6 @@ pub fn bind_founded(
             disk_id: member.disk_id.clone(),
         })
         .collect();
-    directory.bind(&identity, directory::Admission { origin: Origin::Founded, members: seeds }, owner)?;
+    directory.bind(&identity, datadir::Admission { origin: Origin::Founded, members: seeds }, owner)?;
     Ok(identity)
 }

@@ -1,6 +1,7 @@
 //! Runs a member: opens its data directory, bootstraps or joins a cluster or waits for the operator, serves, and shuts
 //! down. This is the only module that wires all components together.
 
+pub(crate) mod admin;
 mod advertise;
 mod ask;
 mod discovery;
@@ -30,18 +31,22 @@ use std::sync::Arc;
 use quorate_dns::Resolver;
 use tokio::signal::unix::{SignalKind, signal};
 
+use crate::api::listen;
 use crate::config::{self, Config, Founding, Url};
-use crate::directory::{self, Directory};
-use crate::driver::Ended;
-use crate::fatal::Fatal;
-use crate::snapshot::StartError;
-use crate::{backend, listen, logging, manager, tls, wal};
+use crate::net::tls;
+use crate::raft::driver::Ended;
+use crate::raft::fatal::Fatal;
+use crate::storage::datadir::{self, Directory};
+use crate::storage::snapshot::StartError;
+use crate::storage::{rocksdb, wal};
+use crate::sys::systemd;
+use crate::telemetry::logging;
 
 /// Why a member cannot start or continue. Each message names the file or flag, and the remedy.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error(transparent)]
-    Directory(#[from] directory::Error),
+    Directory(#[from] datadir::Error),
     #[error(transparent)]
     Start(#[from] StartError),
     #[error(transparent)]
@@ -55,7 +60,7 @@ pub enum Error {
     #[error(transparent)]
     Tls(#[from] tls::Error),
     #[error(transparent)]
-    Access(#[from] crate::access::Error),
+    Access(#[from] crate::state::auth::Error),
     #[error(transparent)]
     Listen(#[from] listen::Error),
     #[error("cannot listen for peers on {url}: {source}")]
@@ -127,8 +132,8 @@ impl Error {
     fn is_locked(&self) -> bool {
         matches!(
             self,
-            Error::Directory(directory::Error::Locked { .. })
-                | Error::Start(StartError::Backend(backend::OpenError::Locked { .. }))
+            Error::Directory(datadir::Error::Locked { .. })
+                | Error::Start(StartError::Backend(rocksdb::OpenError::Locked { .. }))
         )
     }
 
@@ -137,11 +142,11 @@ impl Error {
         match self {
             Error::Directory(error) => error.is_refusal(),
             Error::Start(error) => error.is_refusal(),
-            Error::Store(error) => backend::is_corruption(&error.reason),
+            Error::Store(error) => rocksdb::is_corruption(&error.reason),
             Error::Wal(error) => error.is_refusal(),
             Error::Replay(error) => matches!(error, wal::ReadError::Corrupt { .. }),
             Error::Recover(error) => error.is_refusal(),
-            Error::State(error) => error.store_failure().is_none_or(|error| backend::is_corruption(&error.reason)),
+            Error::State(error) => error.store_failure().is_none_or(|error| rocksdb::is_corruption(&error.reason)),
             Error::Fatal(Fatal::OtherDisk { .. }) => true,
             _ => false,
         }
@@ -165,7 +170,7 @@ pub async fn run(mut config: Config, log: logging::Handle) -> Result<(), Error> 
         };
         hurry::end_in_time();
         tracing::info!(signal, "received signal; shutting down");
-        manager::stops();
+        systemd::stops();
     };
     tokio::pin!(stop);
     // This runs on another thread, because it waits for a lock, and signals must still be handled.

@@ -13,13 +13,13 @@ use quorate_core::replica::{self, MEMORY_BYTES_MAX, Start, Timing, Window};
 use quorate_core::wal_format::Group;
 
 use super::{Error, recovery};
-use crate::backend::{self, Backend};
 use crate::config::Config;
-use crate::directory::{self, Directory, Origin, Seed};
-use crate::driver::flush_policy;
-use crate::snapshot::OnDisk;
-use crate::store::{Identity, Timers};
-use crate::wal::{self, RaftReader, Wal, WalReader};
+use crate::raft::driver::flush_policy;
+use crate::state::store::{Identity, Timers};
+use crate::storage::datadir::{self, Directory, Origin, Seed};
+use crate::storage::rocksdb::{self, Backend};
+use crate::storage::snapshot::OnDisk;
+use crate::storage::wal::{self, RaftReader, Wal, WalReader};
 
 /// A member that is ready to run.
 pub struct Opened {
@@ -56,7 +56,7 @@ pub fn open(config: &Config, directory: &Directory) -> Result<Opened, Error> {
     let options = wal::Options { keep_bytes, keep_wanted_bytes, ..options };
     let options = options.on_volume(directory.log(), directory.member_dir());
     let OnDisk { backend, mut wal, log_state } =
-        OnDisk::open(directory, backend::Options::for_budget(config.memory_budget_bytes), options)?;
+        OnDisk::open(directory, rocksdb::Options::for_budget(config.memory_budget_bytes), options)?;
     if log_state.last_group == 0 {
         let admission = directory.member().admission.expect("a member is opened only after bootstrap or admission");
         begin_log(&mut wal, admission.origin, &admission.members)?;
@@ -104,7 +104,7 @@ pub fn open(config: &Config, directory: &Directory) -> Result<Opened, Error> {
 }
 
 /// Timers set through the Admin service override the flags.
-fn timers(config: &Config, pushed: Option<&directory::Setting<directory::Timers>>) -> Timers {
+fn timers(config: &Config, pushed: Option<&datadir::Setting<datadir::Timers>>) -> Timers {
     match pushed {
         Some(setting) => Timers {
             heartbeat: Duration::from_millis(setting.value.heartbeat_milliseconds),

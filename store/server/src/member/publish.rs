@@ -12,7 +12,7 @@ use quorate_core::log::MemberId;
 use quorate_core::membership::Membership;
 
 use super::level;
-use crate::store::Store;
+use crate::state::store::Store;
 
 /// Delay before retrying a failed proposal.
 const RETRY: Duration = Duration::from_millis(200);

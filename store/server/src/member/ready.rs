@@ -10,7 +10,7 @@ use std::time::Duration;
 use quorate_core::log::Index;
 
 use super::publish::publish;
-use crate::store::{DiskFull, Store};
+use crate::state::store::{DiskFull, Store};
 
 /// Delay between attempts to reach a quorum.
 const RETRY: Duration = Duration::from_millis(200);

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use super::serve::Early;
 use super::{Error, Lifecycle};
 use crate::config::Config;
-use crate::logging;
+use crate::telemetry::logging;
 
 /// Whether to keep running so that the operator can query this error.
 fn is_reported_to_operator(error: &Error, config: &Config) -> bool {

@@ -20,28 +20,28 @@ use tokio_util::sync::CancellationToken;
 
 use super::open::Opened;
 use super::{Error, Lifecycle, found, publish, ready};
-use crate::access::Access;
-use crate::config::{Config, Url};
-use crate::directory;
-use crate::driver::{Driver, DriverRuntime, Ended, Flusher, LogReads, LogThread};
-use crate::fatal::Fatal;
-use crate::gateway::Gateway;
-use crate::http::{Facts, Pages, Probe, Surface};
-use crate::inbox::{Inbox, Input};
-use crate::lessor::Lessor;
-use crate::listen::{
+use crate::api::gateway::Gateway;
+use crate::api::grpc::{self, AdminService, Router};
+use crate::api::http::{Facts, Pages, Probe, Surface};
+use crate::api::listen::{
     self, ClientThreads, HEADER_TIMEOUT, Listener, REST_TIMEOUT, Server, Service, Settings, SocketFile,
 };
-use crate::manager;
-use crate::memory::Budget;
-use crate::metrics::{Disks, Metrics};
+use crate::config::{Config, Url};
+use crate::net::tls::Lives;
+use crate::peer::inbox::{Inbox, Input};
 use crate::peer::{self, Door, Local, Peers, Requests, Schedule, Snapshots, Stall, StallDetector, handshake};
-use crate::rpc::{self, AdminService, Router};
-use crate::storage::{Storage, StorageThread};
-use crate::store::{Inner, Limits, NoSpaceAlarm, Status, Store};
-use crate::tls::Lives;
-use crate::watch_hub::{Settings as WatchSettings, WatchHub};
-use crate::witness::Witness;
+use crate::raft::apply::{Storage, StorageThread};
+use crate::raft::driver::{Driver, DriverRuntime, Ended, Flusher, LogReads, LogThread};
+use crate::raft::fatal::Fatal;
+use crate::state::auth::Access;
+use crate::state::compaction_hashes::Witness;
+use crate::state::lease::Lessor;
+use crate::state::store::{Inner, Limits, NoSpaceAlarm, Status, Store};
+use crate::state::watch::{Settings as WatchSettings, WatchHub};
+use crate::storage::datadir;
+use crate::sys::memory::Budget;
+use crate::sys::systemd;
+use crate::telemetry::metrics::{Disks, Metrics};
 
 /// How long in-flight requests may run during shutdown. Streams are closed immediately.
 const STOP_GRACE: Duration = Duration::from_secs(2);
@@ -128,7 +128,7 @@ impl Early {
     pub async fn start(config: &Config, lifecycle: &Arc<Lifecycle>) -> Result<Early, Error> {
         let metrics = Arc::new(Metrics::new(config.metrics_extensive));
         metrics.server.show_gates(config.gates.iter().map(|gate| (gate.name, gate.stage, gate.is_on)));
-        metrics.add(Disks::new(&directory::volume_of(&config.data_dir), config.wal_dir.as_deref()));
+        metrics.add(Disks::new(&datadir::volume_of(&config.data_dir), config.wal_dir.as_deref()));
         metrics.add(Lives::new(lifecycle.planes().all()));
         let server = Server::new(settings(config), metrics.clone());
         let pages = Arc::new(Pages::new(Arc::new(LifecycleProbe(lifecycle.clone())), metrics.clone()));
@@ -194,13 +194,13 @@ impl Serving {
             ended
         });
         tokio::spawn(store.lessor().clone().run(store.clone()));
-        tokio::spawn(crate::integrity::watch(store.clone()));
-        tokio::spawn(crate::integrity::confess(store.clone()));
+        tokio::spawn(crate::maintenance::corruption_check::watch(store.clone()));
+        tokio::spawn(crate::maintenance::corruption_check::confess(store.clone()));
         if let Some(keep) = config.auto_compaction {
-            tokio::spawn(crate::compactor::run(store.clone(), keep));
+            tokio::spawn(crate::maintenance::compactor::run(store.clone(), keep));
         }
         if let Some(rest) = config.scrub_interval {
-            tokio::spawn(crate::scrub::run(store.clone(), rest));
+            tokio::spawn(crate::maintenance::scrub::run(store.clone(), rest));
         }
         lifecycle.set_store(store.clone());
         let stopping = CancellationToken::new();
@@ -221,8 +221,8 @@ impl Serving {
         metrics: Arc<Metrics>,
     ) {
         let store = self.store.clone();
-        let health = rpc::Health::new(self.stopping.clone());
-        let router = Arc::new(rpc::client_router(&store, &metrics, health, config));
+        let health = grpc::Health::new(self.stopping.clone());
+        let router = Arc::new(grpc::client_router(&store, &metrics, health, config));
         let pages = Arc::new(Pages::new(Arc::new(store.clone()), metrics));
         let gateway = config.gateway.then(|| Arc::new(Gateway::new(router.clone(), store.clone())));
         let (origins, hosts) = (config.origins.clone(), config.hosts.clone());
@@ -266,7 +266,7 @@ impl Serving {
             if !is_open {
                 opened.await;
             }
-            manager::serves();
+            systemd::serves();
             // Returns immediately if the member has already joined.
             ready::joined(&store, serve_from, &advertised).await;
             tracing::info!(cluster = format!("{:x}", store.identity().cluster_id), "ready to serve client requests");
@@ -365,7 +365,7 @@ fn build(
     peers.update(&membership);
     metrics.server.identify(identity.member_id, identity.cluster_id);
     let limits = match &member.limits {
-        Some(pushed) => rpc::parse_limits(&pushed.value),
+        Some(pushed) => grpc::parse_limits(&pushed.value),
         None => Limits {
             quota_bytes: config.quota_bytes,
             request_bytes_max: config.max_request_bytes as usize,
@@ -416,7 +416,7 @@ fn build(
             metrics.watch.send_loop.clone(),
         ),
         witness: Witness::new(serve_from),
-        compacted_views: tokio::sync::broadcast::Sender::new(crate::store::COMPACTED_VIEWS_MAX),
+        compacted_views: tokio::sync::broadcast::Sender::new(crate::state::store::COMPACTED_VIEWS_MAX),
         lessor: Lessor::new(leases, timers.election),
         access: Access::new(&config.access, machine.auth().clone(), serve_from)?,
         peers: peers.clone(),

@@ -9,13 +9,13 @@ use std::time::Duration;
 use quorate_core::feature;
 
 use super::Lifecycle;
-use crate::directory::{self, Directory};
+use crate::storage::datadir::{self, Directory};
 
 /// A downgrade waits up to this long for the links. A check costs a few `stat` calls.
 const INTERVAL: Duration = Duration::from_millis(500);
 
 /// Returns when the member directory has been removed or replaced.
-pub(super) async fn run(directory: &Directory, lifecycle: &Arc<Lifecycle>) -> directory::Error {
+pub(super) async fn run(directory: &Directory, lifecycle: &Arc<Lifecycle>) -> datadir::Error {
     loop {
         tokio::time::sleep(INTERVAL).await;
         if let Err(error) = check(directory, lifecycle).await {
@@ -28,7 +28,7 @@ pub(super) async fn run(directory: &Directory, lifecycle: &Arc<Lifecycle>) -> di
 ///
 /// # Errors
 /// `Replaced`.
-pub(super) async fn check(directory: &Directory, lifecycle: &Arc<Lifecycle>) -> Result<(), directory::Error> {
+pub(super) async fn check(directory: &Directory, lifecycle: &Arc<Lifecycle>) -> Result<(), datadir::Error> {
     let (directory, lifecycle) = (directory.clone(), lifecycle.clone());
     let checked = tokio::task::spawn_blocking(move || {
         // A removed member writes nothing more, and `Admin.SetAside` renames its directory.

@@ -20,7 +20,7 @@ use super::handshake::{
 use super::socket::Socket;
 use super::{Local, lifeline};
 use crate::config;
-use crate::tls::Plane;
+use crate::net::tls::Plane;
 
 /// TCP connect timeout. A lost SYN is retransmitted after 1 s, and again 2 s later.
 const TCP_TIMEOUT: Duration = Duration::from_secs(2);

@@ -20,8 +20,8 @@ use super::line::Line;
 use super::receive::{self, Sender};
 use super::socket::Socket;
 use super::{Hangup, IncomingSnapshot, Local, Peers, Stream, lifeline};
-use crate::listen::{self, SocketFile};
-use crate::logging::RateLimit;
+use crate::api::listen::{self, SocketFile};
+use crate::telemetry::logging::RateLimit;
 
 /// Timeout for TLS and the peer handshake together.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);

@@ -11,10 +11,10 @@ use arc_swap::ArcSwap;
 use quorate_core::log::MemberId;
 use quorate_core::membership::Membership;
 
-use crate::inbox::Inbox;
-use crate::memory::Budget;
-use crate::metrics::Metrics;
-use crate::tls::Plane;
+use crate::net::tls::Plane;
+use crate::peer::inbox::Inbox;
+use crate::sys::memory::Budget;
+use crate::telemetry::metrics::Metrics;
 
 /// How long a peer's report that this member was removed stays valid. The peer repeats it on every connection attempt,
 /// and attempts on its other URLs may take 5 s each. A peer that was wrong gets stopped, so its report expires.

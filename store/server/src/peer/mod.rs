@@ -4,7 +4,7 @@
 //! Each member dials the others (`outgoing`) and accepts their connections (`incoming`). A connection (`line`) carries
 //! frames in both directions, so one per pair of members is enough, and `route` chooses which of the two to send on.
 //! `receive` dispatches incoming frames. After its handshake, such a connection runs on the driver's thread
-//! (`driver/runtime`).
+//! (`raft/driver/runtime`).
 //!
 //! Every queue is bounded. A message that does not fit is dropped and the peer is reported to raft as unreachable,
 //! which raft expects of a network.
@@ -12,6 +12,7 @@
 mod connection;
 mod frame;
 pub mod handshake;
+pub mod inbox;
 mod incoming;
 mod lifeline;
 mod line;
@@ -50,7 +51,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::inbox::Input;
+use crate::peer::inbox::Input;
 use queue::Queue;
 use route::Route;
 

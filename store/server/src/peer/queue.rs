@@ -9,7 +9,7 @@ use quorate_core::node::Proposal;
 use tokio::sync::mpsc;
 
 use super::Frame;
-use crate::memory::{Budget, Charge, Part};
+use crate::sys::memory::{Budget, Charge, Part};
 
 const FRAMES_MAX: usize = 4_096;
 /// Limit on the entries and commands in the queued frames. A larger frame is accepted only if no other payload is

@@ -17,7 +17,7 @@ use super::handshake::{self, Channel, Refusal};
 use super::line::{Line, Slice};
 use super::transit::Transit;
 use super::{Call, Frame, IncomingCall, IncomingSnapshot, Peers, Reply};
-use crate::inbox::{Inbox, Offered, Source};
+use crate::peer::inbox::{Inbox, Offered, Source};
 
 /// Retry interval for a frame while the inbox is full. During that time TCP applies backpressure to the peer, which
 /// drops frames that overflow its queue (`peer/queue`), as raft permits.

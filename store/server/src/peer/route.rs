@@ -11,7 +11,7 @@ use tokio::sync::{Mutex, MutexGuard, mpsc, watch};
 
 use super::queue::Queued;
 use super::{Frame, Links, Local};
-use crate::inbox::Input;
+use crate::peer::inbox::Input;
 
 pub(super) struct Route {
     id: MemberId,

@@ -8,7 +8,7 @@ use std::time::Duration;
 use quorate_core::log::Index;
 
 use super::Stall;
-use crate::wal::WalReader;
+use crate::storage::wal::WalReader;
 
 /// The log may grow by the retained size divided by this during a transfer. The remainder covers the follower's
 /// installation of the snapshot.

@@ -12,9 +12,9 @@ use tokio::net::{TcpListener, TcpSocket};
 
 use super::local::REMOVED_LASTS;
 use super::*;
-use crate::inbox::{Bounds, Inbox};
-use crate::memory::Budget;
-use crate::metrics::Metrics;
+use crate::peer::inbox::{Bounds, Inbox};
+use crate::sys::memory::Budget;
+use crate::telemetry::metrics::Metrics;
 
 /// More than the transport sends in one write.
 const FRAMES: usize = 40;

@@ -23,9 +23,10 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Status};
 
 use super::Error;
+use crate::config;
 use crate::config::{Config, InitialMember, Registry, RegistryEndpoint, RegistryUser, Url};
+use crate::net::tls;
 use crate::peer::Stream;
-use crate::{config, tls};
 
 /// Initial delay of the exponential backoff for reaching the discovery cluster. As in etcd, a member retries
 /// indefinitely.

@@ -20,11 +20,11 @@ use quorate_core::mvcc::Peak;
 use quorate_core::replica;
 use quorate_core::wal_format::Group;
 
-use crate::backend::{self, Backend};
 use crate::config::Config;
-use crate::directory::{self, Directory, Seed};
-use crate::snapshot::{self, OwnCopy};
-use crate::wal::{self, Wal, WalReader};
+use crate::storage::datadir::{self, Directory, Seed};
+use crate::storage::rocksdb::{self, Backend};
+use crate::storage::snapshot::{self, OwnCopy};
+use crate::storage::wal::{self, Wal, WalReader};
 
 /// Bytes of entries that are read and applied per batch.
 const REPLAY_BYTES: u64 = 4 << 20;
@@ -40,7 +40,7 @@ pub enum Error {
     #[error(transparent)]
     Snapshot(#[from] snapshot::Error),
     #[error("cannot open the copy of its database: {0}")]
-    Open(#[from] backend::OpenError),
+    Open(#[from] rocksdb::OpenError),
     #[error("its log cannot be applied: {0}; recover another voter, or restore a backup")]
     State(#[from] apply::Error),
     #[error(
@@ -52,7 +52,7 @@ pub enum Error {
     #[error(transparent)]
     Log(#[from] wal::Error),
     #[error(transparent)]
-    Directory(#[from] directory::Error),
+    Directory(#[from] datadir::Error),
 }
 
 impl From<quorate_core::backend::Error> for Error {
@@ -78,7 +78,7 @@ impl Error {
         match self {
             Error::Snapshot(error) => error.is_refusal(),
             Error::Open(error) => error.is_refusal(),
-            Error::State(error) => error.store_failure().is_none_or(|error| backend::is_corruption(&error.reason)),
+            Error::State(error) => error.store_failure().is_none_or(|error| rocksdb::is_corruption(&error.reason)),
             Error::Read(error) => matches!(error, wal::ReadError::Corrupt { .. }),
             Error::Log(error) => error.is_refusal(),
             Error::Directory(error) => error.is_refusal(),
@@ -146,7 +146,7 @@ fn alone(
     wal: &mut Wal,
 ) -> Result<(Backend, Seed), Error> {
     let copy = OwnCopy::make(directory, &backend)?;
-    let database = Backend::open(copy.path(), backend::Options::of_this_machine())?;
+    let database = Backend::open(copy.path(), rocksdb::Options::of_this_machine())?;
     let term = wal.hard_state().term + 1;
     let peer_urls: Vec<String> = config.advertise_peer_urls.iter().map(ToString::to_string).collect();
     // After a requested recovery, the member's current URLs apply, because its disk may be a copy from another
@@ -162,7 +162,7 @@ fn alone(
     let number = wal.last_group() + 1;
     let hard_state = Some(HardState { term, vote: 0, commit: meta.index });
     wal.append(Group { number, commit: meta.index, hard_state, entries: &[], marker: Some(&received.marker()) })?;
-    let installed = received.install(backend::Options::for_budget(config.memory_budget_bytes))?;
+    let installed = received.install(rocksdb::Options::for_budget(config.memory_budget_bytes))?;
     backend.remove_when_closed();
     let membership::Member { id, name, peer_urls, client_urls: _, learner: _, disk_id } = survivor;
     Ok((installed, Seed { id, name, peer_urls, learner: false, disk_id }))
@@ -296,7 +296,7 @@ mod tests {
     ) -> (SnapshotMeta, Member, Machine) {
         let volume = TempDir::new().unwrap();
         let wal = log(&volume, committed, more);
-        let database = Backend::open(&volume.path().join("db"), backend::Options::of_this_machine()).unwrap();
+        let database = Backend::open(&volume.path().join("db"), rocksdb::Options::of_this_machine()).unwrap();
         let (meta, survivor) = apply_all(&database, &wal.reader(), TERM + 1, member(SURVIVOR), None, holds).unwrap();
         assert_eq!(database.durable_applied().unwrap(), (meta.index, meta.term), "all of it is durable");
         let machine = Machine::open(&database.live()).unwrap();
@@ -354,7 +354,7 @@ mod tests {
     fn a_relocated_copy_of_a_disk_gets_its_new_peer_urls() {
         let volume = TempDir::new().unwrap();
         let wal = log(&volume, 3, vec![put("a")]);
-        let database = Backend::open(&volume.path().join("db"), backend::Options::of_this_machine()).unwrap();
+        let database = Backend::open(&volume.path().join("db"), rocksdb::Options::of_this_machine()).unwrap();
         let moved = vec!["http://elsewhere:2380".to_owned()];
         let (_, survivor) =
             apply_all(&database, &wal.reader(), TERM + 1, member(SURVIVOR), Some(moved.clone()), HOLDS).unwrap();
@@ -366,7 +366,7 @@ mod tests {
         let volume = TempDir::new().unwrap();
         let compact = asked(Request::Compact(pb::CompactionRequest { revision: 3, physical: false }));
         let wal = log(&volume, 3, vec![put("a"), put("a"), changed(Change::AddVoter(member(9))), compact]);
-        let database = Backend::open(&volume.path().join("db"), backend::Options::of_this_machine()).unwrap();
+        let database = Backend::open(&volume.path().join("db"), rocksdb::Options::of_this_machine()).unwrap();
         apply_all(&database, &wal.reader(), TERM + 1, member(SURVIVOR), None, HOLDS).unwrap();
         let view = database.live();
         let in_use = Machine::open(&view).unwrap().size_in_use_bytes();

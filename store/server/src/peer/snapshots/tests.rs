@@ -9,10 +9,10 @@ use tempfile::TempDir;
 use tokio::io::duplex;
 
 use super::*;
-use crate::backend::Options;
 use crate::peer::tests::{peers, until};
-use crate::snapshot::FileEntry;
-use crate::wal::{self, Wal};
+use crate::storage::rocksdb::Options;
+use crate::storage::snapshot::FileEntry;
+use crate::storage::wal::{self, Wal};
 
 /// Far longer than anything here takes.
 const TIMEOUT: Duration = Duration::from_secs(60);

@@ -1,0 +1,67 @@
+//! The service `quorate.v1.Backup`, which sends the state and the change log for backups.
+
+use std::pin::Pin;
+
+use futures::Stream;
+use quorate_api::admin::{ChangeBatch, ReadChangesRequest, ReadStateRequest, StateBlock, backup_server};
+use quorate_core::changes::ChangeLog;
+use quorate_core::{command, feature};
+use tonic::{Request, Response, Status};
+
+use crate::maintenance::etcd_snapshot::{ChangeStreams, States};
+use crate::state::store::Store;
+use crate::sys::clock::unix_millis;
+
+/// The Backup service.
+pub struct Backup {
+    store: Store,
+    states: States,
+    changes: ChangeStreams,
+}
+
+impl Backup {
+    pub fn new(store: Store) -> Backup {
+        Backup { store, states: States::default(), changes: ChangeStreams::default() }
+    }
+
+    /// A timeline starts with its first entry, and an idle cluster may not have had one yet.
+    async fn start_timeline(&self) -> Result<(), Status> {
+        let store = &self.store;
+        if store.status().feature_level < feature::CHANGE_LOG {
+            return Ok(());
+        }
+        let log = ChangeLog::load(&store.served_view()?).map_err(|error| store.told(error))?;
+        if log.current().is_none() {
+            store.propose_own(command::Request::CommitTime { unix_ms: unix_millis() }).await?;
+        }
+        Ok(())
+    }
+}
+
+#[tonic::async_trait]
+impl backup_server::Backup for Backup {
+    type ReadStateStream = Pin<Box<dyn Stream<Item = Result<StateBlock, Status>> + Send>>;
+    type ReadChangesStream = Pin<Box<dyn Stream<Item = Result<ChangeBatch, Status>> + Send>>;
+
+    async fn read_state(&self, request: Request<ReadStateRequest>) -> Result<Response<Self::ReadStateStream>, Status> {
+        // The state contains everything that was acknowledged by this time.
+        let time_ms = unix_millis();
+        // The state of a member that lost its connection hours ago must not become a new backup.
+        self.store.linearizable().await?;
+        self.start_timeline().await?;
+        Ok(Response::new(Box::pin(self.states.send_as_of(&self.store, request.into_inner(), time_ms)?)))
+    }
+
+    async fn read_changes(
+        &self,
+        request: Request<ReadChangesRequest>,
+    ) -> Result<Response<Self::ReadChangesStream>, Status> {
+        let after = request.into_inner().after;
+        let after = after
+            .ok_or_else(|| Status::invalid_argument("etcdserver: `after` is required: ReadState returns a position"))?;
+        let user = self.store.caller().await?.user;
+        // A member that lags must not report the position as unknown.
+        self.store.linearizable().await?;
+        Ok(Response::new(Box::pin(self.changes.send(&self.store, user, &after)?)))
+    }
+}

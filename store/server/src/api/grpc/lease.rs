@@ -1,0 +1,157 @@
+//! The Lease service. Grants and revocations are replicated; keep-alives and remaining TTLs are served from the
+//! leader's memory.
+
+use futures::{StreamExt, TryStreamExt};
+use quorate_api::Error;
+use quorate_api::etcdserverpb as pb;
+use quorate_core::apply::{attached_keys, each_attached};
+use quorate_core::command::Request as Command;
+use quorate_core::lease::effective_ttl_s;
+use tonic::{Request, Response, Status, Streaming};
+
+use super::held::Read;
+use super::read_pool::ReadPool;
+use super::renewals::{Leases, Renewals};
+use super::{held, leader_loss};
+use crate::state::auth::Credentials;
+use crate::state::lease::TimeToLive;
+use crate::state::store::{ReadView, Store};
+
+#[derive(Clone)]
+pub struct Lease {
+    store: Store,
+    read_pool: ReadPool,
+}
+
+impl Lease {
+    pub fn new(store: Store) -> Lease {
+        Lease { store, read_pool: ReadPool::new() }
+    }
+
+    /// Returns these leases, or an error if the caller may not read one of the keys that are attached to them.
+    async fn permitted(&self, leases: Vec<i64>) -> Result<Vec<i64>, Error> {
+        let Some((auth, caller)) = self.store.limited_reader().await? else { return Ok(leases) };
+        let check = move |view: &ReadView| {
+            let mut outcome = Ok(());
+            for lease in &leases {
+                each_attached(view, *lease, &[], |key| {
+                    outcome = auth.permit_read(&caller, key, &[]);
+                    Ok(outcome.is_ok())
+                })?;
+                if outcome.is_err() {
+                    break;
+                }
+            }
+            Ok(outcome.map(|()| leases.clone()))
+        };
+        self.read_pool.walk(&self.store, Store::served_view, check).await?
+    }
+}
+
+/// This member's response header, with the revision at which the command was applied.
+fn header(store: &Store, applied: Option<pb::ResponseHeader>) -> Option<pb::ResponseHeader> {
+    Some(store.header(applied.map_or(0, |header| header.revision)))
+}
+
+/// Grants a lease. An ID of 0 is replaced with a random one.
+///
+/// # Errors
+/// The errors of any proposal, or the ID is in use.
+pub(super) async fn grant(store: &Store, request: pb::LeaseGrantRequest) -> Result<pb::LeaseGrantResponse, Error> {
+    let pb::LeaseGrantRequest { ttl, id } = request;
+    let minimum_s = store.lessor().minimum_ttl_s();
+    // A TTL that is too large is rejected at apply time, so that errors caused by alarms take precedence.
+    let ttl = effective_ttl_s(ttl, minimum_s).unwrap_or(ttl);
+    let id = if id == 0 { rand::random_range(1..=i64::MAX) } else { id };
+    match store.propose(Command::LeaseGrant(pb::LeaseGrantRequest { ttl, id })).await? {
+        quorate_core::apply::Response::LeaseGrant(granted) => {
+            Ok(pb::LeaseGrantResponse { header: header(store, granted.header), ..granted })
+        }
+        other => unreachable!("unexpected response to a lease grant: {other:?}"),
+    }
+}
+
+fn unexpected(response: &quorate_core::apply::Response) -> Status {
+    Status::internal(format!("unexpected response to a lease command: {response:?}; please report this as a bug"))
+}
+
+#[tonic::async_trait]
+impl pb::lease_server::Lease for Lease {
+    async fn lease_grant(
+        &self,
+        request: Request<pb::LeaseGrantRequest>,
+    ) -> Result<Response<pb::LeaseGrantResponse>, Status> {
+        Ok(Response::new(grant(&self.store, request.into_inner()).await?))
+    }
+
+    async fn lease_revoke(
+        &self,
+        request: Request<pb::LeaseRevokeRequest>,
+    ) -> Result<Response<pb::LeaseRevokeResponse>, Status> {
+        let command = Command::LeaseRevoke { id: request.into_inner().id, expiry: None };
+        match self.store.propose(command).await? {
+            quorate_core::apply::Response::LeaseRevoke(revoked) => {
+                Ok(Response::new(pb::LeaseRevokeResponse { header: header(&self.store, revoked.header) }))
+            }
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    type LeaseKeepAliveStream = Renewals<Leases>;
+
+    async fn lease_keep_alive(
+        &self,
+        request: Request<Streaming<pb::LeaseKeepAliveRequest>>,
+    ) -> Result<Response<Self::LeaseKeepAliveStream>, Status> {
+        let (store, credentials) = (self.store.clone(), Credentials::current());
+        let lost = leader_loss::lost(store.clone(), request.metadata(), false);
+        let ended = {
+            let lessor = store.lessor().clone();
+            async move {
+                tokio::select! {
+                    status = lost => status,
+                    // Go clients fail over after this error; "no leader" would end the keep-alives of clients that
+                    // require a leader.
+                    () = lessor.stopped() => Error::Stopped.into(),
+                }
+            }
+        };
+        let failures = store.metrics().streams.keep_alive_receive.clone();
+        let requests = request.into_inner().inspect_err(move |error| {
+            tracing::warn!(%error, "failed to receive lease keepalive request from gRPC stream");
+            failures.inc();
+        });
+        let requests = requests.map_ok(|request| request.id).boxed();
+        Ok(Response::new(Renewals::new(Leases { store, credentials }, requests, Box::pin(ended))))
+    }
+
+    async fn lease_time_to_live(
+        &self,
+        request: Request<pb::LeaseTimeToLiveRequest>,
+    ) -> Result<Response<pb::LeaseTimeToLiveResponse>, Status> {
+        let pb::LeaseTimeToLiveRequest { id, keys } = request.into_inner();
+        self.store.require_user().await?;
+        let TimeToLive { ttl_seconds, granted_seconds, .. } = self.store.lessor().time_to_live(&self.store, id).await?;
+        let found = if keys && ttl_seconds >= 0 {
+            self.store.linearizable().await?;
+            // There may be any number of attached keys.
+            self.read_pool.answer(&self.store, Store::served_view, move |view| attached_keys(view, id)).await?
+        } else {
+            Read::new(Vec::new(), None)
+        };
+        self.store.permit_keys(&found.answer).await?;
+        let header = Some(self.store.header(0));
+        let (ttl, granted_ttl) = (ttl_seconds, granted_seconds);
+        let answer = found.map(|keys| pb::LeaseTimeToLiveResponse { header, id, ttl, granted_ttl, keys });
+        Ok(held::answer(self.store.budget(), answer))
+    }
+
+    async fn lease_leases(
+        &self,
+        _request: Request<pb::LeaseLeasesRequest>,
+    ) -> Result<Response<pb::LeaseLeasesResponse>, Status> {
+        let leases = self.permitted(self.store.lessor().list()).await?;
+        let leases = leases.into_iter().map(|id| pb::LeaseStatus { id }).collect();
+        Ok(Response::new(pb::LeaseLeasesResponse { header: Some(self.store.header(0)), leases }))
+    }
+}

@@ -1,0 +1,156 @@
+//! The Maintenance service: status, alarms, defragmentation, hashes, snapshots, leadership transfer and downgrades.
+
+use std::pin::Pin;
+use std::sync::Arc;
+
+use futures::Stream;
+use quorate_api::Error;
+use quorate_api::etcdserverpb::{self as pb, AlarmType, maintenance_server};
+use quorate_core::apply;
+use quorate_core::command::Request as Command;
+use quorate_core::mvcc;
+use tonic::{Request, Response, Status};
+
+use super::downgrade;
+use super::read_pool::ReadPool;
+use crate::maintenance::etcd_snapshot::Snapshots;
+use crate::state::store::{ReadView, Store};
+use crate::telemetry::metrics::Metrics;
+use crate::version;
+
+pub struct Maintenance {
+    store: Store,
+    metrics: Arc<Metrics>,
+    read_pool: ReadPool,
+    snapshots: Snapshots,
+}
+
+impl Maintenance {
+    pub fn new(store: Store, metrics: Arc<Metrics>) -> Maintenance {
+        Maintenance { store, metrics, read_pool: ReadPool::new(), snapshots: Snapshots::default() }
+    }
+}
+
+/// This member's current errors, in etcd's format.
+fn errors(status: &crate::state::store::Status) -> Vec<String> {
+    let mut errors = Vec::new();
+    if status.leader == 0 {
+        errors.push(Error::NoLeader.to_string());
+    }
+    errors.extend(status.alarms.iter().map(|alarm| {
+        let kind = AlarmType::try_from(alarm.alarm).map_or("UNKNOWN", |kind| kind.as_str_name());
+        // As in Go's text format for a message, zero fields are omitted.
+        if alarm.member_id == 0 {
+            format!("alarm:{kind}")
+        } else {
+            format!("memberID:{} alarm:{kind}", alarm.member_id)
+        }
+    }));
+    errors.extend(status.disk_full.as_ref().map(|full| format!("the disk is full: {}", full.reason)));
+    errors
+}
+
+fn downgrade_info(status: &crate::state::store::Status) -> pb::DowngradeInfo {
+    match &status.downgrade {
+        Some(downgrade) if status.is_downgrading() => {
+            pb::DowngradeInfo { enabled: true, target_version: downgrade.target.clone() }
+        }
+        _ => pb::DowngradeInfo::default(),
+    }
+}
+
+fn to_i64(bytes: u64) -> i64 {
+    i64::try_from(bytes).unwrap_or(i64::MAX)
+}
+
+#[tonic::async_trait]
+impl maintenance_server::Maintenance for Maintenance {
+    async fn alarm(&self, request: Request<pb::AlarmRequest>) -> Result<Response<pb::AlarmResponse>, Status> {
+        match self.store.propose(Command::Alarm(request.into_inner())).await? {
+            apply::Response::Alarm(mut response) => {
+                let revision = response.header.as_ref().map_or(0, |header| header.revision);
+                response.header = Some(self.store.header(revision));
+                Ok(Response::new(response))
+            }
+            other => unreachable!("unexpected response to an alarm request: {other:?}"),
+        }
+    }
+
+    async fn status(&self, _: Request<pb::StatusRequest>) -> Result<Response<pb::StatusResponse>, Status> {
+        let status = self.store.status();
+        Ok(Response::new(pb::StatusResponse {
+            header: Some(self.store.header(0)),
+            version: version::ETCD.to_owned(),
+            db_size: to_i64(status.db_size),
+            leader: status.leader,
+            raft_index: status.committed,
+            raft_term: status.term,
+            raft_applied_index: status.applied,
+            errors: errors(&status),
+            db_size_in_use: to_i64(status.db_size_in_use),
+            is_learner: status.is_learner,
+            storage_version: status.cluster_version().to_owned(),
+            db_size_quota: self.store.limits().quota_bytes.map_or(-1, to_i64),
+            downgrade_info: Some(downgrade_info(&status)),
+        }))
+    }
+
+    async fn defragment(&self, _: Request<pb::DefragmentRequest>) -> Result<Response<pb::DefragmentResponse>, Status> {
+        self.store.defragment().await?;
+        Ok(Response::new(pb::DefragmentResponse { header: None }))
+    }
+
+    async fn hash(&self, _: Request<pb::HashRequest>) -> Result<Response<pb::HashResponse>, Status> {
+        let started = std::time::Instant::now();
+        let read = |view: &ReadView| Ok((mvcc::hash_all(&**view)?, view.state.revision));
+        let (hash, current) = self.read_pool.walk(&self.store, Store::view, read).await?;
+        self.metrics.mvcc.hash.observe(started.elapsed().as_secs_f64());
+        Ok(Response::new(pb::HashResponse { header: Some(self.store.header(current)), hash }))
+    }
+
+    async fn hash_kv(&self, request: Request<pb::HashKvRequest>) -> Result<Response<pb::HashKvResponse>, Status> {
+        let revision = request.into_inner().revision;
+        let started = std::time::Instant::now();
+        let kept = if revision > 0 { self.store.witness().at(revision).await } else { None };
+        let read = move |view: &ReadView| Ok((mvcc::hash_kv(&**view, &view.state, revision)?, view.state.revision));
+        let (hashed, current) = match kept {
+            Some(hashed) => (hashed, self.store.status().revision),
+            None => self.read_pool.walk(&self.store, Store::view, read).await?,
+        };
+        let mvcc::HashKv { hash, compact_revision, hash_revision } = hashed;
+        self.metrics.mvcc.hash_rev.observe(started.elapsed().as_secs_f64());
+        let header = Some(self.store.header(current));
+        Ok(Response::new(pb::HashKvResponse { header, hash, compact_revision, hash_revision }))
+    }
+
+    type SnapshotStream = Pin<Box<dyn Stream<Item = Result<pb::SnapshotResponse, Status>> + Send>>;
+
+    async fn snapshot(&self, _: Request<pb::SnapshotRequest>) -> Result<Response<Self::SnapshotStream>, Status> {
+        // A member that is left behind must fail, or a nightly backup would silently stop changing. Without a leader,
+        // its data may be the best copy left.
+        let status = self.store.status();
+        // A full disk may hold back entries before the member counts as left behind.
+        let may_lag = status.disk_full.as_ref().is_some_and(|full| full.sends_away);
+        if status.leader != 0 && (status.is_left_behind() || (may_lag && self.store.linearizable().await.is_err())) {
+            // After Unavailable, `etcdctl snapshot save` would retry indefinitely.
+            return Err(Status::failed_precondition(super::elsewhere::BEHIND));
+        }
+        Ok(Response::new(Box::pin(self.snapshots.send(&self.store)?)))
+    }
+
+    async fn move_leader(
+        &self,
+        request: Request<pb::MoveLeaderRequest>,
+    ) -> Result<Response<pb::MoveLeaderResponse>, Status> {
+        self.store.move_leader(request.into_inner().target_id).await?;
+        Ok(Response::new(pb::MoveLeaderResponse { header: None }))
+    }
+
+    async fn downgrade(
+        &self,
+        request: Request<pb::DowngradeRequest>,
+    ) -> Result<Response<pb::DowngradeResponse>, Status> {
+        let version = downgrade::answer(&self.store, request.into_inner()).await?;
+        Ok(Response::new(pb::DowngradeResponse { header: Some(self.store.header(0)), version }))
+    }
+}

@@ -1,0 +1,314 @@
+//! Dispatches a request to the gRPC services, the JSON gateway, or the plain HTTP endpoints.
+
+use std::convert::Infallible;
+use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::task::{Context, Poll, ready};
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use http::header::{CONTENT_TYPE, HOST, ORIGIN};
+use http::{Method, Request, Response, StatusCode};
+use http_body_util::Full;
+use hyper::body::{Body, Frame, Incoming, SizeHint};
+
+use super::half_close::HalfClose;
+use super::stream::Begun;
+use crate::api::gateway::{Gateway, Json, websocket};
+use crate::api::grpc::{Call, Outbound, Router, Sent};
+use crate::api::http::{Hosts, Origins, Page, Pages, Surface, discard, error, moved, refuse_unnamed, unescape};
+use crate::state::auth::CommonName;
+use crate::sys::memory::Budget;
+
+/// etcd's error text.
+const NAME_IGNORED: &str =
+    "CommonName of client sending a request against gateway will be ignored and not used as expected";
+
+const GRPC: &[u8] = b"application/grpc";
+
+const ORIGIN_REFUSED: &str = "this origin is not allowed by --cors";
+
+/// The future that serves a connection after an upgrade from HTTP; none by default.
+#[derive(Clone, Default)]
+pub(super) struct AfterUpgrade(Arc<Mutex<Option<websocket::Conversation>>>);
+
+impl AfterUpgrade {
+    fn set(&self, conversation: Option<websocket::Conversation>) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = conversation;
+    }
+
+    pub fn take(&self) -> Option<websocket::Conversation> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).take()
+    }
+}
+
+/// What a listener serves.
+#[derive(Clone, Default)]
+pub struct Service {
+    rpc: Option<Arc<Router>>,
+    pages: Option<(Arc<Pages>, Surface)>,
+    gateway: Option<Arc<Gateway>>,
+    origins: Arc<Origins>,
+    hosts: Arc<Hosts>,
+    /// Whether the connection has TLS.
+    is_secure: bool,
+    /// Set on the first gRPC request of a connection.
+    carries_rpc: Arc<AtomicBool>,
+    /// Notified of each request.
+    begun: Arc<Begun>,
+    half_close: Arc<HalfClose>,
+    /// The common name in the client's certificate.
+    common_name: Option<CommonName>,
+    /// The client's address.
+    remote: Option<Arc<str>>,
+    after_upgrade: AfterUpgrade,
+}
+
+impl Service {
+    /// Serves gRPC and the HTTP endpoints: a client listener.
+    pub fn both(rpc: Arc<Router>, pages: Arc<Pages>) -> Service {
+        Service { rpc: Some(rpc), ..Service::pages(pages, Surface::Client) }
+    }
+
+    /// Serves only gRPC: a client listener when HTTP has a separate one, or the operator's listener.
+    pub fn rpc(rpc: Arc<Router>) -> Service {
+        Service { rpc: Some(rpc), ..Service::default() }
+    }
+
+    /// Serves only the HTTP endpoints.
+    pub fn pages(pages: Arc<Pages>, surface: Surface) -> Service {
+        Service { pages: Some((pages, surface)), ..Service::default() }
+    }
+
+    /// Also serves the JSON gateway, if there is one.
+    pub fn with_gateway(self, gateway: Option<Arc<Gateway>>) -> Service {
+        Service { gateway, ..self }
+    }
+
+    /// Restricts CORS to these origins.
+    pub fn for_origins(self, origins: Origins) -> Service {
+        Service { origins: Arc::new(origins), ..self }
+    }
+
+    /// Restricts HTTP requests without TLS to these host names.
+    pub fn for_hosts(self, hosts: Hosts) -> Service {
+        Service { hosts: Arc::new(hosts), ..self }
+    }
+
+    /// The service for one connection. `carries_rpc` is set once the connection carries gRPC.
+    pub(super) fn of_connection(
+        self,
+        is_secure: bool,
+        carries_rpc: Arc<AtomicBool>,
+        begun: Arc<Begun>,
+        half_close: Arc<HalfClose>,
+    ) -> Service {
+        Service { is_secure, carries_rpc, begun, half_close, after_upgrade: AfterUpgrade::default(), ..self }
+    }
+
+    /// The memory budget that this service's calls are charged to.
+    pub(super) fn budget(&self) -> Option<&Arc<Budget>> {
+        self.rpc.as_ref().and_then(|rpc| rpc.budget()).or_else(|| self.gateway.as_ref().map(|gateway| gateway.budget()))
+    }
+
+    /// The future that serves this connection after an upgrade from HTTP.
+    pub(super) fn after_upgrade(&self) -> AfterUpgrade {
+        self.after_upgrade.clone()
+    }
+
+    /// The error page for a request without a host, or with a host that this member does not accept.
+    fn refuse_host(&self, request: &Request<Incoming>) -> Option<Page> {
+        let unnamed = refuse_unnamed(request.version(), request.headers());
+        if unnamed.is_some() {
+            return unnamed;
+        }
+        if self.is_secure || !matches!(self.pages, Some((_, Surface::Client))) {
+            return None;
+        }
+        let named = request.headers().get(HOST).and_then(|host| host.to_str().ok());
+        let host = named.or_else(|| request.uri().authority().map(|authority| authority.as_str()));
+        self.hosts.refuse(host.unwrap_or_default())
+    }
+
+    /// The service for the connection of a client at this address, with the name in the client's certificate if there is one.
+    pub(super) fn of_client(self, remote: Arc<str>, common_name: Option<CommonName>) -> Service {
+        Service { remote: Some(remote), common_name, ..self }
+    }
+
+    fn reject(&self, request: Request<Incoming>, page: Page, reason: &str) -> Answering {
+        let (remote, delay) = (self.remote.as_deref().unwrap_or_default(), self.half_close.delay());
+        if crate::telemetry::logging::allows_client(remote, reason) {
+            tracing::warn!(remote, reason, "rejected request");
+        }
+        Answering::Http(Box::pin(async move {
+            let _delay = delay;
+            discard(&mut request.into_body()).await;
+            page.map(Answer::Page)
+        }))
+    }
+
+    fn counts_bytes(&self) {
+        if !self.carries_rpc.load(Ordering::Relaxed) {
+            self.carries_rpc.store(true, Ordering::Relaxed);
+        }
+    }
+}
+
+fn is_grpc(request: &Request<Incoming>) -> bool {
+    request.headers().get(CONTENT_TYPE).is_some_and(|value| value.as_bytes().starts_with(GRPC))
+}
+
+/// The error response for a request that grpc-go would not accept as a call.
+fn refuse_grpc(request: &Request<Incoming>) -> Option<Page> {
+    let subtype = request.headers().get(CONTENT_TYPE)?.as_bytes().get(GRPC.len());
+    if !matches!(subtype, None | Some(b'+' | b';')) {
+        return Some(error(StatusCode::UNSUPPORTED_MEDIA_TYPE, "invalid gRPC request content-type"));
+    }
+    (request.method() != Method::POST).then(|| error(StatusCode::METHOD_NOT_ALLOWED, "invalid gRPC request method"))
+}
+
+impl hyper::service::Service<Request<Incoming>> for Service {
+    type Response = Response<Answer>;
+    type Error = Infallible;
+    type Future = Answering;
+
+    fn call(&self, mut request: Request<Incoming>) -> Answering {
+        self.begun.note();
+        if let Some(rpc) = &self.rpc
+            && is_grpc(&request)
+        {
+            if let Some(page) = refuse_grpc(&request) {
+                return self.reject(
+                    request,
+                    page,
+                    "the gRPC request does not use POST, or has an invalid content type",
+                );
+            }
+            self.counts_bytes();
+            if let Some(name) = &self.common_name {
+                request.extensions_mut().insert(name.clone());
+            }
+            return Answering::Rpc(rpc.call_from(self.remote.clone(), request));
+        }
+        let moved = moved(request.method(), request.uri(), self.gateway.is_some());
+        if let Some(page) = self.refuse_host(&request) {
+            return self.reject(
+                request,
+                page,
+                "the Host header is missing, repeated, invalid or not in --host-whitelist",
+            );
+        }
+        if let Some(page) = unescape(request.uri_mut()) {
+            return self.reject(request, page, "the path is invalid");
+        }
+        let is_for_gateway = Gateway::serves(request.uri().path()) && request.method() != Method::OPTIONS;
+        let gateway = self.gateway.clone().filter(|_| is_for_gateway);
+        if gateway.is_some() {
+            self.counts_bytes();
+        }
+        let is_named = self.common_name.as_ref().is_some_and(|name| !name.0.is_empty());
+        let (pages, origins, after_upgrade) = (self.pages.clone(), self.origins.clone(), self.after_upgrade());
+        // As in etcd, the end of the input cancels a call through the gateway.
+        let delay = gateway.is_none().then(|| self.half_close.delay());
+        Answering::Http(Box::pin(async move {
+            let _delay = delay;
+            let Some((pages, surface)) = pages else {
+                let mut page = Response::new(Full::new(Bytes::from_static(b"only gRPC is served here\n")));
+                *page.status_mut() = StatusCode::NOT_FOUND;
+                return page.map(Answer::Page);
+            };
+            let origin = request.headers().get(ORIGIN).cloned();
+            let mut answer = match (moved, gateway) {
+                (Some(page), _) => {
+                    discard(&mut request.into_body()).await;
+                    page.map(Answer::Page)
+                }
+                (None, Some(gateway)) if is_named && gateway.ignores_names() => {
+                    discard(&mut request.into_body()).await;
+                    error(StatusCode::BAD_REQUEST, NAME_IGNORED).map(Answer::Page)
+                }
+                (None, Some(gateway)) if websocket::is_wanted(request.headers()) => {
+                    let (page, conversation) = match origins.allows(request.headers()) {
+                        true => websocket::open(gateway, request),
+                        false => (error(StatusCode::FORBIDDEN, ORIGIN_REFUSED), None),
+                    };
+                    after_upgrade.set(conversation);
+                    page.map(Answer::Page)
+                }
+                (None, Some(gateway)) => gateway.answer(request).await.map(Answer::Json),
+                (None, None) => {
+                    let (parts, mut body) = request.into_parts();
+                    discard(&mut body).await;
+                    pages.answer(&parts.method, &parts.uri, &parts.headers, surface).await.map(Answer::Page)
+                }
+            };
+            if surface == Surface::Client {
+                origins.allow(origin.as_ref(), answer.headers_mut());
+            }
+            answer
+        }))
+    }
+}
+
+/// The future of a response.
+#[expect(
+    clippy::large_enum_variant,
+    reason = "nearly all requests are gRPC calls, and boxing would cost each an allocation"
+)]
+pub enum Answering {
+    Rpc(Call),
+    Http(BoxFuture<'static, Response<Answer>>),
+}
+
+impl Future for Answering {
+    type Output = Result<Response<Answer>, Infallible>;
+
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        Poll::Ready(Ok(match self.get_mut() {
+            Answering::Rpc(call) => ready!(Pin::new(call).poll(cx)).map(Answer::Rpc),
+            Answering::Http(answer) => ready!(answer.as_mut().poll(cx)),
+        }))
+    }
+}
+
+/// The body of a response.
+pub enum Answer {
+    Rpc(Outbound),
+    Json(Json),
+    Page(Full<Bytes>),
+}
+
+impl Body for Answer {
+    type Data = Sent;
+    type Error = tonic::Status;
+
+    fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Sent>, tonic::Status>>> {
+        match self.get_mut() {
+            Answer::Rpc(body) => Pin::new(body).poll_frame(cx),
+            Answer::Json(body) => Pin::new(body).poll_frame(cx),
+            Answer::Page(body) => {
+                let frame = ready!(Pin::new(body).poll_frame(cx));
+                Poll::Ready(
+                    frame.map(|frame| frame.map(|frame| frame.map_data(Sent::from)).map_err(|never| match never {})),
+                )
+            }
+        }
+    }
+
+    fn is_end_stream(&self) -> bool {
+        match self {
+            Answer::Rpc(body) => body.is_end_stream(),
+            Answer::Json(body) => body.is_end_stream(),
+            Answer::Page(body) => body.is_end_stream(),
+        }
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        match self {
+            Answer::Rpc(body) => body.size_hint(),
+            Answer::Json(body) => body.size_hint(),
+            Answer::Page(body) => body.size_hint(),
+        }
+    }
+}

@@ -1,0 +1,106 @@
+//! Corruption detection across members. The leader compares the members' rolling hashes (`core/integrity`) and raises
+//! CORRUPT for a member whose state has diverged. That member serves no clients until `quoratectl member rebuild` gives
+//! it the leader's data. While no majority agrees on the correct data, the alarm names no member (`integrity::NOBODY`),
+//! and no member serves clients.
+//!
+//! The leader also disarms the alarms of removed members, including NOSPACE.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use futures::future::join_all;
+use quorate_api::etcdserverpb::alarm_request::AlarmAction;
+use quorate_core::command::Request;
+use quorate_core::integrity::{Confession, Report, Verdict, judge};
+use quorate_core::log::MemberId;
+
+use crate::peer::{Call, Reply};
+use crate::state::store::Store;
+use crate::sys::clock::millis;
+
+/// Time between two comparisons. Each costs one request and one response per member.
+const COMPARE_INTERVAL: Duration = Duration::from_secs(5);
+/// How often a member that found corruption checks whether to raise its alarm again.
+const ALARM_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// A member that does not respond in time is compared in the next round.
+const CALL_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Compares the hashes while this member is leader. Runs until the server stops.
+pub async fn watch(store: Store) {
+    let mut interval = tokio::time::interval(COMPARE_INTERVAL);
+    interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    while !store.0.inbox.is_closed() {
+        interval.tick().await;
+        if store.status().is_leader() {
+            compare_once(&store).await;
+        }
+    }
+}
+
+/// Raises this member's own CORRUPT alarm after it found corruption (`state/store/damage`), retrying until the alarm is
+/// applied. Runs until the server stops.
+pub async fn confess(store: Store) {
+    let (began, mut confession, mut changes) = (Instant::now(), Confession::default(), store.changes());
+    while !store.0.inbox.is_closed() {
+        let now_ms = millis(began.elapsed());
+        if confession.is_due(now_ms, store.is_damaged(), store.is_corrupt(store.identity().member_id))
+            && let Err(error) = store.set_corrupt(true).await
+        {
+            tracing::warn!(%error, "cannot confirm that the CORRUPT alarm is raised; will retry");
+        }
+        // The timeouts cover a failed attempt and server shutdown.
+        if !store.is_quarantined() {
+            // Corruption quarantines the member. Waiting for any change would wake a thread for each write.
+            let _ = tokio::time::timeout(ALARM_CHECK_INTERVAL, store.quarantined()).await;
+        } else if let Ok(Err(_)) = tokio::time::timeout(ALARM_CHECK_INTERVAL, changes.changed()).await {
+            return;
+        }
+    }
+}
+
+async fn compare_once(store: &Store) {
+    let reports = reports(store).await;
+    let (verdict, proposed) = judge(reports, &store.status().alarms, &store.membership());
+    for alarm in proposed {
+        let member = format!("{:x}", alarm.member_id);
+        match (&verdict, alarm.action()) {
+            (Verdict::Diverged { revision, .. }, AlarmAction::Activate) => tracing::error!(
+                member,
+                revision,
+                "a member's data differs from the majority's; rebuild it: quoratectl member rebuild"
+            ),
+            (Verdict::Undecided { revision }, AlarmAction::Activate) => tracing::error!(
+                revision,
+                "the members' data differs and no majority of the voters agrees, so no member serves clients: \
+                 start the members that do not respond, or rebuild those that you know to be wrong: quoratectl \
+                 member rebuild"
+            ),
+            _ => tracing::info!(
+                member,
+                alarm = alarm.alarm().as_str_name(),
+                "disarming an alarm: a majority agrees again, or the member was removed"
+            ),
+        }
+        if let Err(error) = store.propose_own(Request::Alarm(alarm)).await {
+            tracing::warn!(member, %error, "cannot raise or disarm an alarm; will retry");
+        }
+    }
+}
+
+/// Collects the reports of all reachable members, including this one.
+async fn reports(store: &Store) -> BTreeMap<MemberId, Report> {
+    let this = store.identity().member_id;
+    let others: Vec<MemberId> = store.membership().members().map(|member| member.id).filter(|id| *id != this).collect();
+    let ask = |id: MemberId| async move {
+        match store.peers().call(id, Call::Integrity, CALL_TIMEOUT).await {
+            Ok(Reply::Integrity(report)) => Some((id, report)),
+            _ => None,
+        }
+    };
+    let speaking = others.into_iter().filter(|id| store.peers().speaks_integrity(*id));
+    let mut reports: BTreeMap<MemberId, Report> = join_all(speaking.map(ask)).await.into_iter().flatten().collect();
+    if let Ok(inspection) = store.inspect().await {
+        reports.insert(this, inspection.integrity);
+    }
+    reports
+}

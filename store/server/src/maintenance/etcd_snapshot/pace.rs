@@ -1,0 +1,281 @@
+//! Throttles the scan that reads a member's data for a backup. The scan competes with writers for CPU and disk, and so
+//! does its client if it runs on the same machine. So while there are writes, the scan sleeps after each chunk.
+//! Otherwise it runs as fast as its client reads.
+//!
+//! Rows that are deleted during the scan stay on disk until it finishes, in the worst case all rows that existed at its
+//! start. So the scan is throttled only while the disk has that much free space.
+
+use std::cell::RefCell;
+use std::thread::Builder;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use quorate_core::backend::{Cursor, Error, Family, Row, View};
+use quorate_core::log::Index;
+use tokio::sync::mpsc;
+use tonic::Status;
+
+use crate::state::store::{ReadView, Store};
+use crate::sys::priority::on_thread_with_lower_priority;
+
+/// A sleep lasts this many times as long as the preceding work.
+const SLEEP_FACTOR: u32 = 4;
+/// The minimum read rate, because the backup of a large database must not take hours.
+const BYTES_PER_SECOND_MIN: f64 = (20 << 20) as f64;
+/// The member counts as busy for this long after a write.
+const BUSY: Duration = Duration::from_secs(5);
+/// The limits of a chunk, which is read between two sleeps: less than a millisecond of work.
+const PIECE_BYTES: usize = 64 << 10;
+const PIECE_ROWS: u32 = 512;
+/// For a client with a deadline, the rate allows reading this multiple of the data size in time. Some rows are read up
+/// to three times, and small rows take more space than the size accounts for.
+const DEADLINE_MARGIN: f64 = 4.0;
+
+/// The member state that the scan samples between two chunks.
+#[derive(Clone, Copy)]
+struct MemberState {
+    applied: Index,
+    free_bytes: u64,
+}
+
+/// Decides when to sleep. The caller supplies the time and the member state.
+struct Pace {
+    size: u64,
+    bytes_per_second_min: f64,
+    applied: Index,
+    busy_until: Option<Instant>,
+    /// When the current chunk was due to start.
+    began: Instant,
+}
+
+impl Pace {
+    /// Creates a throttle for `size` bytes of data and a client with the given timeout.
+    fn new(size: u64, timeout: Option<Duration>, applied: Index, now: Instant) -> Pace {
+        let needed = timeout.map_or(0.0, |timeout| DEADLINE_MARGIN * size as f64 / timeout.as_secs_f64());
+        Pace { size, bytes_per_second_min: BYTES_PER_SECOND_MIN.max(needed), applied, busy_until: None, began: now }
+    }
+
+    /// How long to sleep after a chunk of `bytes` bytes.
+    fn rest(&mut self, bytes: usize, MemberState { applied, free_bytes }: MemberState, now: Instant) -> Duration {
+        if applied != self.applied {
+            (self.applied, self.busy_until) = (applied, Some(now + BUSY));
+        }
+        let took = now.saturating_duration_since(self.began);
+        let rest = if free_bytes >= self.size && self.busy_until.is_some_and(|until| now < until) {
+            let longest = Duration::from_secs_f64(bytes as f64 / self.bytes_per_second_min);
+            longest.saturating_sub(took).min(took * SLEEP_FACTOR)
+        } else {
+            Duration::ZERO
+        };
+        // A thread wakes up late. The delay counts as work of the next chunk, whose sleep is shorter in return.
+        self.began = now + rest;
+        rest
+    }
+}
+
+/// A view whose cursors share one throttle. They fail once the backup is canceled. Otherwise a scan could continue for
+/// many minutes after its client disconnected, keeping old rows on disk and occupying a backup slot.
+pub(super) struct ThrottledView<'a> {
+    view: &'a dyn View,
+    look: Box<dyn Fn() -> MemberState + 'a>,
+    is_wanted: Box<dyn Fn() -> bool + 'a>,
+    walk: RefCell<Walk>,
+}
+
+struct Walk {
+    pace: Pace,
+    /// Read since the last sleep.
+    rows: u32,
+    bytes: usize,
+}
+
+impl<'a> ThrottledView<'a> {
+    /// `timeout` is the client's, if it has set one. The scan is canceled when `is_there` returns false, the database
+    /// is replaced, or the member stops.
+    pub fn new(
+        view: &'a ReadView,
+        store: &'a Store,
+        timeout: Option<Duration>,
+        is_there: impl Fn() -> bool + 'a,
+    ) -> ThrottledView<'a> {
+        let status = store.status();
+        let pace = Pace::new(status.db_size_in_use, timeout, status.applied, Instant::now());
+        let look = move || MemberState { applied: store.status().applied, free_bytes: store.backend().free_bytes() };
+        let is_wanted = move || is_there() && !view.is_replaced() && !store.0.read_waiters.is_closed();
+        ThrottledView::of(view, pace, look, is_wanted)
+    }
+
+    fn of(
+        view: &'a dyn View,
+        pace: Pace,
+        look: impl Fn() -> MemberState + 'a,
+        is_wanted: impl Fn() -> bool + 'a,
+    ) -> ThrottledView<'a> {
+        let walk = RefCell::new(Walk { pace, rows: 0, bytes: 0 });
+        ThrottledView { view, look: Box::new(look), is_wanted: Box::new(is_wanted), walk }
+    }
+
+    /// Counts a row. At the end of a chunk it sleeps, or fails if the backup was canceled.
+    fn count_row(&self, row: Option<Row<'_>>) -> Result<(), Error> {
+        let mut walk = self.walk.borrow_mut();
+        walk.rows += 1;
+        walk.bytes += row.map_or(0, |row| row.key.len() + row.value.len());
+        if walk.rows < PIECE_ROWS && walk.bytes < PIECE_BYTES {
+            return Ok(());
+        }
+        let bytes = std::mem::take(&mut walk.bytes);
+        walk.rows = 0;
+        if !(self.is_wanted)() {
+            let reason = "the backup was canceled".to_owned();
+            return Err(Error { operation: "cursor", family: "all", reason });
+        }
+        let rest = walk.pace.rest(bytes, (self.look)(), Instant::now());
+        if !rest.is_zero() {
+            std::thread::sleep(rest);
+        }
+        Ok(())
+    }
+}
+
+impl View for ThrottledView<'_> {
+    fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, Error> {
+        self.view.get(family, key)
+    }
+
+    fn cursor(&self, family: Family, lower: &[u8], upper: Option<&[u8]>) -> Result<Box<dyn Cursor + '_>, Error> {
+        Ok(Box::new(Rows { rows: self.view.cursor(family, lower, upper)?, view: self }))
+    }
+}
+
+struct Rows<'a> {
+    rows: Box<dyn Cursor + 'a>,
+    view: &'a ThrottledView<'a>,
+}
+
+impl Cursor for Rows<'_> {
+    fn seek(&mut self, key: &[u8]) -> Result<Option<Row<'_>>, Error> {
+        let row = self.rows.seek(key)?;
+        self.view.count_row(row)?;
+        Ok(row)
+    }
+
+    fn seek_back(&mut self, key: &[u8]) -> Result<Option<Row<'_>>, Error> {
+        let row = self.rows.seek_back(key)?;
+        self.view.count_row(row)?;
+        Ok(row)
+    }
+
+    fn next(&mut self) -> Result<Option<Row<'_>>, Error> {
+        let row = self.rows.next()?;
+        self.view.count_row(row)?;
+        Ok(row)
+    }
+
+    fn back(&mut self) -> Result<Option<Row<'_>>, Error> {
+        let row = self.rows.back()?;
+        self.view.count_row(row)?;
+        Ok(row)
+    }
+}
+
+/// Runs `work` on a thread with lower priority than those that serve clients. If the thread cannot be started, the
+/// client gets an error.
+pub(super) fn spawn<T: Send + 'static>(answers: mpsc::Sender<Result<T, Status>>, work: impl FnOnce() + Send + 'static) {
+    tokio::task::spawn_blocking(move || {
+        if let Err(error) = on_thread_with_lower_priority(Builder::new().name("backup".to_owned()), work) {
+            let reason = format!("cannot start a thread to read the data: {error}; raise the limit of tasks");
+            // The client may have disconnected.
+            let _ = answers.blocking_send(Err(Status::unavailable(reason)));
+        }
+    });
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use quorate_core::backend::WriteBatch;
+    use quorate_core::memory::Memory;
+
+    use super::*;
+
+    const PIECES: u32 = 1_000;
+    const MIB: u64 = 1 << 20;
+
+    /// A member state with enough free disk space.
+    fn at(applied: Index) -> MemberState {
+        MemberState { applied, free_bytes: 1_000 * MIB }
+    }
+
+    fn pace(timeout: Option<Duration>, now: Instant) -> Pace {
+        Pace::new(1_000 * MIB, timeout, 0, now)
+    }
+
+    /// The average duration of a chunk including its sleep, under constant writes, if reading it takes `work`.
+    fn lasts(timeout: Option<Duration>, work: Duration, wakes_late: Duration) -> Duration {
+        let start = Instant::now();
+        let (mut pace, mut now, mut planned) = (pace(timeout, start), start, start);
+        for piece in 1..=PIECES {
+            now += work;
+            let rest = pace.rest(PIECE_BYTES, at(piece.into()), now);
+            planned = now + rest;
+            now = if rest.is_zero() { planned } else { planned + wakes_late };
+        }
+        (planned - start) / PIECES
+    }
+
+    #[test]
+    fn writers_get_most_of_the_time_but_a_backup_keeps_a_minimum_rate() {
+        let micros = Duration::from_micros;
+        let slowest = micros(3_125);
+        for (work, expected) in [(100, micros(500)), (700, slowest), (3_000, slowest), (5_000, micros(5_000))] {
+            assert_eq!(lasts(None, micros(work), Duration::ZERO), expected, "{work} µs of work");
+        }
+        assert_eq!(lasts(None, micros(700), micros(1_000)), slowest, "a late thread makes up for it");
+    }
+
+    #[test]
+    fn a_backup_is_throttled_only_while_there_are_writes() {
+        let (start, work) = (Instant::now(), Duration::from_millis(1));
+        let mut pace = pace(None, start);
+        assert_eq!(pace.rest(PIECE_BYTES, at(0), start + work), Duration::ZERO, "nothing was written since it began");
+        assert!(pace.rest(PIECE_BYTES, at(1), start + 2 * work) > work);
+        let soon = pace.began + work;
+        assert!(pace.rest(PIECE_BYTES, at(1), soon) > work, "the next write may come at any time");
+        pace.began = start + 2 * work + BUSY;
+        assert_eq!(pace.rest(PIECE_BYTES, at(1), pace.began + work), Duration::ZERO);
+    }
+
+    #[test]
+    fn a_backup_is_not_throttled_while_the_disk_lacks_space_for_the_rows_that_it_pins() {
+        let (start, work) = (Instant::now(), Duration::from_millis(1));
+        let mut pace = pace(None, start);
+        let is_short = MemberState { free_bytes: 1_000 * MIB - 1, ..at(1) };
+        assert_eq!(pace.rest(PIECE_BYTES, is_short, start + work), Duration::ZERO);
+        assert!(pace.rest(PIECE_BYTES, at(1), start + 2 * work) > work);
+    }
+
+    #[test]
+    fn a_scan_stops_soon_after_its_client_has_disconnected() {
+        let (mut stored, mut batch) = (Memory::default(), WriteBatch::default());
+        (0..3 * PIECE_ROWS).for_each(|key| batch.put(Family::Values, key.to_be_bytes().to_vec(), &b"row"[..]));
+        stored.write(&batch);
+        let is_there = Cell::new(true);
+        let view = ThrottledView::of(&stored, pace(None, Instant::now()), || at(0), || is_there.get());
+        let mut cursor = view.cursor(Family::Values, &[], None).unwrap();
+        (0..=PIECE_ROWS).for_each(|_| assert!(cursor.next().unwrap().is_some()));
+        is_there.set(false);
+        assert!((0..PIECE_ROWS).any(|_| cursor.next().is_err()));
+    }
+
+    #[test]
+    fn a_client_with_a_deadline_gets_its_backup_in_time() {
+        let (work, timeout) = (Duration::from_micros(300), Duration::from_secs(20));
+        let in_time = lasts(Some(timeout), work, Duration::ZERO);
+        let pieces = u32::try_from(1_000 * MIB / PIECE_BYTES as u64).unwrap();
+        assert!(in_time * pieces * 3 < timeout, "{in_time:?}");
+        assert_eq!(lasts(Some(Duration::ZERO), work, Duration::ZERO), work);
+        let hours = Some(Duration::from_secs(7_200));
+        assert_eq!(lasts(hours, work, Duration::ZERO), lasts(None, work, Duration::ZERO));
+    }
+}

@@ -1,0 +1,240 @@
+//! `quorate snapshot restore`: creates a data directory whose member starts with the state of a snapshot file, or of a
+//! backup on standard input.
+//!
+//! The Raft log starts after that state, as it does after a snapshot from a leader, so a member that joins later always
+//! receives the state. Every member of the new cluster is restored from the same file with the same member list. The
+//! cluster id is derived from the restored state, so the others reject a member that was started empty or restored from
+//! another file.
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use prost::Message;
+use quorate_core::apply::{AdoptError, Machine};
+use quorate_core::log::{HardState, SnapshotMeta};
+use quorate_core::membership::{self, Founding};
+use quorate_core::mvcc;
+use quorate_core::wal_format::{Group, SnapshotMarker};
+use sha2::{Digest, Sha256};
+
+use super::adopt::{self, Buckets, adopt};
+use super::arguments::{self, Arguments, USAGE};
+use super::handed::{self, Handed};
+use super::{interrupt, source};
+use crate::config::{self, Config};
+use crate::storage::datadir::{self, Admission, Directory, Identity, Origin, Seed};
+use crate::storage::rocksdb::{self, Backend, OpenError};
+use crate::storage::wal::{self, Wal};
+use crate::sys::volume::Volume;
+
+/// etcdutl's exit code for wrong arguments.
+const BAD_ARGUMENTS: u8 = 128;
+/// This exit code tells `quoratectl backup verify` that the backup itself is corrupt.
+const CORRUPT_BACKUP: u8 = 65;
+
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error(transparent)]
+    Arguments(#[from] arguments::Error),
+    #[error(
+        "unknown command {0:?} for \"quorate snapshot\": the only command is restore; see also `quoratectl \
+         snapshot save` and `quoratectl snapshot status`"
+    )]
+    Command(String),
+    #[error(transparent)]
+    Source(#[from] source::Error),
+    #[error(transparent)]
+    Handed(#[from] handed::Error),
+    #[error(transparent)]
+    Directory(#[from] datadir::Error),
+    #[error(transparent)]
+    Open(#[from] OpenError),
+    #[error(transparent)]
+    Adopt(#[from] adopt::Error),
+    #[error(transparent)]
+    Log(#[from] wal::Error),
+    #[error("cannot listen for signals: {0}")]
+    Signals(std::io::Error),
+    #[error(
+        "no space for the restored state in {}: it needs up to {needed} bytes, and {free} are free; free space, \
+         or use a directory on a larger disk",
+        .path.display()
+    )]
+    NoSpace { path: PathBuf, needed: u64, free: u64 },
+}
+
+impl Error {
+    /// Whether the database has run out of space. Other errors of this kind already contain their file and its size.
+    fn is_no_space(&self) -> bool {
+        match self {
+            Error::Open(error) => error.is_no_space(),
+            Error::Adopt(adopt::Error::Database(error)) => rocksdb::is_no_space(&error.reason),
+            _ => false,
+        }
+    }
+}
+
+/// Runs `quorate snapshot …`, whose arguments follow the word `snapshot`.
+pub fn command(arguments: impl IntoIterator<Item = String>) -> ExitCode {
+    match run(arguments) {
+        Ok(text) => {
+            println!("{}", text.trim_end());
+            ExitCode::SUCCESS
+        }
+        Err(error) => {
+            eprintln!("Error: {error}");
+            match error {
+                Error::Arguments(_) | Error::Command(_) => ExitCode::from(BAD_ARGUMENTS),
+                Error::Adopt(
+                    adopt::Error::Hash { .. }
+                    | adopt::Error::Mismatch { .. }
+                    | adopt::Error::Adopt(AdoptError::Malformed { .. })
+                    | adopt::Error::Handed(handed::Error::Order(_)),
+                ) => ExitCode::from(CORRUPT_BACKUP),
+                _ => ExitCode::FAILURE,
+            }
+        }
+    }
+}
+
+fn run(arguments: impl IntoIterator<Item = String>) -> Result<String, Error> {
+    let mut arguments = arguments.into_iter();
+    match arguments.next().as_deref() {
+        None | Some("-h" | "--help" | "help") => Ok(USAGE.to_owned()),
+        Some("restore") => match arguments::parse(arguments)? {
+            Some(arguments) => restore(&arguments),
+            None => Ok(USAGE.to_owned()),
+        },
+        Some(other) => Err(Error::Command(other.to_owned())),
+    }
+}
+
+/// Runs the restore and returns the message to print.
+fn restore(arguments: &Arguments) -> Result<String, Error> {
+    let Arguments { file, skip_hash_check, .. } = arguments;
+    if file.as_os_str() == arguments::STANDARD_INPUT {
+        return into_directory(arguments, &mut Handed::open(std::io::stdin().lock())?);
+    }
+    let database = source::open(file, *skip_hash_check)?;
+    into_directory(arguments, &mut Buckets::of(&database)?)
+}
+
+fn into_directory(arguments: &Arguments, source: &mut impl adopt::Source) -> Result<String, Error> {
+    let config = &arguments.config;
+    // From here on, an interrupted restore leaves files to remove.
+    interrupt::listen().map_err(Error::Signals)?;
+    let log = config.wal_dir.as_deref();
+    let directory = if arguments.once {
+        match Directory::restored(&config.data_dir)?.filter(|identity| identity.member_id == own_id(config)) {
+            Some(Identity { member_id, .. }) => return Ok(format!("Member {member_id:x} was restored before")),
+            None => Directory::begin_restore_anew(&config.data_dir, log)?,
+        }
+    } else {
+        Directory::begin_restore(&config.data_dir, log)?
+    };
+    match fill(arguments, source, &directory) {
+        Ok(text) => {
+            directory.end_restore()?;
+            Ok(text)
+        }
+        Err(error) => {
+            directory.give_up_restore();
+            if !error.is_no_space() {
+                return Err(error);
+            }
+            let path = config.data_dir.clone();
+            // A member needs space for its log besides the rows.
+            let free = Volume::of(&path).map_or(0, |volume| volume.free_bytes);
+            Err(Error::NoSpace { needed: source.bytes() + wal::SEGMENT_BYTES, free, path })
+        }
+    }
+}
+
+/// The cluster that the flags describe.
+fn founding(config: &Config) -> Founding {
+    let config::Founding::New { members, token } = &config.founding else {
+        unreachable!("the flags of a restore always describe a new cluster");
+    };
+    let named: Vec<_> = members
+        .iter()
+        .map(|member| (member.name.clone(), member.peer_urls.iter().map(ToString::to_string).collect(), String::new()))
+        .collect();
+    membership::founding(&named, token)
+}
+
+/// The id of this member, which does not depend on the restored state.
+fn own_id(config: &Config) -> u64 {
+    founding(config).by_name(&config.name).expect("it was checked that this member is in the list").id
+}
+
+fn fill(arguments: &Arguments, source: &mut impl adopt::Source, directory: &Directory) -> Result<String, Error> {
+    let Arguments { config, bump_revision, mark_compacted, .. } = arguments;
+    let founding = founding(config);
+    let name = directory.database()?;
+    let database = Backend::open(&directory.databases().join(&name), rocksdb::Options::of_this_machine())?;
+    datadir::sync_directory(&directory.databases())?;
+    let adopted = adopt(source, &database, &founding, *bump_revision, *mark_compacted);
+    if adopted.is_err() {
+        // The database is closed without writing data that is not needed any more.
+        database.abandon();
+    }
+    let machine = adopted?;
+    let applied = machine.applied();
+    let meta = SnapshotMeta { index: applied.index, term: applied.term, conf_state: machine.conf_state() };
+    begin_log(directory, &SnapshotMarker { meta, directory: name })?;
+    let state = machine.state();
+    let hash = mvcc::hash_kv(&database.live(), &state, 0).map_err(adopt::Error::from)?;
+    let restored = format!("restored {} {:08x} {}", state.revision, hash.hash, digest(&machine));
+    let identity = identity(&founding, &config.name, &restored);
+    let seeds = founding.members.into_iter().map(|member| Seed {
+        id: member.id,
+        name: member.name,
+        peer_urls: member.peer_urls,
+        learner: false,
+        disk_id: String::new(),
+    });
+    directory.bind(&identity, Admission { origin: Origin::Admitted, members: seeds.collect() }, None)?;
+    directory.note_log_begun()?;
+    let (path, id, cluster) = (config.data_dir.display(), identity.member_id, identity.cluster_id);
+    Ok(format!("Restored revision {} into {path}, for member {id:x} of cluster {cluster:x}", state.revision))
+}
+
+/// Hashes the state that the key hash does not cover: leases, users, roles and the last compaction. Members that differ
+/// in these would diverge, because some would apply a request that the others reject.
+fn digest(machine: &Machine) -> String {
+    let (auth, leases) = (machine.auth(), machine.leases());
+    let mut hash = Sha256::new();
+    hash.update(machine.compact_revision().to_be_bytes());
+    hash.update((leases.len() as u64).to_be_bytes());
+    for (id, lease) in leases {
+        hash.update(id.to_be_bytes());
+        hash.update(lease.ttl_seconds.to_be_bytes());
+    }
+    hash.update([u8::from(auth.is_enabled())]);
+    hash.update(auth.revision().to_be_bytes());
+    auth.roles()
+        .filter_map(|name| auth.to_role(name))
+        .for_each(|role| hash.update(role.encode_length_delimited_to_vec()));
+    auth.users()
+        .filter_map(|name| auth.to_user(name))
+        .for_each(|user| hash.update(user.encode_length_delimited_to_vec()));
+    hex::encode(hash.finalize())
+}
+
+/// Derives the cluster id from the members and their initial state.
+fn identity(founding: &Founding, name: &str, state: &str) -> Identity {
+    let own = founding.by_name(name).expect("it was checked that this member is in the list");
+    let first = founding.members.first().map_or(0, |member| member.id);
+    let cluster_id = membership::recovered_cluster_id(founding.cluster_id, first, state);
+    Identity { cluster_id, member_id: own.id, name: name.to_owned() }
+}
+
+/// Writes the log's first group, which records that the database contains everything up to the restored state.
+fn begin_log(directory: &Directory, marker: &SnapshotMarker) -> Result<(), Error> {
+    let (mut wal, _) = Wal::open(directory.log(), wal::Options::new(directory.disk_id()?), 0)?;
+    let SnapshotMeta { index, term, .. } = marker.meta;
+    let hard_state = Some(HardState { term, vote: 0, commit: index });
+    let number = wal.last_group() + 1;
+    wal.append(Group { number, commit: index, hard_state, entries: &[], marker: Some(marker) })?;
+    Ok(())
+}

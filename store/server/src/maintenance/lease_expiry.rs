@@ -1,0 +1,241 @@
+//! The leader's task that proposes the revocation of expired leases.
+
+use std::time::Duration;
+
+use quorate_api::etcdserverpb::AlarmType;
+use quorate_core::apply::each_attached;
+use quorate_core::backend::View;
+use quorate_core::command::{Expiry, Request};
+use quorate_core::lease::Due;
+use quorate_core::log::Term;
+use quorate_core::mvcc;
+use tokio::task::{JoinError, JoinSet};
+
+use crate::state::lease::{Lessor, now_ms};
+use crate::state::store::Store;
+
+/// Maximum sleep while this member is the leader. The task is not woken when a new lease is granted that expires before
+/// those it knew of.
+const CHECK_INTERVAL_MAX: Duration = Duration::from_millis(500);
+
+/// Leases that expire within this interval are batched, so that many small ones share a log entry and a sync.
+const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(20);
+
+/// Maximum number of leases and keys in expiries that are proposed but not yet applied. The driver batches pending
+/// proposals into one entry, and other writes wait until it is applied: about 10 ms at this limit. A hundred thousand
+/// leases still expire within seconds.
+const IN_FLIGHT_MAX: usize = 256;
+
+/// Delay before a retry, after an expiry with an unknown outcome or a failed leadership confirmation.
+const RETRY_AFTER: Duration = Duration::from_millis(500);
+
+/// The expiries that are proposed and not yet applied.
+#[derive(Default)]
+struct InFlight {
+    /// Each task returns the number of leases and keys that its expiry covers.
+    proposals: JoinSet<usize>,
+    changes: usize,
+}
+
+impl InFlight {
+    fn room(&self) -> usize {
+        IN_FLIGHT_MAX.saturating_sub(self.changes)
+    }
+
+    fn add(&mut self, changes: usize, proposal: impl Future<Output = ()> + Send + 'static) {
+        self.changes += changes;
+        self.proposals.spawn(async move {
+            proposal.await;
+            changes
+        });
+    }
+
+    /// Removes finished proposals.
+    fn forget_ended(&mut self) {
+        while let Some(ended) = self.proposals.try_join_next() {
+            self.forget(ended);
+        }
+    }
+
+    /// Waits for one more proposal to finish, if any is in flight.
+    async fn wait_for_one(&mut self) {
+        if let Some(ended) = self.proposals.join_next().await {
+            self.forget(ended);
+        }
+    }
+
+    fn forget(&mut self, ended: Result<usize, JoinError>) {
+        // A panic would already have exited the process.
+        self.changes -= ended.unwrap_or_default();
+    }
+}
+
+/// Returns the longest prefix of `due` that fits into `room`, each lease with the number of changes that revoking it
+/// makes: the lease plus its keys. If nothing is in flight (`alone`), the first lease fits regardless of its key count,
+/// because a revocation is atomic.
+fn choose(view: &dyn View, due: &[Due], room: usize, alone: bool) -> Result<Vec<(Due, usize)>, mvcc::Error> {
+    let (mut chosen, mut left) = (Vec::new(), room);
+    for due in due {
+        let mut changes = 1;
+        each_attached(view, due.id, &[], |_| {
+            changes += 1;
+            Ok(changes <= left)
+        })?;
+        if changes > left && !(alone && chosen.is_empty()) {
+            break;
+        }
+        left = left.saturating_sub(changes);
+        chosen.push((*due, changes));
+        if left == 0 {
+            break;
+        }
+    }
+    Ok(chosen)
+}
+
+/// Runs `choose` on the current data, on a blocking thread. Returns `None` if the data cannot be read.
+async fn choose_now(store: &Store, due: Vec<Due>, room: usize, alone: bool) -> Option<Vec<(Due, usize)>> {
+    let view = store.0.backend.load().snapshot();
+    match tokio::task::spawn_blocking(move || choose(&view, &due, room, alone)).await {
+        Ok(Ok(chosen)) => Some(chosen),
+        Ok(Err(error)) => {
+            if !store.report_damage_of(&error) {
+                tracing::warn!(%error, "cannot read the keys of expired leases; retrying");
+            }
+            None
+        }
+        // The member is stopping.
+        Err(_) => None,
+    }
+}
+
+impl Lessor {
+    /// Runs until the lessor is stopped.
+    pub async fn run(self, store: Store) {
+        let stopped = self.0.stopped.clone();
+        tokio::select! {
+            () = stopped.cancelled() => {}
+            () = self.expire_forever(store) => {}
+        }
+    }
+
+    async fn expire_forever(self, store: Store) {
+        let mut in_flight = InFlight::default();
+        let mut more_are_due = false;
+        loop {
+            in_flight.forget_ended();
+            if in_flight.room() < IN_FLIGHT_MAX / 2 {
+                // Wait until half of the capacity is free, so that one leadership confirmation serves many expiries.
+                in_flight.wait_for_one().await;
+                continue;
+            }
+            let Some(sleep) = self.until_next_check() else {
+                self.0.promoted.notified().await;
+                continue;
+            };
+            if !std::mem::take(&mut more_are_due) {
+                tokio::time::sleep(sleep).await;
+            }
+            let room = in_flight.room();
+            let due = self.lock().leases.due(now_ms(), room);
+            if due.is_empty() {
+                continue;
+            }
+            let count = due.len();
+            let Some(mut chosen) = choose_now(&store, due, room, in_flight.changes == 0).await else {
+                tokio::time::sleep(RETRY_AFTER).await;
+                continue;
+            };
+            if chosen.is_empty() {
+                // The next lease has many keys and must wait until nothing else is in flight.
+                in_flight.wait_for_one().await;
+                more_are_due = true;
+                continue;
+            }
+            let is_full = count == room || chosen.len() < count;
+            // When renewals wait for entries to be applied, expiry waits too. A lease whose TTL elapsed only because of
+            // that wait does not expire (`Leases::stand_still`).
+            let Ok(term) = store.confirm_leadership().await else {
+                tokio::time::sleep(RETRY_AFTER).await;
+                continue;
+            };
+            {
+                let mut state = self.lock();
+                chosen.retain(|(due, _)| !state.leases.begin_expiry(now_ms(), term, vec![*due]).is_empty());
+            }
+            more_are_due = is_full && !chosen.is_empty();
+            for (due, changes) in chosen {
+                in_flight.add(changes, self.clone().propose(store.clone(), term, due));
+            }
+        }
+    }
+
+    /// Time until the next check; `None` while this member is not the leader.
+    fn until_next_check(&self) -> Option<Duration> {
+        let state = self.lock();
+        state.leases.term()?;
+        let next_ms = state.leases.next_due_ms().map(|next_ms| next_ms.saturating_sub(now_ms()));
+        let sleep = next_ms.map_or(CHECK_INTERVAL_MAX, Duration::from_millis);
+        Some(sleep.clamp(CHECK_INTERVAL_MIN, CHECK_INTERVAL_MAX))
+    }
+
+    /// Proposes one expiry until it has an outcome. Retrying is safe: the proposal identifies the lease by its grant
+    /// index, and takes effect only in the given term.
+    async fn propose(self, store: Store, term: Term, due: Due) {
+        let expiry = Some(Expiry { grant_index: due.grant_index, term });
+        loop {
+            // This alarm blocks all writes. Until it is disarmed, retries would only fill the log.
+            store.wait_status(|status| !status.alarms.is_raised(AlarmType::Corrupt)).await;
+            if !self.waits_for_outcome(term, due) {
+                return;
+            }
+            match store.propose_own(Request::LeaseRevoke { id: due.id, expiry }).await {
+                Ok(_) if !self.waits_for_outcome(term, due) => {
+                    store.metrics().lease.expired.inc();
+                    return;
+                }
+                // The new leader expires the lease. Not logged, because there may be thousands.
+                Err(_) if !self.waits_for_outcome(term, due) => return,
+                Ok(_) => tracing::warn!(lease = due.id, term, "a lease expiry had no effect; retrying"),
+                Err(error) => tracing::warn!(lease = due.id, term, %error, "cannot propose a lease expiry; retrying"),
+            }
+            tokio::time::sleep(RETRY_AFTER).await;
+        }
+    }
+
+    fn waits_for_outcome(&self, term: Term, due: Due) -> bool {
+        self.lock().leases.awaits_outcome(term, due)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_core::backend::{Family, WriteBatch};
+    use quorate_core::memory::Memory;
+
+    use super::*;
+
+    /// Writes have to wait while a batch of expiries is applied.
+    #[test]
+    fn leases_with_many_keys_expire_in_smaller_batches_and_the_largest_alone() {
+        let mut batch = WriteBatch::default();
+        for (id, keys) in [(2_i64, 10), (3, 300)] {
+            for key in 0..keys {
+                // A row of an attached key (`core/apply/lease`).
+                let row = [&b"k"[..], &id.to_be_bytes(), format!("key {key}").as_bytes()].concat();
+                batch.put(Family::Lease, row, Vec::new());
+            }
+        }
+        let mut rows = Memory::default();
+        rows.write(&batch);
+        let due = [1, 2, 3, 4].map(|id| Due { id, grant_index: 7 });
+        let chosen = |from: usize, room, alone| {
+            let chosen = choose(&rows, &due[from..], room, alone).unwrap();
+            chosen.into_iter().map(|(due, changes)| (due.id, changes)).collect::<Vec<_>>()
+        };
+        assert_eq!(chosen(0, IN_FLIGHT_MAX, true), [(1, 1), (2, 11)]);
+        assert!(chosen(2, IN_FLIGHT_MAX - 12, false).is_empty(), "it waits for those");
+        assert_eq!(chosen(2, IN_FLIGHT_MAX, true), [(3, IN_FLIGHT_MAX + 1)], "nothing else begins beside it");
+        assert_eq!(chosen(3, 1, false), [(4, 1)]);
+    }
+}

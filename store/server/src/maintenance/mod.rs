@@ -1,0 +1,7 @@
+//! Background work: history compaction, lease expiry, scrubbing, corruption checks, and snapshots in etcd's format.
+
+pub mod compactor;
+pub mod corruption_check;
+pub mod etcd_snapshot;
+pub(crate) mod lease_expiry;
+pub mod scrub;

@@ -1,0 +1,71 @@
+//! The scrub: slowly and repeatedly rereads all data of this member to verify it (`quorate_core::mvcc::scrub`).
+//! Corruption raises the CORRUPT alarm.
+//!
+//! A snapshot is held only for one step, never for a whole pass, so rows that are compacted during a pass can be freed.
+
+use std::time::Duration;
+
+use quorate_core::mvcc::{Revision, Scrub, ScrubLimits, scrub};
+
+use crate::state::store::Store;
+
+/// The limits of one step, which takes well under a millisecond excluding disk reads.
+const STEP: ScrubLimits = ScrubLimits { versions: 256, bytes: 1 << 20 };
+/// Pause between two steps, which limits the rate to 4 MiB and a thousand versions a second.
+const STEP_PAUSE: Duration = Duration::from_millis(250);
+
+/// A scan of all data. It stops at the revision that was current when it started. Otherwise clients that write faster
+/// than it reads would keep it from ever returning to the old data.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Pass {
+    next: Revision,
+    last: i64,
+}
+
+impl Pass {
+    /// The rest of the pass after this step; `None` if the pass is complete.
+    fn after(self, step: &Scrub) -> Option<Pass> {
+        let next = step.next.filter(|next| next.main <= self.last)?;
+        Some(Pass { next, ..self })
+    }
+}
+
+/// Scrubs until the server stops, pausing for `rest` between two passes. The first pass starts immediately.
+pub async fn run(store: Store, rest: Duration) {
+    let mut unfinished: Option<Pass> = None;
+    while !store.0.inbox.is_closed() {
+        let pass = unfinished.unwrap_or_else(|| Pass { next: Revision::default(), last: store.status().revision });
+        // Corrupt data stays corrupt until the member is rebuilt.
+        let step = if store.is_quarantined() { None } else { step(&store, pass.next).await };
+        unfinished = step.and_then(|step| pass.after(&step));
+        let metrics = &store.0.metrics.disk;
+        if let Some(step) = step {
+            metrics.scrubbed_versions.inc_by(step.versions as u64);
+            metrics.scrubbed_bytes.inc_by(step.bytes as u64);
+            metrics.scrub_passes.inc_by(u64::from(unfinished.is_none()));
+        }
+        tokio::time::sleep(if unfinished.is_some() { STEP_PAUSE } else { rest }).await;
+    }
+}
+
+/// `None` if the step failed or found corruption.
+async fn step(store: &Store, from: Revision) -> Option<Scrub> {
+    let view = store.backend().snapshot().past_the_cache();
+    let stepped = tokio::task::spawn_blocking(move || scrub(&view, from, STEP)).await.ok()?;
+    stepped.inspect_err(|error| _ = store.report_damage_of(error)).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pass_stops_at_its_starting_revision_regardless_of_later_writes() {
+        let pass = Pass { next: Revision::default(), last: 7 };
+        let step = |main| Scrub { next: Some(Revision { main, sub: 1 }), versions: 256, bytes: 1 };
+        let next = Revision { main: 7, sub: 1 };
+        assert_eq!(pass.after(&step(7)), Some(Pass { next, last: 7 }));
+        assert_eq!(pass.after(&step(8)), None, "what was written since is read by the next pass");
+        assert_eq!(pass.after(&Scrub { next: None, ..step(7) }), None);
+    }
+}

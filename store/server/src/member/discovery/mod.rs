@@ -1,0 +1,44 @@
+//! Cluster discovery for a member with an empty data directory and no `--initial-cluster`: through DNS SRV records, or
+//! through a discovery cluster at which all members register.
+
+mod dns;
+mod registry;
+
+pub use dns::{named, places};
+pub use registry::registered;
+
+use crate::config::{self, url};
+
+/// Why discovery failed. The messages are etcd's where etcd has one.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error("error querying DNS SRV records: {secure}; {plain}")]
+    Records { secure: Box<quorate_dns::LookupError>, plain: Box<quorate_dns::LookupError> },
+    #[error("an SRV record's target is not a valid host: {0}")]
+    Target(url::Error),
+    #[error(
+        "cannot find local etcd member {0:?} in SRV records: no record resolves to one of this member's \
+         --initial-advertise-peer-urls"
+    )]
+    NotNamed(String),
+    #[error("discovery: size key not found; put the number of members under {0}")]
+    SizeMissing(String),
+    #[error("discovery: size key is bad: {0:?} is not a valid number of members")]
+    Size(String),
+    #[error("discovery: cluster is full; {0} members have registered before this one")]
+    Full(usize),
+    #[error("discovery: invalid peer URL: {0}")]
+    Registered(config::Error),
+    #[error("discovery: this member registered, but {0:?} is not among the members; give each member a unique --name")]
+    NotRegistered(String),
+    #[error(
+        "discovery: the cluster at --discovery-endpoints rejects this member: {0}; set --discovery-user and \
+         --discovery-password to a user with read and write permission on /_etcd/registry/"
+    )]
+    Refused(String),
+    #[error(transparent)]
+    Tls(#[from] crate::net::tls::Error),
+    /// A transient error that is retried.
+    #[error("{0}")]
+    Unavailable(String),
+}

@@ -1,0 +1,4 @@
+//! Sockets and TLS, for clients and peers alike.
+
+pub(crate) mod rewrite;
+pub mod tls;

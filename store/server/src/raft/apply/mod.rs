@@ -1,0 +1,192 @@
+//! Raft's state machine on the database: applies committed entries, deletes compacted rows (the sweep) and installs
+//! snapshots, in the order in which the driver submits the work.
+//!
+//! It runs on a dedicated thread (`thread`), so that the driver never blocks on a disk or on RocksDB while other
+//! members expect its heartbeats. A sole voter needs no heartbeats, so its driver applies entries inline while the
+//! storage thread is idle.
+//!
+//! Invariant: a client gets its response only after the batch is in the database and the log entry is durable on a
+//! majority.
+
+mod apply;
+mod describe;
+mod install;
+mod key_count;
+mod pace;
+mod parts;
+mod sweep;
+mod thread;
+
+pub use thread::StorageThread;
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_core::apply::Machine;
+use quorate_core::log::{Entry, Index};
+use quorate_core::mvcc::Peak;
+use tokio::sync::oneshot;
+
+use crate::peer::inbox::Input;
+use crate::raft::fatal::Fatal;
+use crate::state::store::Inner;
+use crate::storage::rocksdb::Backend;
+
+pub use install::Install;
+
+/// Work for the thread.
+pub enum Work {
+    Apply(Vec<Entry>),
+    ApplyChange {
+        entry: Entry,
+        payload: Bytes,
+    },
+    Install(Box<Install>),
+    /// Delete all rows that were compacted up to this revision, without pauses.
+    SweepTo {
+        revision: i64,
+        done: oneshot::Sender<()>,
+    },
+    /// The database was rewritten by a defragmentation.
+    Defragmented(oneshot::Sender<()>),
+    /// Continue work that the driver thread started and could not finish.
+    GoOn,
+}
+
+/// Everything that the thread owns.
+pub struct Storage {
+    inner: Arc<Inner>,
+    machine: Machine,
+    /// The highest size in use since the last defragmentation, which etcd's `Status` shows as `dbSize`.
+    peak: Peak,
+    /// The peak was lowered, and the next batch must store it.
+    notes_peak: bool,
+    key_counter: key_count::KeyCounter,
+    backend: Arc<Backend>,
+    warning_apply: Duration,
+    sweeper: sweep::Sweeper,
+    /// Callers that wait until compacted rows are deleted, with the revision of each.
+    asked: VecDeque<(i64, oneshot::Sender<()>)>,
+    /// A batch that the database has not accepted yet. Invariant: the node hands over no further entries before it is written and reported.
+    held: Option<apply::Held>,
+    pace: pace::Pace,
+    /// A snapshot is waiting to replace the database. Set when the driver submits it, so that work in progress can be
+    /// aborted.
+    snapshot_waits: Arc<AtomicBool>,
+    /// Whether the current thread may block on the database in the middle of a turn.
+    may_wait: bool,
+    /// Work that needs a thread that may block.
+    left: Option<Work>,
+    /// The member stopped in the middle of a turn, whose changes are incomplete.
+    is_broken_off: bool,
+    /// Results for the driver.
+    reports: Vec<Input>,
+}
+
+impl Storage {
+    pub fn new(
+        inner: Arc<Inner>,
+        machine: Machine,
+        peak: Peak,
+        backend: Arc<Backend>,
+        warning_apply: Duration,
+    ) -> Storage {
+        let key_counter = key_count::KeyCounter::begin(&backend, &inner.metrics.mvcc.keys);
+        let storage = Storage {
+            inner,
+            machine,
+            peak,
+            notes_peak: false,
+            key_counter,
+            backend,
+            warning_apply,
+            sweeper: sweep::Sweeper::default(),
+            asked: VecDeque::new(),
+            held: None,
+            pace: pace::Pace::default(),
+            snapshot_waits: Arc::default(),
+            may_wait: false,
+            left: None,
+            is_broken_off: false,
+            reports: Vec::new(),
+        };
+        storage.publish(storage.machine.applied().index);
+        storage.inner.read_waiters.applied(storage.machine.applied().index);
+        storage
+    }
+
+    /// Performs or starts the work. If the database is stalled, the batch is held (`is_held`). If the work has to block
+    /// and this thread may not, it is left for the storage thread (`take_left`).
+    ///
+    /// # Errors
+    /// The member cannot continue.
+    pub fn perform(&mut self, work: Work, may_wait: bool) -> Result<(), Fatal> {
+        self.may_wait = may_wait;
+        match work {
+            Work::Apply(entries) => self.apply(entries),
+            Work::ApplyChange { entry, payload } => self.apply_change(entry, payload),
+            Work::Install(install) => self.install(*install),
+            Work::SweepTo { revision, done } => {
+                self.asked.push_back((revision, done));
+                Ok(())
+            }
+            Work::Defragmented(done) => self.defragmented(done),
+            Work::GoOn => self.write_held(),
+        }
+    }
+
+    /// Work that was not done and must be handed to the storage thread.
+    pub fn take_left(&mut self) -> Option<Work> {
+        self.left.take()
+    }
+
+    /// Results for the driver, in order.
+    pub fn take_reports(&mut self) -> Vec<Input> {
+        std::mem::take(&mut self.reports)
+    }
+
+    /// Whether a batch is waiting because the database has not accepted it yet.
+    pub fn is_held(&self) -> bool {
+        self.held.is_some()
+    }
+
+    /// Whether the database accepts no writes until a flush succeeds, because its disk is full and its memory is used up. Before that,
+    /// entries are still applied, so that requests can free space.
+    fn is_full(&self) -> bool {
+        self.backend.is_stuck()
+    }
+
+    /// Whether the driver has stopped. Then nothing waits for a disk any more.
+    fn is_stopping(&self) -> bool {
+        self.inner.inbox.is_closed()
+    }
+
+    /// Publishes the applied state. This happens before clients get their responses, so that each client sees at least
+    /// its own revision in every later header.
+    fn publish(&self, applied: Index) {
+        let (machine, this) = (&self.machine, self.inner.identity.member_id);
+        let membership = machine.membership();
+        self.inner.peers.local().feature_level.store(u64::from(machine.feature_level()), Ordering::Relaxed);
+        self.inner.update_status(|status| {
+            status.applied = applied;
+            // The driver publishes the commit index only after its turn.
+            status.committed = status.committed.max(applied);
+            status.is_learner = membership.get(this).is_some_and(|member| member.learner);
+            status.removed = membership.is_removed(this);
+            status.revision = machine.revision();
+            status.compact_revision = machine.compact_revision();
+            status.feature_level = machine.feature_level();
+            status.downgrade = machine.downgrade().cloned();
+            status.alarms.clone_from(machine.alarms());
+            status.db_size_in_use = machine.size_in_use_bytes();
+            status.db_size = self.peak.bytes();
+        });
+        let report = machine.integrity().report();
+        if **self.inner.integrity.load() != report {
+            self.inner.integrity.store(Arc::new(report));
+        }
+    }
+}

@@ -1,0 +1,428 @@
+//! The driver thread: it takes events from the inbox, passes them to `core/node`, and performs the resulting effects.
+//!
+//! In a multi-member cluster the driver never blocks on a disk, so heartbeats are never late: the WAL (`log_thread`)
+//! and the database (`storage`) have dedicated threads. A sole voter sends no heartbeats, so it does their work inline
+//! while they are idle, which saves four thread handoffs per put. While the driver waits, its thread serves the peer
+//! connections (`runtime`).
+
+mod flush;
+mod full;
+mod install;
+mod live;
+mod log_reads;
+mod log_thread;
+mod older;
+mod pause;
+mod publish;
+mod rebuild;
+mod removal;
+mod remover;
+mod runtime;
+
+pub use flush::{Flusher, flush_policy};
+pub use log_reads::LogReads;
+pub use log_thread::LogThread;
+pub use runtime::DriverRuntime;
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+use quorate_core::apply::ChangeOutcome;
+use quorate_core::log::{Index, MemberId, SnapshotMeta};
+use quorate_core::membership;
+use quorate_core::node::{Effect, Event, Node, Status as NodeStatus};
+use quorate_core::replica::Role;
+
+use crate::peer::inbox::{Awaited, Input, Inspection};
+use crate::peer::{Snapshots, StallDetector};
+use crate::raft::apply::{StorageThread, Work};
+use crate::raft::fatal::Fatal;
+use crate::state::store::{Inner, Store};
+use crate::state::waiters::Confirmed;
+use crate::storage::datadir::Directory;
+use crate::storage::rocksdb::Troubles;
+use crate::sys::clock::{millis, unix_millis};
+
+/// How long a stopping leader waits for its leadership transfer.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Why the driver exited.
+#[derive(Debug)]
+pub enum Ended {
+    Stopped,
+    /// This member was removed from the configuration.
+    Removed,
+    /// Other members report that this member was removed, but too few for it to be certain (`raft/driver/removal.rs`).
+    SentAway,
+    Failed(Fatal),
+}
+
+/// Everything that the thread owns.
+pub struct Driver {
+    pub inner: Arc<Inner>,
+    pub node: Node,
+    pub storage: StorageThread,
+    /// Errors that the database in use has reported.
+    pub troubles: Troubles,
+    pub log: LogThread,
+    pub log_reads: LogReads,
+    pub stall: StallDetector,
+    pub flusher: Flusher,
+    pub snapshots: Snapshots,
+    pub directory: Directory,
+    pub heartbeat: Duration,
+    /// Applied entries that stay in the log for followers that were disconnected. Only whole segments are deleted, so usually far more
+    /// stay.
+    pub catch_up_entries: u64,
+}
+
+/// The state of the driver's loop.
+struct Loop {
+    driver: Driver,
+    /// Results of effects, for the next turn of the node.
+    events: Vec<Event>,
+    /// Snapshots that have arrived, until raft has decided on them.
+    offered: Vec<SnapshotMeta>,
+    read_token: u64,
+    published: Option<NodeStatus>,
+    leader_lost: Option<Instant>,
+    /// Since when this member counts as removed.
+    removed_at: Option<Instant>,
+    stopping: Option<Instant>,
+    began: Instant,
+    full: full::Full,
+    rebuild: rebuild::Rebuild,
+    older: older::Older,
+    /// Counts changes that must be published although no index moved.
+    changes: u64,
+}
+
+impl Driver {
+    /// Starts the thread, for peers whose connections run elsewhere.
+    ///
+    /// # Errors
+    /// A thread or a file descriptor cannot be created.
+    pub fn spawn(self) -> std::io::Result<JoinHandle<Ended>> {
+        self.spawn_in(DriverRuntime::new()?)
+    }
+
+    /// Starts the thread, which also runs the tasks of this runtime.
+    ///
+    /// # Errors
+    /// The system cannot start another thread.
+    pub fn spawn_in(self, runtime: DriverRuntime) -> std::io::Result<JoinHandle<Ended>> {
+        std::thread::Builder::new().name("driver".into()).spawn(move || {
+            let inner = self.inner.clone();
+            let full = full::Full::open(&self.directory);
+            let mut driver_loop = Loop {
+                driver: self,
+                events: Vec::new(),
+                offered: Vec::new(),
+                read_token: 0,
+                published: None,
+                leader_lost: None,
+                removed_at: None,
+                stopping: None,
+                began: Instant::now(),
+                full,
+                rebuild: rebuild::Rebuild::default(),
+                older: older::Older::default(),
+                changes: 0,
+            };
+            let ended = runtime.block_on(driver_loop.run()).unwrap_or_else(Ended::Failed);
+            // Write the frames of the last turn now, because a connection closes when the inbox rejects its input.
+            runtime.block_on(tokio::task::yield_now());
+            inner.inbox.close();
+            inner.read_waiters.set_alone(0);
+            runtime.linger();
+            inner.stop_waiting();
+            if !matches!(ended, Ended::Failed(_))
+                && let Err(error) = driver_loop.close()
+            {
+                return Ended::Failed(error);
+            }
+            ended
+        })
+    }
+}
+
+impl Loop {
+    /// Stops the storage and WAL threads and flushes the database. On a full disk it skips the flush, which could block
+    /// indefinitely.
+    fn close(self) -> Result<(), Fatal> {
+        let is_full = self.disk_full().is_some();
+        let Driver { inner, storage, log, .. } = self.driver;
+        if is_full {
+            // The storage thread may be blocked inside RocksDB on a compaction that lacks space.
+            inner.backend.load().abandon();
+        }
+        storage.close();
+        log.close();
+        let backend = inner.backend.load_full();
+        if is_full {
+            backend.abandon();
+            return Ok(());
+        }
+        if inner.status.load().is_downgrading()
+            && let Err(error) = backend.take_back_unfinished()
+        {
+            tracing::warn!(%error, "cannot roll back a partially applied large request: start this version once more before the older \
+                one, which would reject that state");
+        }
+        // This flush may be the first to find the disk full.
+        backend.flush_into_room()?;
+        if backend.trouble().is_some() {
+            backend.abandon();
+        }
+        Ok(())
+    }
+
+    async fn run(&mut self) -> Result<Ended, Fatal> {
+        if self.driver.inner.fenced.load(Ordering::Acquire) {
+            self.events.push(Event::Fence { fenced: true });
+        }
+        // Committed entries that are not applied are replayed before the first tick.
+        self.turn()?;
+        let mut next_tick = Instant::now() + self.driver.heartbeat;
+        let (inner, mut waiter) = (self.driver.inner.clone(), runtime::Waiter::new());
+        let mut has_ticked_early = false;
+        loop {
+            // Only once, so that the node's clock stays right if something else keeps this member from leading.
+            if !has_ticked_early && self.leads_at_next_tick() {
+                (next_tick, has_ticked_early) = (Instant::now(), true);
+            }
+            // A member that is not serving yet waits until its log is applied.
+            let applied = self.driver.node.awaits_applied() || !inner.open.load(Ordering::Acquire);
+            let awaited = Awaited { read_after: self.read_token, applied };
+            waiter.wait(next_tick, |context| inner.inbox.poll_filled(context, awaited)).await;
+            let drained = inner.inbox.take();
+            // One timestamp for the whole iteration. The next iteration detects a pause that starts later.
+            let now = Instant::now();
+            let paused_ms = pause::pause_length_ms(next_tick, self.driver.heartbeat, now);
+            if paused_ms > 0 {
+                self.events.push(Event::Paused { ms: paused_ms });
+            }
+            for input in drained.items {
+                let input = match input {
+                    Input::Event(event) if paused_ms > 0 => self.after_pause(event, paused_ms).map(Input::Event),
+                    input => Some(input),
+                };
+                if let Some(input) = input {
+                    self.take(input)?;
+                }
+            }
+            if drained.read_token != self.read_token {
+                self.read_token = drained.read_token;
+                self.events.push(Event::Read { token: self.read_token });
+            }
+            // A shorter heartbeat interval applies immediately.
+            next_tick = next_tick.min(now + self.driver.heartbeat);
+            if now >= next_tick {
+                self.note_late_heartbeat(now.saturating_duration_since(next_tick));
+                self.events.push(Event::Tick);
+                // Missed ticks are not repeated: after a pause the leader must not seem to have been silent.
+                next_tick = (next_tick + self.driver.heartbeat).max(now);
+                self.every_tick()?;
+            }
+            self.turn()?;
+            if let Some(ended) = self.ended() {
+                return Ok(ended);
+            }
+        }
+    }
+
+    /// Whether this is a sole voter that has replayed its log and is not yet leader. It need not wait for an election
+    /// timeout.
+    fn leads_at_next_tick(&self) -> bool {
+        self.published.is_some_and(|now| now.sole_voter && now.role != Role::Leader && now.applied >= now.commit)
+    }
+
+    /// Counts heartbeats that a leader sends a whole interval too late, as etcd does: the member is overloaded.
+    fn note_late_heartbeat(&self, late: Duration) {
+        if late >= self.driver.heartbeat && self.driver.node.status().role == Role::Leader {
+            self.driver.inner.metrics.server.heartbeats_late.inc();
+        }
+    }
+
+    fn take(&mut self, input: Input) -> Result<(), Fatal> {
+        match input {
+            Input::Event(Event::Refused { mut proposals }) => {
+                let inner = &self.driver.inner;
+                inner.proposals.keep_wanted(inner.identity.member_id, inner.identity.boot, &mut proposals);
+                self.events.push(Event::Refused { proposals });
+            }
+            Input::Event(event) => {
+                self.note_offer(&event);
+                self.events.push(event);
+            }
+            Input::ChangeApplied { index, outcome } => self.change_applied(index, outcome),
+            Input::Installed { number, troubles } => self.installed(number, troubles),
+            Input::Flushed { applied } => self.flushed(applied),
+            Input::LogFull(shortage) => self.log_full(shortage),
+            Input::Failed(reason) => return Err(Fatal::Told(reason)),
+            Input::Inspect(reply) => {
+                let inner = &self.driver.inner;
+                let inspection = Inspection {
+                    membership: inner.membership.load().as_ref().clone(),
+                    progress: self.driver.node.progress(),
+                    hears: self.driver.node.hears(),
+                    last_index: self.driver.node.last_index(),
+                    last_term: self.driver.node.last_term(),
+                    leaderless: self.driver.node.is_leaderless(),
+                    integrity: inner.integrity.load().as_ref().clone(),
+                };
+                // The caller may have stopped waiting.
+                let _ = reply.send(inspection);
+            }
+            Input::Rebuild(done) => self.begin_rebuild(done),
+            Input::SweepTo { revision, done } => self.hand_to_storage(Work::SweepTo { revision, done }, false)?,
+            Input::Defragmented(done) => self.hand_to_storage(Work::Defragmented(done), false)?,
+            Input::SetTimers { timers, done } => self.set_timers(timers, done),
+            Input::Fence { fenced, done } => self.fence(fenced, done)?,
+            Input::Stop => self.stop(),
+        }
+        Ok(())
+    }
+
+    /// Handles an applied membership change. Raft adopts it in the next turn, which is before the requesting client can
+    /// send another request.
+    fn change_applied(&mut self, index: Index, outcome: ChangeOutcome) {
+        let ChangeOutcome { id, result } = outcome;
+        self.events.push(Event::ChangeApplied { index, accepted: result.as_ref().ok().cloned() });
+        let inner = &self.driver.inner;
+        if id.member == inner.identity.member_id && id.boot == inner.identity.boot {
+            inner.proposals.answer_change(id.counter, result.map(|_| ()));
+        }
+    }
+
+    /// Runs the node, and performs its effects, until no event is left.
+    fn turn(&mut self) -> Result<(), Fatal> {
+        loop {
+            let events = std::mem::take(&mut self.events);
+            self.driver.node.set_clock(unix_millis(), self.driver.inner.status.load().feature_level);
+            let mut effects: VecDeque<Effect> = self.driver.node.turn(events).into();
+            self.publish_term();
+            while let Some(effect) = effects.pop_front() {
+                self.perform(effect)?;
+            }
+            if self.events.is_empty() {
+                break;
+            }
+        }
+        self.discard_rejected_snapshots();
+        self.publish();
+        Ok(())
+    }
+
+    fn perform(&mut self, effect: Effect) -> Result<(), Fatal> {
+        let inner = self.driver.inner.clone();
+        match effect {
+            Effect::Send(message) => match message.snapshot() {
+                Some(_) => self.driver.snapshots.send(message),
+                None => inner.peers.send(message),
+            },
+            Effect::Forward { to, sequence, term, mut proposals } => {
+                inner.proposals.keep_wanted(inner.identity.member_id, inner.identity.boot, &mut proposals);
+                if !proposals.is_empty() {
+                    inner.peers.forward(to, sequence, term, proposals);
+                }
+            }
+            Effect::Refuse { to, proposals } => inner.peers.refuse(to, proposals),
+            Effect::Persist { number, hard_state, entries, snapshot } => {
+                if let Some(meta) = snapshot {
+                    return self.install(number, meta, hard_state, entries);
+                }
+                let inline = self.driver.node.status().sole_voter;
+                if self.driver.log.persist(number, hard_state, entries, inline)? {
+                    self.events.push(Event::Persisted { number });
+                }
+            }
+            Effect::Apply(entries) => self.hand_to_storage(Work::Apply(entries), true)?,
+            Effect::ApplyChange { entry, payload } => {
+                self.hand_to_storage(Work::ApplyChange { entry, payload }, true)?
+            }
+            Effect::ReadReady { token, index, term, leads } => {
+                inner.read_waiters.confirm(token, index, Confirmed { term, leads });
+            }
+            Effect::Overloaded(id) => {
+                inner.proposals.refuse(id.counter, quorate_api::Error::RequestTooManyRequests);
+            }
+            Effect::ReadLog(range) => self.driver.log_reads.read(range)?,
+            Effect::CutLog { below, wanted_from } => self.driver.log.cut(below, wanted_from)?,
+            Effect::BuildSnapshot => self.driver.snapshots.build(inner.backend.load_full()),
+            Effect::DropSnapshot => self.driver.snapshots.drop_built(),
+            Effect::Flush => self.driver.flusher.begin(inner.backend.load_full())?,
+            Effect::End(loss) => return Err(loss.into()),
+        }
+        Ok(())
+    }
+
+    /// Passes work to the storage thread. If `inline` is set, this member is the sole voter and the storage thread is
+    /// idle, the driver does the work itself.
+    ///
+    /// With threads for everything, a sole voter would have a fifth less throughput: each put would spend more time in the kernel.
+    fn hand_to_storage(&mut self, work: Work, inline: bool) -> Result<(), Fatal> {
+        let may_wait = inline && self.driver.node.status().sole_voter;
+        let Some(mut storage) = may_wait.then(|| self.driver.storage.idle()).flatten() else {
+            self.driver.storage.hand_over(work);
+            return Ok(());
+        };
+        storage.perform(work, false)?;
+        let left = storage.take_left();
+        // Wake the thread if it has something left to do.
+        let has_more_work = storage.is_held() || storage.begins_to_sweep();
+        let reports = storage.take_reports();
+        drop(storage);
+        if let Some(work) = left.or_else(|| has_more_work.then_some(Work::GoOn)) {
+            self.driver.storage.hand_over(work);
+        }
+        reports.into_iter().try_for_each(|report| self.take(report))
+    }
+
+    /// Starts the shutdown. A leader first transfers leadership to another voter, if there is one.
+    fn stop(&mut self) {
+        if self.stopping.is_some() {
+            return;
+        }
+        self.stopping = Some(Instant::now());
+        if let Some(to) = self.successor() {
+            self.events.push(Event::Transfer { to });
+        }
+    }
+
+    /// The handle that RPCs use, for operations that the driver shares with them.
+    fn store(&self) -> Store {
+        Store(self.driver.inner.clone())
+    }
+
+    /// Milliseconds since this process started; never decreases.
+    fn now_ms(&self) -> u64 {
+        millis(self.began.elapsed())
+    }
+
+    /// The most caught-up other voter, when this member leads.
+    fn successor(&self) -> Option<MemberId> {
+        let inner = &self.driver.inner;
+        let (membership, status) = (inner.membership.load(), inner.status.load());
+        let this = inner.identity.member_id;
+        membership::successor(&self.driver.node.progress(), &membership, this, |id| status.alarms.is_corrupt(id))
+    }
+
+    fn ended(&mut self) -> Option<Ended> {
+        if let Some(since) = self.stopping {
+            let leads = self.driver.node.status().role == Role::Leader;
+            let waits = leads && self.successor().is_some() && since.elapsed() < TRANSFER_TIMEOUT;
+            if !waits {
+                return Some(Ended::Stopped);
+            }
+        }
+        let peers = self.driver.inner.peers.local();
+        if let Some(refusal) = peers.other_disk() {
+            return Some(Ended::Failed(Fatal::OtherDisk { refusal, member: peers.member_id }));
+        }
+        self.removed()
+    }
+}

@@ -1,0 +1,68 @@
+//! Replaces this member's corrupt data with a snapshot from its leader (`quorate_core::integrity::Rebuild`), and then
+//! disarms its CORRUPT alarm.
+
+use quorate_core::integrity::{self, Leader, Step};
+use quorate_core::node::Event;
+use tokio::sync::oneshot;
+
+use super::Loop;
+use crate::peer::inbox::Rebuilt;
+
+#[derive(Debug, Default)]
+pub(super) struct Rebuild {
+    steps: integrity::Rebuild,
+    /// The caller that waits for the result.
+    caller: Option<oneshot::Sender<Rebuilt>>,
+}
+
+impl Loop {
+    pub(super) fn begin_rebuild(&mut self, done: oneshot::Sender<Rebuilt>) {
+        tracing::warn!("rebuild requested: replacing this member's data with the leader's");
+        self.rebuild.caller = Some(done);
+        self.rebuild.steps.ask();
+    }
+
+    /// Called at every tick.
+    pub(super) fn rebuild_step(&mut self) {
+        let store = self.store();
+        let status = store.status();
+        let leader = Leader::of(&self.driver.node.status(), &status.alarms);
+        let corrupt = status.alarms.is_corrupt(store.identity().member_id);
+        let step = self.rebuild.steps.step(self.now_ms(), leader, store.is_damaged(), corrupt);
+        store.set_rebuilding(step == Some(Step::AskForSnapshot));
+        match step {
+            Some(Step::AskForSnapshot) => self.events.push(Event::RequestSnapshot),
+            Some(Step::HandOver) => {
+                let is_healthy = |id| !status.alarms.is_corrupt(id);
+                if let Some(to) = self.successor().filter(|id| is_healthy(*id)) {
+                    self.events.push(Event::Transfer { to });
+                }
+            }
+            Some(Step::TakeAlarmBack) => {
+                self.driver.inner.runtime.spawn(async move {
+                    if let Err(error) = store.set_corrupt(false).await {
+                        tracing::warn!(%error, "cannot disarm the CORRUPT alarm; will retry");
+                    }
+                });
+            }
+            None => {}
+        }
+    }
+
+    /// A snapshot was installed.
+    pub(super) fn rebuilt(&mut self) {
+        if !self.rebuild.steps.installed() {
+            return;
+        }
+        let status = self.driver.inner.status.load();
+        let rebuilt = Rebuilt { index: status.applied, revision: status.revision };
+        tracing::info!(index = rebuilt.index, revision = rebuilt.revision, "this member's data was replaced");
+        let store = self.store();
+        store.damage_is_healed();
+        store.set_rebuilding(false);
+        if let Some(caller) = self.rebuild.caller.take() {
+            // The caller may have stopped waiting.
+            let _ = caller.send(rebuilt);
+        }
+    }
+}

@@ -1,0 +1,14 @@
+//! The state of a running member, which Raft updates and requests read. `store` is its handle. The modules that `store`
+//! holds (`auth`, `watch`, `lease`, `compaction_hashes`, `waiters`) do not depend on it.
+
+pub mod auth;
+pub mod compaction_hashes;
+pub mod count_index;
+pub mod lease;
+pub(crate) mod lease_renewal;
+pub mod reconfig;
+pub mod store;
+pub mod throttle;
+pub mod waiters;
+pub mod wake_ups;
+pub mod watch;

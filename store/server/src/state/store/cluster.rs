@@ -1,0 +1,203 @@
+//! Membership and leadership operations: membership changes with etcd's strict checks, learner promotion, and
+//! leadership transfer.
+
+use quorate_api::Error as ApiError;
+use quorate_api::etcdserverpb as pb;
+use quorate_core::log::{Index, MemberId};
+use quorate_core::membership::{self, Change, Proposed, Refused};
+use quorate_core::node::{Event, Payload, Proposal};
+use tokio::sync::oneshot;
+
+use super::{Begun, Store};
+use crate::peer::inbox::{Input, Inspection};
+use crate::peer::{Call, Reply};
+use crate::state::reconfig;
+
+/// A joint change may leave this many learners, even if the flag allows fewer.
+const JOINT_LEARNERS_MAX: u32 = 2;
+
+impl Store {
+    /// Changes the membership, and waits until this member has applied the change. `expected_index` guards against
+    /// concurrent changes.
+    ///
+    /// # Errors
+    /// An error of etcd's Cluster service, or the guard failed.
+    pub async fn change(&self, change: Change, expected_index: Option<Index>) -> Result<(), Refused> {
+        if self.is_rebuilding() {
+            // This member would not learn the result.
+            return Err(ApiError::NoConnection.into());
+        }
+        let id = self.next_id();
+        // A joint change promotes two learners, so that the number of voters stays odd.
+        let learners_max = match &change {
+            Change::Joint(_) => self.0.learners_max.max(JOINT_LEARNERS_MAX),
+            _ => self.0.learners_max,
+        };
+        let proposed = Proposed { id, change, expected_index, learners_max };
+        self.0.membership.load().check(&proposed, self.status().feature_level)?;
+        let (begun, until) = (Begun::now(&self.status()), self.deadline());
+        let (waiting, answer) = self.0.proposals.wait_change(&self.0.inbox, id, until);
+        let patience_ms = Some(waiting.patience_ms());
+        self.hand_over(Proposal { id, payload: Payload::Change(proposed), patience_ms }).await?;
+        match tokio::time::timeout_at(until, answer).await {
+            Ok(Ok(result)) => result,
+            Ok(Err(_)) => Err(ApiError::Stopped.into()),
+            Err(_) => Err(begun.overdue(&self.status()).into()),
+        }
+    }
+
+    /// Changes the membership as etcd's Cluster service does: with the strict checks, and without a guard. Returns all
+    /// members.
+    ///
+    /// # Errors
+    /// An error of etcd's Cluster service.
+    pub async fn change_membership(&self, change: Change) -> Result<Vec<pb::Member>, ApiError> {
+        let promotes = matches!(change, Change::Promote(_));
+        let changed = self.change_checked(change).await;
+        if promotes {
+            self.note_promotion(changed.as_ref().err());
+        }
+        changed
+    }
+
+    /// Records the outcome of a promotion in the metrics. As in etcd, only the leader does so.
+    pub fn note_promotion(&self, failed: Option<&impl std::fmt::Display>) {
+        if !self.status().is_leader() {
+            return;
+        }
+        match failed {
+            None => self.metrics().server.promotions.inc(),
+            Some(error) => self.metrics().server.promotion_failed(&error.to_string()),
+        }
+    }
+
+    async fn change_checked(&self, change: Change) -> Result<Vec<pb::Member>, ApiError> {
+        if self.0.strict_reconfig {
+            reconfig::check(&self.membership(), &change, self.0.identity.member_id, &self.0.peers.connected())?;
+        }
+        match change {
+            Change::Promote(id) => self.check_caught_up(id).await?,
+            // A leader that has applied its own removal can no longer tell the others that it is committed. With two
+            // voters, the remaining one could then wait indefinitely for the removed one's vote.
+            Change::Remove(id) if id == self.0.identity.member_id => self.step_down().await,
+            _ => {}
+        }
+        self.change(change, None).await.map_err(|refused| match refused {
+            Refused::Api(error) => error,
+            other => ApiError::Unmapped(other.to_string()),
+        })?;
+        Ok(self.members())
+    }
+
+    /// Changes several members in one guarded joint change, and waits until the cluster has left the joint
+    /// configuration. If that exceeds the request timeout, the change continues in the background, and the
+    /// configuration shows that it is joint.
+    ///
+    /// # Errors
+    /// As [`Store::change`]; learners that have not caught up, or an old or new majority that is not alive.
+    pub async fn change_jointly(&self, changes: Vec<Change>, expected_index: Index) -> Result<(), Refused> {
+        for change in &changes {
+            if let Change::Promote(id) = change
+                && !self.is_caught_up(*id).await?
+            {
+                return Err(ApiError::LearnerNotReady.into());
+            }
+        }
+        if self.0.strict_reconfig {
+            let progress = self.inspect().await?.progress;
+            let active = progress.iter().filter(|one| one.recently_active).map(|one| one.id).collect();
+            reconfig::check_joint(&self.membership(), &changes, &active)?;
+        }
+        self.change(Change::Joint(changes), Some(expected_index)).await?;
+        let mut changes = self.changes();
+        let left = async {
+            while self.membership().is_joint() {
+                if changes.changed().await.is_err() {
+                    return;
+                }
+            }
+        };
+        // A timeout is not an error, because the caller reads the configuration.
+        let _ = tokio::time::timeout(self.request_timeout(), left).await;
+        Ok(())
+    }
+
+    /// Transfers leadership if another member can take it. Otherwise the removal proceeds anyway.
+    async fn step_down(&self) {
+        if let Ok(successor) = self.successor().await
+            && let Err(error) = self.move_leader(successor).await
+        {
+            tracing::warn!(%error, "cannot transfer leadership before this member's removal");
+        }
+    }
+
+    /// A learner may be promoted once it has 90% of the leader's log.
+    async fn check_caught_up(&self, id: MemberId) -> Result<(), ApiError> {
+        if !self.membership().get(id).is_some_and(|member| member.learner) {
+            // The change itself reports the right error for an unknown member or a voter.
+            return Ok(());
+        }
+        if !self.status().is_leader() {
+            return match self.call_leader(Call::IsCaughtUp { member: id }).await? {
+                Reply::CaughtUp(true) => Ok(()),
+                _ => Err(ApiError::LearnerNotReady),
+            };
+        }
+        if self.is_caught_up(id).await? { Ok(()) } else { Err(ApiError::LearnerNotReady) }
+    }
+
+    /// Whether a member's log has reached 90 % of this leader's.
+    ///
+    /// # Errors
+    /// The server is stopping.
+    pub async fn is_caught_up(&self, id: MemberId) -> Result<bool, ApiError> {
+        let inspection = self.inspect().await?;
+        let progress = inspection.progress.iter().find(|progress| progress.id == id);
+        Ok(progress.is_some_and(|progress| progress.match_index * 10 >= inspection.last_index * 9))
+    }
+
+    /// The most caught-up other voter.
+    ///
+    /// # Errors
+    /// This member is not the leader, or no other member can become the leader.
+    pub async fn successor(&self) -> Result<MemberId, ApiError> {
+        let this = self.0.identity.member_id;
+        let progress = self.inspect().await?.progress;
+        let best = membership::successor(&progress, &self.membership(), this, |id| self.is_corrupt(id));
+        best.ok_or(if self.status().is_leader() { ApiError::BadLeaderTransferee } else { ApiError::NotLeader })
+    }
+
+    /// Queries the driver's state.
+    ///
+    /// # Errors
+    /// The server is stopping.
+    pub async fn inspect(&self) -> Result<Inspection, ApiError> {
+        let (sender, receiver) = oneshot::channel();
+        if !self.0.inbox.push(Input::Inspect(sender)) {
+            return Err(ApiError::Stopped);
+        }
+        receiver.await.map_err(|_| ApiError::Stopped)
+    }
+
+    /// Transfers leadership to `target`, and waits until it is the leader.
+    ///
+    /// # Errors
+    /// The errors of etcd's MoveLeader.
+    pub async fn move_leader(&self, target: MemberId) -> Result<(), ApiError> {
+        let status = self.status();
+        if !status.is_leader() {
+            return Err(ApiError::NotLeader);
+        }
+        if target == self.0.identity.member_id {
+            return Ok(());
+        }
+        if !self.membership().is_lasting_voter(target) {
+            return Err(ApiError::BadLeaderTransferee);
+        }
+        self.push(Event::Transfer { to: target })?;
+        let moved = self.wait_status(|status| status.leader == target);
+        let transferred = tokio::time::timeout(self.request_timeout(), moved).await;
+        transferred
+            .map_err(|_| ApiError::Unmapped("etcdserver: request timed out, leader transfer took too long".into()))
+    }
+}

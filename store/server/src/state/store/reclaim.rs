@@ -1,0 +1,100 @@
+//! Defragmentation: reclaims the disk space of compacted history.
+
+use std::time::{Duration, Instant};
+
+use quorate_api::Error as ApiError;
+use quorate_core::backend::Family;
+use tokio::sync::oneshot;
+
+use super::Store;
+use crate::peer::inbox::Input;
+use crate::storage::rocksdb::Trouble;
+
+/// How often a waiting caller checks whether the database has run out of space.
+const SPACE_CHECK_INTERVAL: Duration = Duration::from_millis(200);
+
+impl Store {
+    /// Reclaims the space of compacted history without blocking requests: finishes the sweep, runs a RocksDB
+    /// compaction, and returns once `Status` shows the new size. As in etcd, a started defragmentation continues even
+    /// if the caller goes away. Only one runs at a time, and a caller that cancels while queued leaves none behind, so
+    /// that retrying callers do not pile them up.
+    ///
+    /// # Errors
+    /// The database failed, its disk is full, or the server is stopping.
+    pub async fn defragment(&self) -> Result<(), ApiError> {
+        tokio::select! {
+            biased;
+            reason = self.database_full() => Err(ApiError::Unmapped(format!(
+                "etcdserver: cannot defragment, because the disk of this member is full ({reason}): free some space or enlarge the volume, and try again"
+            ))),
+            result = self.defragment_in_turn() => result,
+        }
+    }
+
+    /// Completes when RocksDB cannot write. Its compactions then wait for space indefinitely.
+    async fn database_full(&self) -> String {
+        loop {
+            if let Some(Trouble::Full(reason)) = self.backend().trouble() {
+                return reason;
+            }
+            tokio::time::sleep(SPACE_CHECK_INTERVAL).await;
+        }
+    }
+
+    async fn defragment_in_turn(&self) -> Result<(), ApiError> {
+        let turn = self.0.defragments.clone().lock_owned().await;
+        let store = self.clone();
+        let done = tokio::spawn(async move {
+            let disk = &store.0.metrics.disk;
+            disk.defrag_inflight.inc();
+            let (started, before) = (Instant::now(), store.status().db_size);
+            let timer = disk.defrag.start_timer();
+            let result = store.reclaim().await;
+            timer.observe_duration();
+            let (took, after) = (format!("{:?}", started.elapsed()), store.status().db_size);
+            match &result {
+                Ok(()) => tracing::info!(took, db_size_before = before, db_size = after, "finished defragmenting"),
+                Err(error) => tracing::warn!(took, %error, "defragmentation failed"),
+            }
+            disk.defrag_inflight.dec();
+            drop(turn);
+            result
+        });
+        done.await.map_err(|error| ApiError::Unmapped(error.to_string()))?
+    }
+
+    /// Whether a defragmentation is under way.
+    pub fn is_defragmenting(&self) -> bool {
+        self.0.metrics.disk.defrag_inflight.get() > 0
+    }
+
+    async fn reclaim(&self) -> Result<(), ApiError> {
+        self.swept(self.status().compact_revision).await?;
+        let backend = self.backend();
+        let compacted =
+            tokio::task::spawn_blocking(move || Family::ALL.into_iter().try_for_each(|family| backend.compact(family)));
+        let failed = |error: String| ApiError::Unmapped(error);
+        compacted.await.map_err(|error| failed(error.to_string()))?.map_err(|error| failed(error.to_string()))?;
+        let (sender, done) = oneshot::channel();
+        if !self.0.inbox.push(Input::Defragmented(sender)) {
+            return Err(ApiError::Stopped);
+        }
+        done.await.map_err(|_| ApiError::Stopped)?;
+        // The new size is not in the log. A compaction of its column family flushes it, so that it survives a crash.
+        let backend = self.backend();
+        let flushed = tokio::task::spawn_blocking(move || backend.compact(Family::Meta));
+        flushed.await.map_err(|error| failed(error.to_string()))?.map_err(|error| failed(error.to_string()))
+    }
+
+    /// Completes when the rows made obsolete by a compaction to `revision` are deleted from this member's database.
+    ///
+    /// # Errors
+    /// The server is stopping, or its data is corrupt.
+    pub async fn swept(&self, revision: i64) -> Result<(), ApiError> {
+        let (done, swept) = oneshot::channel();
+        if !self.0.inbox.push(Input::SweepTo { revision, done }) {
+            return Err(ApiError::Stopped);
+        }
+        swept.await.map_err(|_| if self.is_damaged() { ApiError::Corrupt } else { ApiError::Stopped })
+    }
+}

@@ -1,0 +1,104 @@
+//! Wakes the streams that watch an event's key. Above `INLINE_DISPATCH_MAX` a separate task does this, so that it does
+//! not delay applying entries.
+
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::task::{Context, Poll, Waker};
+
+use quorate_core::watch::{IntervalIndex, KeyRange, Look, Wanted, Woken};
+use slab::Slab;
+use tokio::runtime::Handle;
+
+use super::{Hub, lock};
+use crate::state::wake_ups::WakeUps;
+
+/// Maps watched key ranges to streams.
+pub(super) struct Index {
+    /// Each range appears once per stream, however many of the stream's watchers use it.
+    pub ranges: IntervalIndex<usize>,
+    pub streams: Slab<Arc<Wake>>,
+}
+
+/// Notifies a stream's task of new events.
+pub(super) struct Wake {
+    waiting: Mutex<Waiting>,
+    /// The runtime of the task.
+    runtime: Option<Handle>,
+}
+
+#[derive(Default)]
+struct Waiting {
+    wanted: Wanted,
+    task: Option<Waker>,
+}
+
+impl Wake {
+    /// For a task of the current runtime.
+    pub fn here() -> Wake {
+        Wake { waiting: Mutex::default(), runtime: Handle::try_current().ok() }
+    }
+
+    pub fn take(&self) -> Option<(i64, i64)> {
+        lock(&self.waiting).wanted.take()
+    }
+
+    /// Ready while there is something to `take`.
+    pub fn poll(&self, context: &Context<'_>) -> Poll<()> {
+        let mut waiting = lock(&self.waiting);
+        if !waiting.wanted.is_empty() {
+            return Poll::Ready(());
+        }
+        waiting.task.get_or_insert_with(|| context.waker().clone());
+        Poll::Pending
+    }
+}
+
+/// Runs until the hub stops.
+pub(super) async fn run(hub: Arc<Hub>) {
+    loop {
+        tokio::select! {
+            () = hub.stopped.cancelled() => return,
+            () = hub.work.notified() => {}
+        }
+        while hub.dispatch(lock(&hub.index)) {
+            // Lets the woken streams run on this thread, too.
+            tokio::task::yield_now().await;
+        }
+    }
+}
+
+impl Hub {
+    /// Dispatches the next published revisions, and returns whether there were any. The index is locked first, so that
+    /// the store cannot roll back to an earlier revision during the dispatch.
+    pub(super) fn dispatch(&self, index: MutexGuard<'_, Index>) -> bool {
+        let mut wake_ups = WakeUps::new(Waker::wake);
+        let look = Look::after(self.dispatched.load(Ordering::Acquire), self.feed().ring());
+        let mut want = |wake: &Wake, first, last| {
+            let mut waiting = lock(&wake.waiting);
+            waiting.wanted.add(first, last);
+            if let Some(task) = waiting.task.take() {
+                wake_ups.add_in(wake.runtime.as_ref(), task);
+            }
+        };
+        let through = look.wake(&index.ranges, |who, first, last| match who {
+            Woken::Stream(stream) => want(&index.streams[stream], first, last),
+            Woken::Everyone => index.streams.iter().for_each(|(_, wake)| want(wake, first, last)),
+        });
+        let Some(through) = through else { return false };
+        self.dispatched.fetch_max(through, Ordering::AcqRel);
+        drop(index);
+        wake_ups.run();
+        true
+    }
+
+    /// Subscribes the stream to this range. Returns the revision up to which events were already dispatched.
+    pub(super) fn watch(&self, stream: usize, range: &KeyRange) -> i64 {
+        let mut index = lock(&self.index);
+        index.ranges.insert(range, stream);
+        self.dispatched.load(Ordering::Acquire)
+    }
+
+    pub(super) fn unwatch(&self, stream: usize, range: &KeyRange) {
+        lock(&self.index).ranges.remove(range, stream);
+    }
+}

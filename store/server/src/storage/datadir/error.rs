@@ -1,0 +1,215 @@
+//! Why a data directory cannot be used, and what to do about it.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use crate::sys::volume::is_full;
+
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error("{} is not a directory: set --data-dir to one", .path.display())]
+    NotADirectory { path: PathBuf },
+    #[error("{} is used by another process{holder}: two members must not share a directory", .path.display())]
+    Locked {
+        path: PathBuf,
+        /// " (pid N)", or empty when unknown.
+        holder: String,
+    },
+    #[error("{} was written by a later version (format {found}, this one reads up to {known}): start that version", .path.display())]
+    Future { path: PathBuf, found: u32, known: u32 },
+    #[error("{} is malformed: {reason}; restore the file, or rebuild this member on an empty directory", .path.display())]
+    Malformed { path: PathBuf, reason: String },
+    #[error(
+        "{} has a database but no member.json: restore the file, or move the directory away and rebuild this member",
+        .path.display()
+    )]
+    MemberMissing { path: PathBuf },
+    #[error(
+        "{path} holds an etcd data directory, which Quorate cannot use directly. To keep its data, stop that \
+         etcd, convert the data with `quoratectl snapshot restore {path}/member/snap/db --skip-hash-check \
+         --data-dir NEW` and this member's --name, --initial-cluster and --initial-advertise-peer-urls, and start \
+         this server with --data-dir NEW",
+        path = .path.display()
+    )]
+    Etcd { path: PathBuf },
+    #[error(
+        "{path} was copied to where etcd keeps its database, which restores nothing here. Move the file away; to restore it, use `quoratectl snapshot restore`"
+    )]
+    SnapshotCopied { path: PathBuf },
+    #[error(
+        "{path} is a partial copy of a member: `snap` holds no data in Quorate. Copy the whole directory, restore a snapshot, or remove {path} to start empty"
+    )]
+    PartialCopy { path: PathBuf },
+    #[error("this machine has etcd data that has not been migrated: {} explains how to continue with or without it", .note.display())]
+    EtcdNotMoved { note: PathBuf },
+    #[error(
+        "{path}/member is missing, but the data of an earlier version are still in {path}: that version kept only a marker file there. To wipe \
+         this member, empty {path}. To keep its data, run `touch {path}/member`",
+        path = .path.display()
+    )]
+    MarkerMissing { path: PathBuf },
+    #[error(
+        "{path} holds the data of an earlier version, and also a `member` that does not belong to them. To use {path}/member, move everything \
+         else out of {path}. To keep the earlier data, move {path}/member away and run `touch {path}/member`",
+        path = .path.display()
+    )]
+    MarkerReplaced { path: PathBuf },
+    #[error(
+        "{} is not a directory, so it holds no data. If it is a link, mount its target. If it is the marker file of an earlier version, copy \
+         the whole data directory that it came from. To start empty, remove it",
+        .path.display()
+    )]
+    MemberNotADirectory { path: PathBuf },
+    #[error(
+        "{path}/member exists, so a member directory was moved into another one instead of replacing it: keep one of the two, as {path}",
+        path = .path.display()
+    )]
+    MemberNested { path: PathBuf },
+    #[error("{} is a member directory: name it `member`, and set --data-dir to its parent", .path.display())]
+    MemberAsDataDirectory { path: PathBuf },
+    #[error(
+        "{} was removed or replaced while this member was running; exiting without writing to it. Start the member again to use what is there now",
+        .path.display()
+    )]
+    Replaced { path: PathBuf },
+    #[error("{} is a symbolic link, which might break if it is moved: replace it with its target", .path.display())]
+    Symlink { path: PathBuf },
+    #[error("data-dir {path:?} not empty or could not be read")]
+    NotEmpty { path: PathBuf },
+    #[error("wal-dir {path:?} exists")]
+    LogExists { path: PathBuf },
+    #[error("a restore into {path} did not finish: remove {path} and restore again, unless that restore is still running", path = .path.display())]
+    RestoreUnfinished { path: PathBuf },
+    #[error("{} is not empty and not a quorate directory (it holds {found:?}): choose an empty --data-dir", .path.display())]
+    Foreign { path: PathBuf, found: String },
+    #[error(
+        "{} belongs to cluster {found:x}, not to {expected:x}: check --data-dir and --initial-cluster-token, or move the \
+         directory away to start empty",
+        .path.display()
+    )]
+    OtherCluster { path: PathBuf, expected: u64, found: u64 },
+    #[error("{} belongs to member {found:x}, not to {expected:x}: check --data-dir and --name", .path.display())]
+    OtherMember { path: PathBuf, expected: u64, found: u64 },
+    #[error(
+        "member {member_id:x} was removed from cluster {cluster_id:x}; its directory {} cannot be used in any \
+         cluster again: move it away, add the member again (`quoratectl member add`), and start it with \
+         --initial-cluster-state=existing",
+        .path.display()
+    )]
+    Removed { path: PathBuf, cluster_id: u64, member_id: u64 },
+    #[error("{} holds no write-ahead log although this member has written one: check --wal-dir, move the WAL files here \
+        if they are elsewhere, or rebuild this member", .path.display())]
+    LogLost { path: PathBuf },
+    #[error(
+        "{} holds the write-ahead log of another data directory ({segment}), and {} ({own}) has not written one: \
+         check --wal-dir and --data-dir. If the member was wiped, its log must be removed too: give this member \
+         an empty --wal-dir",
+        .log.display(), .path.display()
+    )]
+    ForeignLog {
+        log: PathBuf,
+        /// The name of a segment and the disk id in its header.
+        segment: String,
+        path: PathBuf,
+        /// A description of the data directory: its disk id, or that it is new.
+        own: String,
+    },
+    #[error("{} belongs to a member that was not removed from its cluster: remove the member first", .path.display())]
+    NotRemoved { path: PathBuf },
+    #[error("the directory is owned by {owner:?}, not by {given:?}")]
+    OtherOwner { owner: String, given: String },
+    #[error(
+        "this member has a pending recovery as cluster {cluster_id:x} (incident {incident:?}), which lifts its \
+         fence: wait until it has restarted"
+    )]
+    Recovering { cluster_id: u64, incident: String },
+    #[error("generation {given} is not above the current generation {current}")]
+    Stale { given: u64, current: u64 },
+    #[error(
+        "{} cannot be renamed: {source}; a data directory that is itself a mount point cannot be set aside, use a directory below it",
+        .path.display()
+    )]
+    SetAside { path: PathBuf, source: io::Error },
+    #[error(
+        "{operation} of {} is not permitted for uid {uid}, gid {gid}: {source}; give the directory to that uid (chown), or, in \
+         Kubernetes, set a fsGroup that the volume honours",
+        .path.display()
+    )]
+    Permission { operation: &'static str, path: PathBuf, uid: u32, gid: u32, source: io::Error },
+    #[error("{} is on a read-only file system ({operation}): remount it, or move the member to another disk; a systemd \
+        service needs it in ReadWritePaths", .path.display())]
+    ReadOnly { operation: &'static str, path: PathBuf },
+    #[error("no space for the {operation} of {}: {source}; free space or grow the volume", .path.display())]
+    NoSpace { operation: &'static str, path: PathBuf, source: io::Error },
+    #[error("{operation} of {} failed: {source}; check the disk, then start again", .path.display())]
+    Disk { operation: &'static str, path: PathBuf, source: io::Error },
+    #[error("{operation} of {} failed: {source}", .path.display())]
+    Io { operation: &'static str, path: PathBuf, source: io::Error },
+}
+
+impl Error {
+    /// Whether the call can be retried after space was freed.
+    pub fn is_no_space(&self) -> bool {
+        matches!(self, Error::NoSpace { .. })
+    }
+
+    /// Whether the directory's content is permanently unusable: it needs an administrator, and retries, free space or
+    /// permissions do not help.
+    pub fn is_refusal(&self) -> bool {
+        match self {
+            Error::Future { .. }
+            | Error::Malformed { .. }
+            | Error::MemberMissing { .. }
+            | Error::Etcd { .. }
+            | Error::SnapshotCopied { .. }
+            | Error::PartialCopy { .. }
+            | Error::EtcdNotMoved { .. }
+            | Error::MarkerMissing { .. }
+            | Error::MarkerReplaced { .. }
+            | Error::MemberNotADirectory { .. }
+            | Error::MemberNested { .. }
+            | Error::MemberAsDataDirectory { .. }
+            | Error::Foreign { .. }
+            | Error::RestoreUnfinished { .. }
+            | Error::OtherCluster { .. }
+            | Error::OtherMember { .. }
+            | Error::Removed { .. }
+            | Error::LogLost { .. }
+            | Error::ForeignLog { .. } => true,
+            // A flag or a request is wrong, another process holds the lock, or the system error may be transient.
+            Error::NotADirectory { .. }
+            | Error::Replaced { .. }
+            | Error::Symlink { .. }
+            | Error::NotEmpty { .. }
+            | Error::LogExists { .. }
+            | Error::Locked { .. }
+            | Error::NotRemoved { .. }
+            | Error::OtherOwner { .. }
+            | Error::Stale { .. }
+            | Error::Recovering { .. }
+            | Error::SetAside { .. }
+            | Error::Permission { .. }
+            | Error::ReadOnly { .. }
+            | Error::NoSpace { .. }
+            | Error::Disk { .. }
+            | Error::Io { .. } => false,
+        }
+    }
+
+    /// Converts a failed system call into an error with the remedy for its kind.
+    pub(super) fn writing(operation: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Error {
+        move |source| {
+            let path = path.to_owned();
+            match source.kind() {
+                io::ErrorKind::PermissionDenied => {
+                    let (uid, gid) = (nix::unistd::geteuid().as_raw(), nix::unistd::getegid().as_raw());
+                    Error::Permission { operation, path, uid, gid, source }
+                }
+                io::ErrorKind::ReadOnlyFilesystem => Error::ReadOnly { operation, path },
+                _ if is_full(&source) => Error::NoSpace { operation, path, source },
+                _ if source.raw_os_error() == Some(nix::libc::EIO) => Error::Disk { operation, path, source },
+                _ => Error::Io { operation, path, source },
+            }
+        }
+    }
+}

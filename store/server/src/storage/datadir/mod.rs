@@ -1,0 +1,543 @@
+//! The data directory: its layout, its lock, and the member-local file.
+//!
+//! As in etcd, all data of a member are in `member` below the data directory:
+//!
+//! ```text
+//! FORMAT          version of these files; checked before anything else is read
+//! LOCK            held by the one process that uses the directory
+//! member.json     member-local state (see `member`)
+//! database.json   pointer: the name of the database directory in use
+//! db/<name>/      databases; more than one only while a snapshot is installed
+//! wal/            the write-ahead log, unless it is on another disk
+//! snapshots/      checkpoints being sent (`out/`) and snapshots being received (`in/`)
+//! snap            a file that stops an etcd which is started here by mistake (see `etcd`)
+//! restore_unfinished   exists while a backup is being restored (see `restore`)
+//! forced_new_cluster   the last start had --force-new-cluster
+//! ```
+//!
+//! Earlier versions store these files in the data directory itself. `flat` converts that layout, and `links` lets them run on this one.
+//!
+//! Invariant: `FORMAT`, `member.json` and `database.json` are only ever replaced atomically and durably.
+
+mod aside;
+mod atomic;
+mod error;
+mod etcd;
+mod flat;
+mod layout;
+#[cfg(test)]
+mod layout_tests;
+mod links;
+mod lock;
+mod log;
+mod member;
+mod restore;
+#[cfg(test)]
+mod tests;
+
+use std::fs::{DirBuilder, OpenOptions};
+use std::io;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use quorate_core::command::next_boot;
+use serde::{Deserialize, Serialize};
+
+use crate::storage::wal;
+use crate::sys::clock::{since_1970, unix_seconds};
+
+pub use atomic::{replace, sync_directory};
+pub use error::Error;
+pub use member::{Admission, Identity, Limits, Member, Origin, Owner, Recovery, Seed, Setting, Timers, Tombstone};
+
+use lock::Lock;
+
+/// Version of the layout.
+pub const FORMAT: u32 = 1;
+
+const MEMBER_DIR: &str = "member";
+const FORMAT_FILE: &str = "FORMAT";
+const FORMAT_WORD: &str = "quorate-data";
+const LOCK_FILE: &str = "LOCK";
+const MEMBER_FILE: &str = "member.json";
+const POINTER_FILE: &str = "database.json";
+const DATABASES: &str = "db";
+const LOG: &str = "wal";
+const SNAPSHOTS: &str = "snapshots";
+const FULL_FILE: &str = "disk_full";
+const FORCED_FILE: &str = "forced_new_cluster";
+/// Name of a new directory's database; each installed snapshot gets the next number.
+const FIRST_DATABASE: &str = "0000000000000001";
+/// A start writes small files to this directory and to the database. With less free space than this, it uses the space of the log's spare
+/// segments.
+const START_BYTES: u64 = 8 << 20;
+/// A newly formatted volume already contains this directory.
+const LOST_AND_FOUND: &str = "lost+found";
+
+/// A locked data directory; clones share it.
+#[derive(Debug, Clone)]
+pub struct Directory {
+    shared: Arc<Shared>,
+}
+
+#[derive(Debug)]
+struct Shared {
+    path: PathBuf,
+    /// `member` below `path`, or `path` itself if a flat directory could not be converted.
+    member_dir: PathBuf,
+    log: PathBuf,
+    member: Mutex<Member>,
+    /// Held while the links change. True if the last change failed, so that a lasting failure is logged once.
+    links_failed: Mutex<bool>,
+    has_links: AtomicBool,
+    /// Released with the last clone.
+    locks: Vec<Lock>,
+}
+
+/// The fields common to all formats of the member-local file.
+#[derive(Deserialize)]
+struct Head {
+    format: u32,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Pointer {
+    directory: String,
+}
+
+impl Directory {
+    /// Opens the data directory, or creates one with a new disk id if it is missing or empty. Takes the lock and
+    /// durably increases the boot counter. `log` is `--wal-dir`; `None` means inside the data directory.
+    ///
+    /// # Errors
+    /// The directory is unusable; each error names its remedy. Nothing was changed, except that the layout may be
+    /// partially created.
+    pub fn open(path: &Path, log: Option<&Path>) -> Result<Directory, Error> {
+        restore::reject_unfinished(path)?;
+        create(path)?;
+        let lock = Lock::take_directory(path)?;
+        // A restore may have been interrupted while this process waited for the lock.
+        restore::reject_unfinished(path)?;
+        let was_readable_as_flat = flat::is_flat(path) || links::is_link(path, FORMAT_FILE);
+        let directory = Directory::open_locked(path, log, lock)?;
+        // The feature level is not known yet. Until it is, the previous version must be able to take over if it could before.
+        if directory.member().identity.is_none() {
+            // Otherwise the previous version would create its WAL outside `member`.
+            create(directory.log())?;
+            directory.set_links(true);
+        } else if was_readable_as_flat {
+            directory.set_links(true);
+        }
+        Ok(directory)
+    }
+
+    fn open_locked(path: &Path, log: Option<&Path>, lock: Lock) -> Result<Directory, Error> {
+        let mut locks = vec![lock];
+        let member_dir = layout::prepare(path, log, &mut locks)?;
+        let format = read_format(&member_dir)?;
+        let log = log.map_or_else(|| layout::default_log(path, &member_dir), Path::to_owned);
+        if !log.starts_with(path) {
+            create(&log)?;
+            locks.push(Lock::take(&log.join(LOCK_FILE))?);
+        }
+        let member = read_member(&member_dir)?;
+        if member.is_none() && member_dir.join(DATABASES).exists() {
+            return Err(Error::MemberMissing { path: member_dir });
+        }
+        log::reject_other(path, &log, member.as_ref())?;
+        if wal::share_volume(&log, &member_dir)
+            && let Err(error) = wal::make_room(&log, START_BYTES)
+        {
+            tracing::warn!(%error, log = %log.display(), "cannot free the WAL's spare segments");
+        }
+        if format.is_none() {
+            atomic::replace(&member_dir, FORMAT_FILE, format!("{FORMAT_WORD} {FORMAT}\n").as_bytes())?;
+        }
+        if member_dir != path {
+            etcd::keep_out(&member_dir)?;
+        }
+        let mut member = member.unwrap_or_else(|| Member::born(rand::random(), unix_seconds()));
+        let now_micros = u64::try_from(since_1970().as_micros()).unwrap_or(0);
+        member.boot = next_boot(member.boot, now_micros);
+        write_member(&member_dir, &member)?;
+        // The database directory is created last: until it exists, a missing member file means an interrupted creation.
+        create(&member_dir.join(SNAPSHOTS))?;
+        if !member_dir.join(DATABASES).exists() {
+            write_pointer(&member_dir, FIRST_DATABASE)?;
+        }
+        create(&member_dir.join(DATABASES))?;
+        let shared = Shared {
+            path: path.to_owned(),
+            member_dir,
+            log,
+            member: Mutex::new(member),
+            links_failed: Mutex::new(false),
+            has_links: AtomicBool::new(false),
+            locks,
+        };
+        Ok(Directory { shared: Arc::new(shared) })
+    }
+
+    /// Creates or removes the links through which the previous version uses this directory. A failure is logged, and the call may be repeated.
+    pub(crate) fn set_links(&self, wanted: bool) {
+        let Shared { path, member_dir, log, links_failed, has_links, .. } = &*self.shared;
+        if member_dir == path {
+            return;
+        }
+        let mut failed = links_failed.lock().unwrap_or_else(PoisonError::into_inner);
+        let changed = if wanted {
+            links::create(path, *log == member_dir.join(LOG))
+        } else {
+            has_links.store(false, Ordering::Relaxed);
+            links::remove(path)
+        };
+        has_links.store(wanted && changed.is_ok(), Ordering::Relaxed);
+        if let (Err(error), false) = (&changed, *failed) {
+            tracing::warn!(%error, wanted, "cannot update the links that the previous version needs to start on this data directory");
+        }
+        *failed = changed.is_err();
+    }
+
+    /// Whether the previous version would find the member's files. Does no I/O.
+    pub(crate) fn is_readable_as_flat(&self) -> bool {
+        self.shared.member_dir == self.shared.path || self.shared.has_links.load(Ordering::Relaxed)
+    }
+
+    /// # Errors
+    /// `Replaced` if the member directory was removed, moved or replaced since it was opened.
+    pub(crate) fn check_in_place(&self) -> Result<(), Error> {
+        let lock_file = self.shared.member_dir.join(LOCK_FILE);
+        match self.shared.locks.iter().any(|lock| lock.path() == lock_file && lock.is_replaced()) {
+            true => Err(Error::Replaced { path: self.shared.member_dir.clone() }),
+            false => Ok(()),
+        }
+    }
+
+    /// The member-local state, as it is on disk.
+    pub fn member(&self) -> Member {
+        self.lock_member().clone()
+    }
+
+    fn lock_member(&self) -> MutexGuard<'_, Member> {
+        // Changes are made on a copy, so a panic never leaves a partial change.
+        self.shared.member.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Changes the member-local file; durable on return. An error of `change` leaves it as it was.
+    ///
+    /// # Errors
+    /// `change` fails, or the file cannot be written.
+    pub fn update(&self, change: impl FnOnce(&mut Member) -> Result<(), Error>) -> Result<(), Error> {
+        let mut current = self.lock_member();
+        let mut next = current.clone();
+        change(&mut next)?;
+        if next != *current {
+            self.check_in_place()?;
+            next.format = next.needed_format();
+            write_member(&self.shared.member_dir, &next)?;
+            *current = next;
+        }
+        Ok(())
+    }
+
+    /// Binds the directory to a cluster, once: later calls with the same identity change nothing.
+    ///
+    /// # Errors
+    /// `OtherCluster` or `OtherMember` if it is bound to another identity; `Removed` if it has a tombstone.
+    pub fn bind(&self, identity: &Identity, admission: Admission, owner: Option<Owner>) -> Result<(), Error> {
+        let path = self.shared.path.clone();
+        self.update(|member| {
+            member.reject_other(&path, identity.cluster_id, Some(identity.member_id))?;
+            if member.identity.is_none() {
+                member.identity = Some(identity.clone());
+                member.admission = Some(admission);
+                member.owner = owner;
+            }
+            Ok(())
+        })
+    }
+
+    /// Rejects a directory that is bound to a cluster other than `cluster_id`.
+    ///
+    /// # Errors
+    /// `OtherCluster`, naming both.
+    pub fn check_cluster(&self, cluster_id: u64) -> Result<(), Error> {
+        self.lock_member().reject_other(&self.shared.path, cluster_id, None)
+    }
+
+    /// Records that the first group of the log is durable. From then on, an empty log means that the log was lost.
+    ///
+    /// # Errors
+    /// The file cannot be written.
+    pub fn note_log_begun(&self) -> Result<(), Error> {
+        self.update(|member| {
+            member.log_begun = true;
+            Ok(())
+        })
+    }
+
+    /// Rejects a WAL directory without segments if this member has written a log, before anything is created in it. A
+    /// wrong `--wal-dir` or a lost disk must not make the member forget its Raft state.
+    ///
+    /// # Errors
+    /// `LogLost`, or the directory cannot be read.
+    pub fn check_log_is_there(&self) -> Result<(), Error> {
+        match log::first_segment(&self.shared.log)? {
+            Some(_) => Ok(()),
+            None => self.check_log(0),
+        }
+    }
+
+    /// Rejects an empty log (`last_group` 0) if this member has written one.
+    ///
+    /// # Errors
+    /// `LogLost`.
+    pub fn check_log(&self, last_group: u64) -> Result<(), Error> {
+        if last_group == 0 && self.lock_member().log_begun {
+            return Err(Error::LogLost { path: self.shared.log.clone() });
+        }
+        Ok(())
+    }
+
+    /// Whether this member raised its NOSPACE alarm for a full disk and has not disarmed it.
+    pub fn is_marked_full(&self) -> bool {
+        self.shared.member_dir.join(FULL_FILE).exists()
+    }
+
+    /// Durably creates or removes the marker for `is_marked_full`. It is an empty file, because a full disk has no
+    /// space for more.
+    ///
+    /// # Errors
+    /// The marker cannot be created or removed.
+    pub fn mark_full(&self, full: bool) -> Result<(), Error> {
+        self.mark(FULL_FILE, full)
+    }
+
+    /// Whether the last start had `--force-new-cluster`.
+    pub fn is_marked_forced(&self) -> bool {
+        self.shared.member_dir.join(FORCED_FILE).exists()
+    }
+
+    /// Durably records whether this start has `--force-new-cluster`.
+    ///
+    /// # Errors
+    /// The marker cannot be created or removed.
+    pub fn mark_forced(&self, forced: bool) -> Result<(), Error> {
+        if self.is_marked_forced() == forced { Ok(()) } else { self.mark(FORCED_FILE, forced) }
+    }
+
+    fn mark(&self, name: &str, exists: bool) -> Result<(), Error> {
+        let path = self.shared.member_dir.join(name);
+        let done = match exists {
+            true => OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&path).map(drop),
+            false => std::fs::remove_file(&path).or_else(|error| match error.kind() {
+                io::ErrorKind::NotFound => Ok(()),
+                _ => Err(error),
+            }),
+        };
+        done.map_err(Error::writing(if exists { "creation" } else { "removal" }, &path))?;
+        sync_directory(&self.shared.member_dir)
+    }
+
+    /// Writes the tombstone of a member that was removed: raft never runs on this directory again.
+    ///
+    /// # Errors
+    /// The file cannot be written.
+    pub fn bury(&self, tombstone: Tombstone) -> Result<(), Error> {
+        self.update(|member| {
+            member.tombstone.get_or_insert(tombstone);
+            Ok(())
+        })
+    }
+
+    /// Renames the data directory (and a separate WAL directory) of a removed member, so that the volume can be reused.
+    /// Returns the new name, in the same parent directory. The process must restart afterwards.
+    ///
+    /// # Errors
+    /// `NotRemoved` without a tombstone, `OtherOwner` if the owner differs, or a directory cannot be renamed.
+    pub fn set_aside(&self, owner_uid: &str) -> Result<PathBuf, Error> {
+        let member = self.lock_member();
+        let path = &self.shared.path;
+        if member.tombstone.is_none() {
+            return Err(Error::NotRemoved { path: path.clone() });
+        }
+        let owner = member.owner.as_ref().map_or("", |owner| owner.uid.as_str());
+        if owner != owner_uid {
+            return Err(Error::OtherOwner { owner: owner.to_owned(), given: owner_uid.to_owned() });
+        }
+        aside::rename(path, &self.shared.log, &member.disk_id)
+    }
+
+    /// The data directory itself.
+    pub fn path(&self) -> &Path {
+        &self.shared.path
+    }
+
+    /// The directory that holds the member's files.
+    pub(crate) fn member_dir(&self) -> &Path {
+        &self.shared.member_dir
+    }
+
+    /// The directory of the write-ahead log.
+    pub fn log(&self) -> &Path {
+        &self.shared.log
+    }
+
+    /// The parent directory of the databases.
+    pub fn databases(&self) -> PathBuf {
+        self.shared.member_dir.join(DATABASES)
+    }
+
+    /// The directory in which snapshots are built and received.
+    pub fn snapshots(&self) -> PathBuf {
+        self.shared.member_dir.join(SNAPSHOTS)
+    }
+
+    /// The disk id in the binary form that the write-ahead log stores.
+    ///
+    /// # Errors
+    /// A member file whose disk id is malformed.
+    pub fn disk_id(&self) -> Result<[u8; 16], Error> {
+        let member = self.lock_member();
+        let mut id = [0; 16];
+        hex::decode_to_slice(&member.disk_id, &mut id).map_err(|error| Error::Malformed {
+            path: self.shared.member_dir.join(MEMBER_FILE),
+            reason: format!("disk_id {:?}: {error}", member.disk_id),
+        })?;
+        Ok(id)
+    }
+
+    /// The name of the active database directory, from the pointer file.
+    ///
+    /// # Errors
+    /// A pointer that is missing or cannot be read.
+    pub fn database(&self) -> Result<String, Error> {
+        let path = self.shared.member_dir.join(POINTER_FILE);
+        let malformed = |reason| Error::Malformed { path: path.clone(), reason };
+        let bytes = read_if_exists(&path)?.ok_or_else(|| malformed("it is missing".to_owned()))?;
+        let pointer: Pointer = serde_json::from_slice(&bytes).map_err(|error| malformed(error.to_string()))?;
+        if !is_database_name(&pointer.directory) {
+            return Err(malformed(format!("directory {:?}", pointer.directory)));
+        }
+        Ok(pointer.directory)
+    }
+
+    /// Switches the pointer file to another database; durable on return.
+    ///
+    /// # Errors
+    /// The file cannot be written.
+    pub fn set_database(&self, name: &str) -> Result<(), Error> {
+        write_pointer(&self.shared.member_dir, name)
+    }
+}
+
+fn write_pointer(path: &Path, name: &str) -> Result<(), Error> {
+    assert!(is_database_name(name), "database directories are named by 16 hexadecimal digits");
+    let pointer = Pointer { directory: name.to_owned() };
+    let bytes = serde_json::to_vec_pretty(&pointer).expect("a struct of one string serialises");
+    atomic::replace(path, POINTER_FILE, &bytes)
+}
+
+/// The directory whose volume holds the member's files: `member` may be a mount point.
+pub(crate) fn volume_of(data: &Path) -> PathBuf {
+    Some(data.join(MEMBER_DIR)).filter(|dir| dir.is_dir()).unwrap_or_else(|| data.to_owned())
+}
+
+/// Whether this is a valid name for a database directory: 16 lower-case hexadecimal digits, which rules out path
+/// traversal.
+pub fn is_database_name(name: &str) -> bool {
+    name.len() == 16 && name.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'))
+}
+
+/// Creates a directory with mode 0700, or restricts an existing one to that mode.
+fn create(path: &Path) -> Result<(), Error> {
+    if let Ok(metadata) = path.metadata() {
+        if !metadata.is_dir() {
+            return Err(Error::NotADirectory { path: path.to_owned() });
+        }
+        harden(path, metadata.mode());
+        return Ok(());
+    }
+    // Every new directory entry must be durable, including those of missing parents.
+    let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    if !parent.exists() {
+        create(parent)?;
+    }
+    DirBuilder::new().mode(0o700).create(path).map_err(Error::writing("creation", path))?;
+    sync_directory(parent)
+}
+
+fn harden(path: &Path, mode: u32) {
+    if mode & 0o077 == 0 {
+        return;
+    }
+    match std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o700)) {
+        Ok(()) => {
+            tracing::info!(path = %path.display(), before = format!("{mode:o}"), "restricted the directory to its owner")
+        }
+        Err(error) => {
+            tracing::warn!(path = %path.display(), mode = format!("{mode:o}"), %error, "cannot restrict the directory's permissions, so other users can access it");
+        }
+    }
+}
+
+fn read_if_exists(path: &Path) -> Result<Option<Vec<u8>>, Error> {
+    match std::fs::read(path) {
+        Ok(bytes) => Ok(Some(bytes)),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(Error::writing("reading", path)(error)),
+    }
+}
+
+/// The validated version of the layout; `None` if none is written yet.
+fn read_format(path: &Path) -> Result<Option<u32>, Error> {
+    let file = path.join(FORMAT_FILE);
+    let Some(bytes) = read_if_exists(&file)? else { return Ok(None) };
+    let text = String::from_utf8_lossy(&bytes);
+    let version = text.trim_end().strip_prefix(FORMAT_WORD).and_then(|rest| rest.trim_start().parse().ok());
+    match version {
+        Some(FORMAT) => Ok(version),
+        Some(found) => Err(Error::Future { path: path.to_owned(), found, known: FORMAT }),
+        None => Err(Error::Malformed { path: file, reason: format!("it contains {text:?}") }),
+    }
+}
+
+/// The names in a directory; none if it does not exist.
+fn names(path: &Path) -> Result<Vec<String>, Error> {
+    let name = |entry: io::Result<std::fs::DirEntry>| Ok(entry?.file_name().to_string_lossy().into_owned());
+    match std::fs::read_dir(path).and_then(|entries| entries.map(name).collect()) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+        listed => listed.map_err(Error::writing("listing", path)),
+    }
+}
+
+/// Removes a file, a link or a directory tree, if it exists.
+fn remove(path: &Path) -> Result<(), Error> {
+    // `remove_dir_all` does not follow a link.
+    let removed = if path.is_dir() { std::fs::remove_dir_all(path) } else { std::fs::remove_file(path) };
+    match removed {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed.map_err(Error::writing("removal", path)),
+    }
+}
+
+fn read_member(path: &Path) -> Result<Option<Member>, Error> {
+    let file = path.join(MEMBER_FILE);
+    let Some(bytes) = read_if_exists(&file)? else { return Ok(None) };
+    let malformed = |reason| Error::Malformed { path: file.clone(), reason };
+    // A later format may have any fields.
+    let Head { format } = serde_json::from_slice(&bytes).map_err(|error| malformed(error.to_string()))?;
+    if !(1..=member::FORMAT).contains(&format) {
+        return Err(Error::Future { path: file, found: format, known: member::FORMAT });
+    }
+    let member: Member = serde_json::from_slice(&bytes).map_err(|error| malformed(error.to_string()))?;
+    Ok(Some(member))
+}
+
+fn write_member(path: &Path, member: &Member) -> Result<(), Error> {
+    let mut bytes = serde_json::to_vec_pretty(member).expect("a member file has string keys only");
+    bytes.push(b'\n');
+    atomic::replace(path, MEMBER_FILE, &bytes)
+}

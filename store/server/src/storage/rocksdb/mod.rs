@@ -1,0 +1,590 @@
+//! The ordered key-value store on RocksDB. RocksDB's WAL is disabled: the Raft log is the write-ahead log, and all column families are flushed atomically, so
+//! that after a crash they are at the same log index. Design: `docs/design/mvcc.md`, "MVCC on RocksDB".
+//!
+//! Invariant: every column family holds the same applied row (`APPLIED_KEY`), in memory and on disk. Opening the database verifies this.
+
+mod counts;
+mod merges;
+mod metrics;
+mod options;
+mod parts;
+mod shared;
+#[cfg(test)]
+mod tests;
+mod trouble;
+mod values;
+mod view;
+mod written;
+
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
+
+use quorate_core::apply::AppliedIndex;
+use quorate_core::backend::{Error, Family, Write, WriteBatch};
+use quorate_core::log::{Index, Term};
+use quorate_core::mvcc::APPLIED_KEY;
+use rocksdb::checkpoint::Checkpoint;
+use rocksdb::properties::{self, PropName};
+use rocksdb::{
+    ColumnFamily, ColumnFamilyDescriptor, CompactOptions, DB, ErrorKind, FlushOptions, ReadOptions, ReadTier,
+    WriteOptions,
+};
+
+use crate::storage::datadir::Directory;
+use crate::sys::volume::Volume;
+
+pub use counts::Counts;
+pub use metrics::Metrics;
+pub(crate) use options::FLUSHED_FROM_DELETED_KEYS;
+pub use options::Options;
+pub use trouble::{Trouble, Troubles, is_corruption, is_no_space, remedy};
+pub use view::{Live, Newest, Snapshot};
+
+use options::{LEVEL0_FILES_MAX, MEMTABLES_MAX, Tuning};
+
+/// Retry interval for a failed flush.
+const FLUSH_RETRY: Duration = Duration::from_secs(1);
+/// Retry interval for a flush that ran out of space, while free space has not increased.
+const FLUSH_RETRY_FULL: Duration = Duration::from_secs(10);
+/// Poll interval for the completion of a flush. A flush takes longer than this.
+const FLUSH_POLL: Duration = Duration::from_millis(2);
+/// Retry interval for a stalled write.
+pub const WRITE_AGAIN: Duration = Duration::from_millis(5);
+/// How long a restore waits for a disk that accepts no data.
+const STALL_MAX: Duration = Duration::from_secs(2);
+/// The amount of unflushed data is checked each time this many bytes were written. A memtable holds at least this much.
+const CHECK_BYTES: u64 = 4 << 20;
+
+/// Maximum overhead of a RocksDB batch per row, and once per batch: type, column family and two lengths.
+const ROW_HEAD_BYTES: usize = 16;
+
+/// The number of databases that this process has opened.
+static OPENED: AtomicU64 = AtomicU64::new(0);
+
+/// Why a database cannot be opened.
+#[derive(Debug, thiserror::Error)]
+pub enum OpenError {
+    #[error("database {}: {reason}; if the disk is healthy, rebuild this member from the others", .path.display())]
+    RocksDb { path: PathBuf, reason: String },
+    #[error("database {} is corrupt: {reason}; rebuild this member from the others", .path.display())]
+    Damaged { path: PathBuf, reason: String },
+    #[error("database {} is used by another process ({reason}): two members must not share a directory", .path.display())]
+    Locked { path: PathBuf, reason: String },
+    #[error("database {}: {reason}; free space or grow the volume", .path.display())]
+    NoSpace { path: PathBuf, reason: String },
+    #[error("database {}: {reason}; {}", .path.display(), remedy(reason))]
+    Disk { path: PathBuf, reason: String },
+    #[error("database {} has column family {family:?}, which this version does not know: start the version that wrote it", .path.display())]
+    UnknownFamily { path: PathBuf, family: String },
+    #[error(
+        "database {}: the column families are at different log indexes ({points}); rebuild this member from the others",
+        .path.display()
+    )]
+    FamiliesDiffer { path: PathBuf, points: String },
+    #[error(
+        "database {}: cannot start a background thread: {source}; raise the limit of tasks (TasksMax= of a systemd unit, pids.max of a container, ulimit -u)",
+        .path.display()
+    )]
+    Thread { path: PathBuf, source: std::io::Error },
+    #[error(transparent)]
+    Read(#[from] Error),
+}
+
+impl OpenError {
+    fn of(path: &Path, reason: String) -> OpenError {
+        let path = path.to_owned();
+        if trouble::is_locked(&reason) {
+            OpenError::Locked { path, reason }
+        } else if trouble::is_no_space(&reason) {
+            OpenError::NoSpace { path, reason }
+        } else if trouble::is_failing_disk(&reason) {
+            OpenError::Disk { path, reason }
+        } else if is_corruption(&reason) || trouble::is_missing(&reason) {
+            OpenError::Damaged { path, reason }
+        } else {
+            OpenError::RocksDb { path, reason }
+        }
+    }
+
+    /// Whether the database's content is permanently unusable.
+    pub fn is_refusal(&self) -> bool {
+        match self {
+            OpenError::Damaged { .. } | OpenError::UnknownFamily { .. } | OpenError::FamiliesDiffer { .. } => true,
+            OpenError::RocksDb { .. }
+            | OpenError::Locked { .. }
+            | OpenError::NoSpace { .. }
+            | OpenError::Disk { .. }
+            | OpenError::Thread { .. } => false,
+            OpenError::Read(error) => is_corruption(&error.reason),
+        }
+    }
+
+    /// Whether the call can be retried after space was freed.
+    pub fn is_no_space(&self) -> bool {
+        matches!(self, OpenError::NoSpace { .. })
+    }
+}
+
+/// A database handle; clones share the database. It closes when the last clone, view and snapshot is dropped.
+#[derive(Clone)]
+pub struct Backend {
+    database: Arc<Database>,
+}
+
+pub(crate) struct Database {
+    /// Invariant: declared before `rocks`, as it may hold a snapshot of it.
+    parts: parts::Parts,
+    /// The snapshot that reads share.
+    shared: shared::Shared,
+    /// The count index.
+    counts: Counts,
+    /// Cache of recently written key rows, used by `Live`.
+    written: written::Written,
+    /// Cache of recently written values, used by readers.
+    values: values::Values,
+    /// Column families with a compaction backlog.
+    behind: merges::Behind,
+    rocks: DB,
+    path: PathBuf,
+    /// The number of databases that this process opened before this one.
+    serial: u64,
+    /// Invariant: declared after `rocks`, so that the files are removed only after the database is closed.
+    removal: Removal,
+    /// The enclosing data directory, if a member runs on it. Invariant: declared after `rocks`, so that the directory stays locked until the database is
+    /// closed, regardless of which thread closes it.
+    directory: OnceLock<Directory>,
+    write_options: WriteOptions,
+    /// Owns the block cache and memtable budget that the database was opened with.
+    tuning: Tuning,
+    /// Set when the database is closing: writes and flushes stop waiting for free space.
+    abandoned: AtomicBool,
+    /// Bytes of the batches written since the last flush that this type requested.
+    unflushed: AtomicU64,
+    /// Bytes written since the amount of unflushed data was last checked.
+    unseen: AtomicU64,
+}
+
+/// The flush and compaction backlog, as fractions of the limits at which writes stall.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub struct Backlog {
+    /// Written but not flushed.
+    pub memory: f64,
+    /// Flushed but not compacted.
+    pub files: f64,
+}
+
+/// Removes the files of a replaced database once it is no longer in use.
+struct Removal {
+    path: PathBuf,
+    wanted: AtomicBool,
+}
+
+impl Drop for Removal {
+    fn drop(&mut self) {
+        if !self.wanted.load(Ordering::Relaxed) {
+            return;
+        }
+        if let Err(error) = std::fs::remove_dir_all(&self.path) {
+            // The next start removes every database that the pointer file does not name.
+            tracing::warn!(path = %self.path.display(), %error, "cannot remove the replaced database");
+        }
+    }
+}
+
+impl Database {
+    /// Opens with the options of `Tuning`; `read_only` neither creates nor changes a file.
+    fn open(directory: &Path, options: Options, read_only: bool) -> Result<Database, OpenError> {
+        let failed = |error: rocksdb::Error| OpenError::of(directory, error.to_string());
+        let mut tuning = Tuning::new(options);
+        if !read_only {
+            tuning.claim_threads().map_err(|source| OpenError::Thread { path: directory.to_owned(), source })?;
+        }
+        let descriptors = Family::ALL.map(|family| ColumnFamilyDescriptor::new(family.name(), tuning.family(family)));
+        if directory.join("CURRENT").exists() {
+            reject_unknown_families(directory, &DB::list_cf(&tuning.database(), directory).map_err(failed)?)?;
+        }
+        let opened = if read_only {
+            DB::open_cf_descriptors_read_only(&tuning.database(), directory, descriptors, false)
+        } else {
+            DB::open_cf_descriptors(&tuning.database(), directory, descriptors)
+        };
+        let rocks = opened.map_err(failed)?;
+        if let Some(reason) = trouble::missing_file(&rocks, directory).map_err(failed)? {
+            return Err(OpenError::Damaged { path: directory.to_owned(), reason });
+        }
+        let mut write_options = WriteOptions::default();
+        write_options.disable_wal(true);
+        write_options.set_no_slowdown(true);
+        let path = directory.to_owned();
+        let removal = Removal { path: path.clone(), wanted: AtomicBool::new(false) };
+        Ok(Database {
+            parts: parts::Parts::default(),
+            shared: shared::Shared::default(),
+            counts: Counts::default(),
+            written: written::Written::new(options.memory_bytes),
+            values: values::Values::new(options.memory_bytes),
+            behind: merges::Behind::default(),
+            rocks,
+            path,
+            serial: OPENED.fetch_add(1, Ordering::Relaxed),
+            removal,
+            directory: OnceLock::new(),
+            write_options,
+            tuning,
+            abandoned: AtomicBool::new(false),
+            unflushed: AtomicU64::new(0),
+            unseen: AtomicU64::new(0),
+        })
+    }
+
+    pub(crate) fn family(&self, family: Family) -> &ColumnFamily {
+        self.rocks.cf_handle(family.name()).expect("opening the database creates every column family")
+    }
+}
+
+impl Backend {
+    /// Opens the database in `directory`, creating it when there is none (its parent must exist).
+    ///
+    /// # Errors
+    /// The database is corrupt, locked or from a newer version, or its column families are at different log indexes.
+    pub fn open(directory: &Path, options: Options) -> Result<Backend, OpenError> {
+        let backend = Backend { database: Arc::new(Database::open(directory, options, false)?) };
+        backend.assert_one_point()?;
+        Ok(backend)
+    }
+
+    /// Opens a database read-only: nothing in its directory changes.
+    ///
+    /// # Errors
+    /// As `open`, or the database does not exist.
+    pub fn inspect(directory: &Path, options: Options) -> Result<Live, OpenError> {
+        let backend = Backend { database: Arc::new(Database::open(directory, options, true)?) };
+        backend.assert_one_point()?;
+        Ok(backend.live())
+    }
+
+    /// Keeps the data directory locked until the last clone, view and snapshot is dropped, so that the next process never finds it in use.
+    pub fn keep_locked(&self, directory: &Directory) {
+        self.database.directory.get_or_init(|| directory.clone());
+    }
+
+    /// Marks the database as replaced: its files are removed when the last clone, view and snapshot is dropped.
+    pub fn remove_when_closed(&self) {
+        self.database.removal.wanted.store(true, Ordering::Relaxed);
+    }
+
+    fn assert_one_point(&self) -> Result<(), OpenError> {
+        let mut points = Vec::new();
+        for family in Family::ALL {
+            points.push((family.name(), self.read_applied(family, ReadTier::Persisted)?));
+        }
+        if points.iter().all(|(_, point)| *point == points[0].1) {
+            return Ok(());
+        }
+        let points = points.iter().map(|(name, point)| match point {
+            Some((index, term)) => format!("{name} at {index} of term {term}"),
+            None => format!("{name} empty"),
+        });
+        let points = points.collect::<Vec<_>>().join(", ");
+        Err(OpenError::FamiliesDiffer { path: self.database.path.clone(), points })
+    }
+
+    /// The applied row of a column family: the current one or the one on disk, depending on `tier`.
+    fn read_applied(&self, family: Family, tier: ReadTier) -> Result<Option<(Index, Term)>, Error> {
+        let failed = |reason: String| Error { operation: "read of the applied row", family: family.name(), reason };
+        let mut options = ReadOptions::default();
+        options.set_read_tier(tier);
+        let handle = self.database.family(family);
+        let row = self.database.rocks.get_pinned_cf_opt(handle, APPLIED_KEY, &options);
+        let Some(row) = row.map_err(|error| failed(error.to_string()))? else { return Ok(None) };
+        let applied = AppliedIndex::decode(family, &row).map_err(|error| failed(error.to_string()))?;
+        Ok(Some((applied.index, applied.term)))
+    }
+
+    /// Index and term of the last applied entry *on disk*; (0, 0) in a new database. The log may be truncated below it.
+    pub fn durable_applied(&self) -> Result<(Index, Term), Error> {
+        Ok(self.read_applied(Family::Meta, ReadTier::Persisted)?.unwrap_or((0, 0)))
+    }
+
+    /// Applies the batch atomically. It is visible on return, and durable after the next flush or through the Raft log. Blocks during a write stall.
+    pub fn write(&self, batch: &WriteBatch) -> Result<(), Error> {
+        while !self.try_write(batch)? {
+            self.fail_if_abandoned("write")?;
+            std::thread::sleep(WRITE_AGAIN);
+        }
+        Ok(())
+    }
+
+    /// Like `write`, but fails if the disk accepts no data. Used by a restore, where nothing else would free space.
+    pub fn write_or_fail(&self, batch: &WriteBatch) -> Result<(), Error> {
+        let began = Instant::now();
+        while !self.try_write(batch)? {
+            // Nothing else retries a failed flush.
+            self.flush_or_fail()?;
+            self.fail_if_stalled("write", began)?;
+            std::thread::sleep(WRITE_AGAIN);
+        }
+        Ok(())
+    }
+
+    /// Like `flush`, but fails like `write_or_fail`.
+    pub fn flush_or_fail(&self) -> Result<(), Error> {
+        let began = Instant::now();
+        self.flush_unless(|| self.fail_if_stalled("flush", began).map(|()| false))
+    }
+
+    fn fail_if_stalled(&self, operation: &'static str, began: Instant) -> Result<(), Error> {
+        match self.trouble() {
+            Some(Trouble::Full(reason) | Trouble::Corrupt(reason) | Trouble::Failed(reason))
+                if began.elapsed() >= STALL_MAX =>
+            {
+                Err(Error { operation, family: "all", reason })
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn fail_if_abandoned(&self, operation: &'static str) -> Result<(), Error> {
+        if self.database.abandoned.load(Ordering::Relaxed) {
+            return Err(Error { operation, family: "all", reason: "the database is closing".to_owned() });
+        }
+        Ok(())
+    }
+
+    /// Like `write`, but never blocks: returns false if writes are stalled until a flush or compaction finishes.
+    pub fn try_write(&self, batch: &WriteBatch) -> Result<bool, Error> {
+        if !self.has_memory_left() {
+            return Ok(false);
+        }
+        let room = batch.bytes() + ROW_HEAD_BYTES * (1 + batch.writes().len());
+        let mut rocks = rocksdb::WriteBatch::with_capacity_bytes(room);
+        for write in batch.writes() {
+            match write {
+                Write::Put { family, key, value } => rocks.put_cf(self.database.family(*family), key, value),
+                Write::Delete { family, key } => rocks.delete_cf(self.database.family(*family), key),
+            }
+        }
+        // Held until both the cache and the database have the batch, so that the cache never returns a row that is not in the database.
+        let mut written = self.database.written.lock();
+        if let Err(error) = self.database.rocks.write_opt(rocks, &self.database.write_options) {
+            written.forget();
+            if error.kind() == ErrorKind::Incomplete {
+                return Ok(false);
+            }
+            return Err(Error { operation: "write", family: "all", reason: error.to_string() });
+        }
+        written.wrote(batch);
+        drop(written);
+        self.database.values.wrote(batch);
+        self.database.shared.changed();
+        self.database.unflushed.fetch_add(batch.bytes() as u64, Ordering::Relaxed);
+        self.database.unseen.fetch_add(batch.bytes() as u64, Ordering::Relaxed);
+        Ok(true)
+    }
+
+    fn has_memory_left(&self) -> bool {
+        if self.database.unseen.load(Ordering::Relaxed) < CHECK_BYTES {
+            return true;
+        }
+        let has_left = self.unflushed_part() < 1.0;
+        if has_left {
+            self.database.unseen.store(0, Ordering::Relaxed);
+        }
+        has_left
+    }
+
+    /// A view that sees each write as soon as it returns. For the writer thread.
+    pub fn live(&self) -> Live {
+        Live::new(Arc::clone(&self.database))
+    }
+
+    /// A point-in-time view, usable from any thread. Old rows stay on disk while it exists. A turn that is written in parts is invisible until it is complete.
+    pub fn snapshot(&self) -> Snapshot {
+        Snapshot::new(Arc::clone(&self.database))
+    }
+
+    /// Runs a read of a few rows on the same rows that a snapshot would show now.
+    pub fn look<T>(&self, read: impl FnOnce(&Newest<'_>) -> T) -> T {
+        Newest::look(&self.database, read)
+    }
+
+    /// The count index, which all snapshots use.
+    pub fn counts(&self) -> &Counts {
+        &self.database.counts
+    }
+
+    /// The current error of background flushes and compactions, if any.
+    pub fn trouble(&self) -> Option<Trouble> {
+        self.database.tuning.troubles().current()
+    }
+
+    /// Whether writes are stalled until space is freed, because both the disk and the memtables are full.
+    pub fn is_stuck(&self) -> bool {
+        matches!(self.trouble(), Some(Trouble::Full(_))) && self.unflushed_part() >= 1.0
+    }
+
+    /// Free bytes on the database's volume; `u64::MAX` if the system does not report them.
+    pub fn free_bytes(&self) -> u64 {
+        Volume::of(&self.database.path).map_or(u64::MAX, |volume| volume.free_bytes)
+    }
+
+    /// A handle to the background error that does not keep the database open.
+    pub fn troubles(&self) -> Troubles {
+        self.database.tuning.troubles().clone()
+    }
+
+    /// Cancels background jobs, including those waiting for free space, so that the database can close. Unflushed data remains in the Raft log.
+    pub fn abandon(&self) {
+        self.database.abandoned.store(true, Ordering::Relaxed);
+        self.database.rocks.cancel_all_background_work(false);
+    }
+
+    /// Makes all earlier writes durable, with all column families at the same log index. On a full disk it waits for free space and retries every second,
+    /// because RocksDB does not retry a failed flush.
+    pub fn flush(&self) -> Result<(), Error> {
+        self.flush_unless(|| Ok(false))
+    }
+
+    /// Like `flush`, but does not wait for a full, failing or missing disk. Unflushed data remains in the Raft log.
+    pub fn flush_into_room(&self) -> Result<(), Error> {
+        self.flush_unless(|| Ok(self.trouble().is_some()))
+    }
+
+    fn flush_unless(&self, gives_up: impl Fn() -> Result<bool, Error>) -> Result<(), Error> {
+        let before = self.database.unflushed.load(Ordering::Relaxed);
+        let written = self.read_applied(Family::Meta, ReadTier::All)?.unwrap_or((0, 0));
+        fail::fail_point!("backend::before_flush");
+        let mut room = self.free_bytes();
+        self.begin_flush()?;
+        self.database.order_merges(merges::BASE_BYTES);
+        let mut began = Instant::now();
+        let mut looked = began;
+        // During a burst there is always an immutable memtable, so the flush also counts as done once the disk has a later log index. The loop is bounded by
+        // `abandon`, and by the driver, which exits on any background error other than lack of space.
+        while self.immutable_memtables() > 0 && self.durable_applied()? <= written {
+            if gives_up()? {
+                return Ok(());
+            }
+            self.fail_if_abandoned("flush")?;
+            if looked.elapsed() >= FLUSH_RETRY
+                && let Some(trouble) = self.trouble()
+            {
+                looked = Instant::now();
+                let free = self.free_bytes();
+                // Each attempt seals the active memtable, and the number of memtables is limited.
+                if matches!(trouble, Trouble::Full(_)) && free <= room && began.elapsed() < FLUSH_RETRY_FULL {
+                    self.database.tuning.troubles().lasts();
+                } else {
+                    self.begin_flush()?;
+                    (began, room) = (looked, free);
+                }
+            }
+            std::thread::sleep(FLUSH_POLL);
+        }
+        fail::fail_point!("backend::after_flush");
+        self.database.unflushed.fetch_sub(before, Ordering::Relaxed);
+        self.database.tuning.troubles().flushed();
+        Ok(())
+    }
+
+    /// Seals the memtables and starts flushing them, along with those left by a failed flush. Does not wait.
+    pub fn begin_flush(&self) -> Result<(), Error> {
+        let mut options = FlushOptions::default();
+        options.set_wait(false);
+        let families = Family::ALL.map(|family| self.database.family(family));
+        let families: Vec<_> = families.iter().collect();
+        let begun = self.database.rocks.flush_cfs_opt(&families, &options);
+        begun.map_err(|error| Error { operation: "flush", family: "all", reason: error.to_string() })
+    }
+
+    /// For a writer stalled since `tried`: starts a flush every second, because RocksDB does not retry a failed one.
+    pub fn flush_again(&self, tried: &mut Instant) -> Result<(), Error> {
+        if tried.elapsed() >= FLUSH_RETRY {
+            self.begin_flush()?;
+            *tried = Instant::now();
+        }
+        Ok(())
+    }
+
+    /// The number of memtables that are sealed but not yet on disk.
+    fn immutable_memtables(&self) -> u64 {
+        self.of_families(properties::NUM_IMMUTABLE_MEM_TABLE).sum()
+    }
+
+    fn of_families(&self, name: &PropName) -> impl Iterator<Item = u64> {
+        Family::ALL.into_iter().map(move |family| {
+            let value = self.database.rocks.property_int_value_cf(self.database.family(family), name);
+            value.ok().flatten().unwrap_or(0)
+        })
+    }
+
+    /// Upper bound on the batch bytes that would be replayed from the Raft log after a crash. It ignores the flushes that RocksDB starts automatically when its
+    /// memory budget is used up.
+    pub fn unflushed_bytes(&self) -> u64 {
+        self.database.unflushed.load(Ordering::Relaxed)
+    }
+
+    /// How far writes are ahead of flushes and compactions.
+    pub fn backlog(&self) -> Backlog {
+        let files = self.database.unmerged_files() as f64 / f64::from(LEVEL0_FILES_MAX);
+        Backlog { memory: self.unflushed_part(), files }
+    }
+
+    /// The larger of two fractions: memtable bytes over the memory budget, and immutable memtables over their limit.
+    fn unflushed_part(&self) -> f64 {
+        let bytes = self.of_families(properties::CUR_SIZE_ALL_MEM_TABLES).sum::<u64>();
+        let memtables = self.of_families(properties::NUM_IMMUTABLE_MEM_TABLE).max().unwrap_or(0);
+        let part = bytes as f64 / self.database.tuning.memory_bytes() as f64;
+        part.max(memtables as f64 / f64::from(MEMTABLES_MAX))
+    }
+
+    /// Flushes and creates a hard-link copy of the database in `directory`, which must not exist and must be on the same file system. Writes continue
+    /// concurrently, so the caller must read the applied index from the copy.
+    pub fn checkpoint(&self, directory: &Path) -> Result<(), Error> {
+        let _whole = self.whole()?;
+        self.flush()?;
+        fail::fail_point!("backend::before_checkpoint");
+        Checkpoint::new(&self.database.rocks)
+            .and_then(|checkpoint| checkpoint.create_checkpoint(directory))
+            .map_err(|error| Error { operation: "checkpoint", family: "all", reason: error.to_string() })
+    }
+
+    /// Compacts one column family to reclaim the space of deleted rows. Blocks the caller, but not readers or writers. The rate limiter applies.
+    pub fn compact(&self, family: Family) -> Result<(), Error> {
+        let mut options = CompactOptions::default();
+        options.set_exclusive_manual_compaction(false);
+        // RocksDB first moves all rows to the last level, range by range, which drops deleted rows. It then rewrites the other files of that level, and stops
+        // at the first range that it has just written. Any garbage left there was still visible to a reader when it was deleted, and RocksDB compacts such
+        // files automatically.
+        options.set_bottommost_level_compaction(rocksdb::BottommostLevelCompaction::ForceOptimized);
+        let handle = self.database.family(family);
+        self.database.rocks.compact_range_cf_opt(handle, None::<&[u8]>, None::<&[u8]>, &options);
+        match self.trouble() {
+            None => Ok(()),
+            Some(Trouble::Full(reason) | Trouble::Corrupt(reason) | Trouble::Failed(reason)) => {
+                Err(Error { operation: "compaction", family: family.name(), reason })
+            }
+        }
+    }
+
+    /// RocksDB's own metrics.
+    pub fn metrics(&self) -> Metrics {
+        Metrics::read(&self.database)
+    }
+
+    /// The database's directory.
+    pub fn path(&self) -> &Path {
+        &self.database.path
+    }
+}
+
+fn reject_unknown_families(path: &Path, found: &[String]) -> Result<(), OpenError> {
+    let known =
+        |name: &String| name == rocksdb::DEFAULT_COLUMN_FAMILY_NAME || Family::ALL.iter().any(|f| f.name() == name);
+    match found.iter().find(|name| !known(name)) {
+        Some(family) => Err(OpenError::UnknownFamily { path: path.to_owned(), family: family.clone() }),
+        None => Ok(()),
+    }
+}

@@ -1,0 +1,305 @@
+//! Views of the database and the cursors over them.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use quorate_core::backend::{Cursor, Error, Family, Row, View};
+use quorate_core::mvcc;
+use rocksdb::{DB, DBRawIterator, ReadOptions};
+
+use super::Database;
+use super::shared::Seen;
+
+/// Sees every write that has returned.
+pub struct Live {
+    database: Arc<Database>,
+    /// Created once, because creating RocksDB's options takes as long as a small look-up.
+    options: ReadOptions,
+}
+
+impl Live {
+    pub(super) fn new(database: Arc<Database>) -> Live {
+        Live { database, options: ReadOptions::default() }
+    }
+}
+
+impl View for Live {
+    fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, Error> {
+        if family == Family::Keys
+            && let Some(row) = self.database.written.get(key)
+        {
+            return Ok(Some(row));
+        }
+        let row = self.database.rocks.get_pinned_cf_opt(self.database.family(family), key, &self.options);
+        Ok(row.map_err(failed("get", family))?.map(|row| Bytes::copy_from_slice(&row)))
+    }
+
+    fn cursor(&self, family: Family, lower: &[u8], upper: Option<&[u8]>) -> Result<Box<dyn Cursor + '_>, Error> {
+        let Some(options) = bounds(lower, upper) else { return Ok(Box::new(Nothing)) };
+        let iterator = self.database.rocks.raw_iterator_cf_opt(self.database.family(family), options);
+        Ok(Box::new(Rows { iterator, family, position: Position::Unmoved }))
+    }
+}
+
+/// RocksDB's own snapshot, which all views of the same rows share (`storage/rocksdb/shared.rs`).
+pub(super) struct Pinned {
+    snapshot: rocksdb::Snapshot<'static>,
+    /// The options for looking up a key in it.
+    options: ReadOptions,
+}
+
+impl Pinned {
+    /// Takes a snapshot. Invariant: it is dropped before its database.
+    pub fn new(database: &Database) -> Arc<Pinned> {
+        let rocks = database.rocks.snapshot();
+        // SAFETY: the snapshot borrows the `DB` inside an `Arc<Database>`, which does not move. Every holder of the
+        // snapshot either holds that `Arc` and drops it later (`Snapshot`), borrows the database for longer (`Newest`),
+        // or is the database itself, whose `DB` is dropped later (`Database::parts`). The lifetime does not leave this
+        // type.
+        let snapshot = unsafe { std::mem::transmute::<rocksdb::Snapshot<'_>, rocksdb::Snapshot<'static>>(rocks) };
+        let mut options = ReadOptions::default();
+        options.set_snapshot(&snapshot);
+        Arc::new(Pinned { snapshot, options })
+    }
+}
+
+/// A borrowed snapshot for the duration of one read. Only for reads of a few rows.
+pub struct Newest<'a> {
+    seen: &'a Seen,
+    database: &'a Database,
+}
+
+/// A longer value is read through a `Snapshot`, where it is counted.
+const UNCOUNTED_BYTES_MAX: usize = 64 << 10;
+
+impl Newest<'_> {
+    /// Runs a read.
+    pub(super) fn look<T>(database: &Database, read: impl FnOnce(&Newest<'_>) -> T) -> T {
+        let pin = || database.parts.show(|| Pinned::new(database));
+        database.shared.glance(pin, |seen| read(&Newest { seen, database }))
+    }
+
+    /// As `Snapshot::state`.
+    ///
+    /// # Errors
+    /// A database error or a malformed row.
+    pub fn state(&self) -> Result<mvcc::State, mvcc::Error> {
+        self.seen.state(self)
+    }
+}
+
+impl View for Newest<'_> {
+    fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, Error> {
+        let handle = self.database.family(family);
+        let row = self.database.rocks.get_pinned_cf_opt(handle, key, &self.seen.rocks.options);
+        Ok(row.map_err(failed("get", family))?.map(|row| Bytes::copy_from_slice(&row)))
+    }
+
+    fn cursor(&self, family: Family, lower: &[u8], upper: Option<&[u8]>) -> Result<Box<dyn Cursor + '_>, Error> {
+        let Some(options) = bounds(lower, upper) else { return Ok(Box::new(Nothing)) };
+        let iterator = self.seen.rocks.snapshot.raw_iterator_cf_opt(self.database.family(family), options);
+        Ok(Box::new(Rows { iterator, family, position: Position::Unmoved }))
+    }
+
+    fn recent_value(&self, row_key: &[u8]) -> Option<Bytes> {
+        self.database.values.get(row_key)
+    }
+
+    fn admits(&self, bytes: usize) -> bool {
+        bytes <= UNCOUNTED_BYTES_MAX
+    }
+}
+
+/// Sees the rows as they were when it was taken.
+#[derive(Clone)]
+pub struct Snapshot {
+    /// Invariant: declared before `database`, so that it is released before the database can close.
+    seen: Arc<Seen>,
+    database: Arc<Database>,
+    /// Whether reads fill the block cache.
+    fills_cache: bool,
+}
+
+impl Snapshot {
+    pub(super) fn new(database: Arc<Database>) -> Snapshot {
+        let seen = database.shared.look(|| database.parts.show(|| Pinned::new(&database)));
+        Snapshot { seen, database, fills_cache: true }
+    }
+
+    /// The current and the compacted revision in this snapshot.
+    ///
+    /// # Errors
+    /// A database error or a malformed row.
+    pub fn state(&self) -> Result<mvcc::State, mvcc::Error> {
+        self.seen.state(self)
+    }
+
+    /// A number that no other database of this process has.
+    pub fn database_serial(&self) -> u64 {
+        self.database.serial
+    }
+
+    /// Whether this database has been replaced. Its files are removed when its last view is dropped.
+    pub fn is_replaced(&self) -> bool {
+        self.database.removal.wanted.load(Ordering::Relaxed)
+    }
+
+    /// The same snapshot, but its reads do not fill the block cache. They evict nothing, and are read from disk again
+    /// next time.
+    pub fn past_the_cache(self) -> Snapshot {
+        Snapshot { fills_cache: false, ..self }
+    }
+}
+
+impl View for Snapshot {
+    fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, Error> {
+        let (pinned, rocks, handle) = (&self.seen.rocks, &self.database.rocks, self.database.family(family));
+        let row = if self.fills_cache {
+            rocks.get_pinned_cf_opt(handle, key, &pinned.options)
+        } else {
+            let mut options = ReadOptions::default();
+            options.fill_cache(false);
+            options.set_snapshot(&pinned.snapshot);
+            rocks.get_pinned_cf_opt(handle, key, &options)
+        };
+        Ok(row.map_err(failed("get", family))?.map(|row| Bytes::copy_from_slice(&row)))
+    }
+
+    fn cursor(&self, family: Family, lower: &[u8], upper: Option<&[u8]>) -> Result<Box<dyn Cursor + '_>, Error> {
+        let Some(mut options) = bounds(lower, upper) else { return Ok(Box::new(Nothing)) };
+        options.fill_cache(self.fills_cache);
+        let iterator = self.seen.rocks.snapshot.raw_iterator_cf_opt(self.database.family(family), options);
+        Ok(Box::new(Rows { iterator, family, position: Position::Unmoved }))
+    }
+
+    /// Readers that bypass the block cache need the rows as they are on disk, or scan all of them, so they skip this
+    /// cache too.
+    fn recent_value(&self, row_key: &[u8]) -> Option<Bytes> {
+        if self.fills_cache { self.database.values.get(row_key) } else { None }
+    }
+
+    /// Counts with the count index. On an error it returns `None`, and the caller scans the keys instead.
+    fn count(&self, lower: &[u8], upper: Option<&[u8]>, revision: i64) -> Option<usize> {
+        let (index, state) = (self.database.counts.index()?, self.state().ok()?);
+        let Some(count) = index.count(self, &state, (lower, upper), revision).ok()? else {
+            if revision < index.revision() {
+                self.database.counts.unanswered(revision);
+            }
+            return None;
+        };
+        self.database.counts.answered(count);
+        Some(count.keys)
+    }
+
+    fn visited(&self, keys: usize) {
+        self.database.counts.visited(keys);
+    }
+}
+
+fn failed(operation: &'static str, family: Family) -> impl FnOnce(rocksdb::Error) -> Error {
+    move |error| Error { operation, family: family.name(), reason: error.to_string() }
+}
+
+/// Read options with the given bounds; `None` if the range is empty. Bounds are always set, so that a cursor never
+/// scans tombstones beyond the requested range.
+fn bounds(lower: &[u8], upper: Option<&[u8]>) -> Option<ReadOptions> {
+    let mut options = ReadOptions::default();
+    if let Some(upper) = upper {
+        if upper <= lower {
+            return None;
+        }
+        options.set_iterate_upper_bound(upper);
+    }
+    if !lower.is_empty() {
+        options.set_iterate_lower_bound(lower);
+    }
+    Some(options)
+}
+
+/// A cursor whose bounds hold no key.
+struct Nothing;
+
+impl Cursor for Nothing {
+    fn seek(&mut self, _key: &[u8]) -> Result<Option<Row<'_>>, Error> {
+        Ok(None)
+    }
+
+    fn seek_back(&mut self, _key: &[u8]) -> Result<Option<Row<'_>>, Error> {
+        Ok(None)
+    }
+
+    fn next(&mut self) -> Result<Option<Row<'_>>, Error> {
+        Ok(None)
+    }
+
+    fn back(&mut self) -> Result<Option<Row<'_>>, Error> {
+        Ok(None)
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Position {
+    Unmoved,
+    Row,
+    /// After the last row: the next step back moves to it.
+    End,
+    /// Before the first row: the next step forward moves to it.
+    Start,
+}
+
+struct Rows<'a> {
+    iterator: DBRawIterator<'a>,
+    family: Family,
+    position: Position,
+}
+
+impl Rows<'_> {
+    /// The row under the iterator. If there is none, the position becomes `beyond`.
+    fn settle(&mut self, beyond: Position) -> Result<Option<Row<'_>>, Error> {
+        if self.iterator.valid() {
+            self.position = Position::Row;
+            return Ok(self.iterator.item().map(|(key, value)| Row { key, value }));
+        }
+        self.iterator.status().map_err(failed("cursor", self.family))?;
+        self.position = beyond;
+        Ok(None)
+    }
+}
+
+impl Cursor for Rows<'_> {
+    fn seek(&mut self, key: &[u8]) -> Result<Option<Row<'_>>, Error> {
+        self.iterator.seek(key);
+        self.settle(Position::End)
+    }
+
+    fn seek_back(&mut self, key: &[u8]) -> Result<Option<Row<'_>>, Error> {
+        self.iterator.seek_for_prev(key);
+        self.settle(Position::Start)
+    }
+
+    fn next(&mut self) -> Result<Option<Row<'_>>, Error> {
+        match self.position {
+            Position::Row => self.iterator.next(),
+            Position::Unmoved | Position::Start => self.iterator.seek_to_first(),
+            Position::End => return Ok(None),
+        }
+        self.settle(Position::End)
+    }
+
+    fn back(&mut self) -> Result<Option<Row<'_>>, Error> {
+        match self.position {
+            Position::Row => self.iterator.prev(),
+            Position::Unmoved | Position::End => self.iterator.seek_to_last(),
+            Position::Start => return Ok(None),
+        }
+        self.settle(Position::Start)
+    }
+}
+
+const _: () = {
+    const fn shared_between_threads<T: Send + Sync + 'static>() {}
+    shared_between_threads::<Snapshot>();
+    shared_between_threads::<Live>();
+    shared_between_threads::<DB>();
+};

@@ -1,0 +1,151 @@
+//! Opens a member's on-disk state: the active database and the log that continues it. Completes the installation of a
+//! snapshot that a crash interrupted.
+
+use std::path::Path;
+
+use quorate_core::log::Index;
+use quorate_core::wal_format::SnapshotMarker;
+
+use super::incoming::{install, manifest_path, verify};
+use crate::storage::datadir::{self, Directory};
+use crate::storage::rocksdb::{self, Backend};
+use crate::storage::wal::{self, LogState, Wal};
+
+/// Why a member cannot start on its data directory.
+#[derive(Debug, thiserror::Error)]
+pub enum StartError {
+    #[error(transparent)]
+    Directory(#[from] datadir::Error),
+    #[error(transparent)]
+    Backend(#[from] rocksdb::OpenError),
+    #[error("the database cannot be read: {0}")]
+    Read(#[from] quorate_core::backend::Error),
+    #[error(transparent)]
+    Wal(#[from] wal::Error),
+    #[error(
+        "the log continues a snapshot at entry {index}, whose database {} is missing; rebuild this member from the others",
+        .path.display()
+    )]
+    SnapshotMissing { index: Index, path: std::path::PathBuf },
+    #[error(
+        "the log continues a snapshot at entry {index}, whose database cannot be used: {source}; rebuild this member from the others"
+    )]
+    SnapshotBad { index: Index, source: super::Error },
+    #[error("the snapshot at entry {index} cannot be installed yet: {source}")]
+    SnapshotWaits { index: Index, source: super::Error },
+    #[error(
+        "the database {} ends at entry {applied}, before the snapshot at {index} that it was created from; \
+         rebuild this member from the others",
+        .path.display()
+    )]
+    DatabaseOld { path: std::path::PathBuf, applied: Index, index: Index },
+}
+
+impl StartError {
+    /// Whether the disk is full, so that opening can be retried after space was freed.
+    pub fn is_no_space(&self) -> bool {
+        match self {
+            StartError::Directory(error) => error.is_no_space(),
+            StartError::Backend(error) => error.is_no_space(),
+            StartError::Wal(error) => error.opening_lacks_space(),
+            StartError::SnapshotWaits { .. } => true,
+            _ => false,
+        }
+    }
+
+    /// Whether the data on disk is permanently unusable, so that a retry cannot help.
+    pub fn is_refusal(&self) -> bool {
+        match self {
+            StartError::Directory(error) => error.is_refusal(),
+            StartError::Backend(error) => error.is_refusal(),
+            StartError::Read(error) => rocksdb::is_corruption(&error.reason),
+            StartError::Wal(error) => error.is_refusal(),
+            StartError::SnapshotMissing { .. } | StartError::DatabaseOld { .. } => true,
+            StartError::SnapshotBad { source, .. } => source.is_refusal(),
+            StartError::SnapshotWaits { .. } => false,
+        }
+    }
+}
+
+/// A member's open database and log.
+pub struct OnDisk {
+    pub backend: Backend,
+    pub wal: Wal,
+    /// The state of the log when it was opened. The snapshot of its marker, if any, is installed.
+    pub log_state: LogState,
+}
+
+impl OnDisk {
+    /// Opens the database that the pointer names, and the log. Completes an installation whose marker is durable, and
+    /// removes the leftovers of earlier runs: partially received or sent snapshots, and replaced databases.
+    ///
+    /// # Errors
+    /// The directory, database or log is unusable; each error names the remedy. Nothing was removed.
+    pub fn open(directory: &Directory, database: rocksdb::Options, log: wal::Options) -> Result<OnDisk, StartError> {
+        let name = directory.database()?;
+        let path = directory.databases().join(&name);
+        let mut backend = Backend::open(&path, database)?;
+        backend.keep_locked(directory);
+        // RocksDB syncs the content of a new database, but not its entry in the parent directory.
+        datadir::sync_directory(&directory.databases())?;
+        let (applied, _) = backend.durable_applied()?;
+        directory.check_log_is_there()?;
+        let (wal, log_state) = Wal::open(directory.log(), log, applied)?;
+        directory.check_log(log_state.last_group)?;
+        match &log_state.marker {
+            // Database names increase. A marker's name below the pointer's is obsolete, equal means installed, and
+            // above means interrupted.
+            Some(marker) if marker.directory > name => backend = complete(directory, marker, backend, database)?,
+            Some(marker) if marker.directory == name && applied < marker.meta.index => {
+                return Err(StartError::DatabaseOld { path, applied, index: marker.meta.index });
+            }
+            _ => {}
+        }
+        backend.take_back_unfinished()?;
+        remove_leftovers(directory);
+        Ok(OnDisk { backend, wal, log_state })
+    }
+}
+
+/// Installs the snapshot of a durable marker; `old` is the database that it replaces.
+fn complete(
+    directory: &Directory,
+    marker: &SnapshotMarker,
+    old: Backend,
+    options: rocksdb::Options,
+) -> Result<Backend, StartError> {
+    let SnapshotMarker { meta, directory: name } = marker;
+    let path = directory.databases().join(name);
+    if !datadir::is_database_name(name) || !path.is_dir() || !manifest_path(directory, name).exists() {
+        return Err(StartError::SnapshotMissing { index: meta.index, path });
+    }
+    let bad = |source: super::Error| match source.is_no_space() {
+        true => StartError::SnapshotWaits { index: meta.index, source },
+        false => StartError::SnapshotBad { index: meta.index, source },
+    };
+    verify(directory, name, meta).map_err(bad)?;
+    drop(old);
+    install(directory, name, meta, options).map_err(bad)
+}
+
+/// Removes all databases but the one in use, and all snapshots: no transfer survives a restart.
+fn remove_leftovers(directory: &Directory) {
+    let Ok(current) = directory.database() else { return };
+    remove_all_but(&directory.databases(), &current);
+    remove_all_but(&directory.snapshots(), "");
+}
+
+fn remove_all_but(parent: &Path, kept: &str) {
+    let Ok(entries) = std::fs::read_dir(parent) else { return };
+    for entry in entries.flatten() {
+        if entry.file_name() == kept {
+            continue;
+        }
+        let path = entry.path();
+        let removed = if path.is_dir() { std::fs::remove_dir_all(&path) } else { std::fs::remove_file(&path) };
+        match removed {
+            Ok(()) => tracing::info!(path = %path.display(), "removed a leftover of an earlier run"),
+            Err(error) => tracing::warn!(path = %path.display(), %error, "cannot remove a leftover of an earlier run"),
+        }
+    }
+}

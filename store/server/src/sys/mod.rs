@@ -1,0 +1,13 @@
+//! The operating system's resources: memory, file descriptors, scheduling, clocks, free space and systemd.
+
+pub mod clock;
+pub mod fd_limit;
+pub mod malloc;
+pub mod memory;
+pub mod mlock;
+pub(crate) mod per_thread;
+pub mod priority;
+pub(crate) mod rate_limit;
+pub mod sched;
+pub mod systemd;
+pub mod volume;
