@@ -9,7 +9,7 @@ pub(crate) fn page() -> Page {
     page.block("A metric with labels appears with its first sample. [Monitoring](../monitoring.md) covers scraping, dashboards and alerts, and [Backups](../backups.md) the metrics of `quoratectl backup follow`.");
     for (title, mut descriptors) in [
         ("Members", quorate::member::metric_descriptors()),
-        ("Operator", quorate_operator::metrics::Metrics::default().into_descriptors()),
+        ("Operator", quorate_operator::telemetry::metrics::Metrics::default().into_descriptors()),
     ] {
         descriptors.sort_by(|a, b| a.fq_name.cmp(&b.fq_name));
         page.block(&format!("## {title}"));

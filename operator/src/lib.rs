@@ -5,13 +5,9 @@
 
 pub mod controller;
 
-pub mod auto;
 pub mod backup;
-pub mod claim;
 pub mod crd;
 pub mod desired;
-pub mod id;
-pub mod minor;
 pub mod observed;
 pub mod record;
 
@@ -24,11 +20,5 @@ pub mod status;
 pub mod member_client;
 pub mod tls;
 
-pub mod api;
-pub mod http;
-pub mod leader;
-pub mod metrics;
-pub mod platform;
-pub mod protection;
-pub mod rights;
+pub mod kubernetes;
 pub mod telemetry;

@@ -5,11 +5,12 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use clap::Parser;
+use quorate_operator::controller::leader;
 use quorate_operator::controller::{self, Shared};
-use quorate_operator::leader;
-use quorate_operator::metrics::Metrics;
-use quorate_operator::platform::{self, Platform, PodUsers};
-use quorate_operator::{api, http, protection, telemetry};
+use quorate_operator::kubernetes::platform::{self, Platform, PodUsers};
+use quorate_operator::kubernetes::{self, protection};
+use quorate_operator::telemetry::metrics::Metrics;
+use quorate_operator::telemetry::{self, http};
 use tokio::signal::unix::{SignalKind, signal};
 
 /// Runs Quorate clusters on Kubernetes by reconciling QuorateCluster objects.
@@ -72,7 +73,7 @@ async fn run(flags: Flags) -> anyhow::Result<ExitCode> {
     }
     let metrics = Arc::new(Metrics::default());
     let mut server = tokio::spawn(http::serve(flags.metrics_address, metrics.clone()));
-    let client = api::connect().await?;
+    let client = kubernetes::connect().await?;
     let identity =
         if flags.identity.is_empty() { format!("operator-{:016x}", rand::random::<u64>()) } else { flags.identity };
     let settings = leader::Settings {

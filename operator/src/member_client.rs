@@ -16,8 +16,8 @@ use tonic::service::interceptor::InterceptedService;
 use tonic::transport::{Channel, ClientTlsConfig, Endpoint, Identity};
 use tonic::{Request, Status};
 
+use crate::crd::id::Id;
 use crate::desired::{Limits, Timers};
-use crate::id::Id;
 use crate::observed::{
     Bundles, Configuration, ConfiguredMember, Defragmentation, EndedDefragmentation, MemberPhase, MemberState,
     Progress, Role,

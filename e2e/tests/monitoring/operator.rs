@@ -7,7 +7,7 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use quorate_operator::crd::status::{ContinuousBackupStatus, QuorumStatus};
 use quorate_operator::crd::{OperationStatus, QuorateClusterStatus};
-use quorate_operator::metrics::Metrics;
+use quorate_operator::telemetry::metrics::Metrics;
 use quorate_operator::status::type_;
 
 const CLUSTER: (&str, &str) = ("default", "main");
@@ -45,7 +45,7 @@ impl Operator {
             ..QuorateClusterStatus::default()
         };
         metrics.show(CLUSTER.0, CLUSTER.1, &status);
-        tokio::spawn(quorate_operator::http::serve(address, metrics.clone()));
+        tokio::spawn(quorate_operator::telemetry::http::serve(address, metrics.clone()));
         Operator(metrics)
     }
 

@@ -6,8 +6,8 @@
 pub mod backups;
 mod children;
 mod members;
-pub mod orders;
 mod record;
+pub mod requests;
 mod secrets;
 mod volumes;
 
@@ -15,8 +15,8 @@ use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Secret};
 use kube::Client;
 use kube::api::{DeleteParams, PatchParams, PostParams, Preconditions};
 
-use crate::api;
 use crate::desired::Desired;
+use crate::kubernetes;
 use crate::member_client;
 use crate::observe::Observation;
 use crate::observed::Tracked;
@@ -91,7 +91,7 @@ impl Error {
 
     /// Whether the request to the API server timed out. It may still have been applied.
     pub fn is_unanswered(&self) -> bool {
-        matches!(self, Self::Kubernetes(error) if api::is_unanswered(error))
+        matches!(self, Self::Kubernetes(error) if kubernetes::is_unanswered(error))
     }
 
     /// Label for metrics.
@@ -150,12 +150,12 @@ pub async fn act(context: &Context<'_>, action: &Action) -> Result<(), Error> {
         Action::DeleteVolume { claim, ordinal, uid, resource_version } => {
             volumes::delete(context, &context.desired.claim(*claim, *ordinal), uid, resource_version).await
         }
-        Action::OwnOrder { name, uid, resource_version } => orders::own(context, name, uid, resource_version).await,
+        Action::OwnOrder { name, uid, resource_version } => requests::own(context, name, uid, resource_version).await,
         Action::WriteOrderStatus { name, uid, resource_version, status } => {
-            orders::write_status(context, name, uid, resource_version, status).await
+            requests::write_status(context, name, uid, resource_version, status).await
         }
         Action::DeleteOrder { name, uid, resource_version } => {
-            orders::delete(context, name, uid, resource_version).await
+            requests::delete(context, name, uid, resource_version).await
         }
         Action::AskBackup { name, spec } => backups::ask(context.client, &context.desired.namespace, name, spec).await,
         Action::Restore => backups::restore(context).await,

@@ -8,9 +8,8 @@ pub mod continuous;
 mod due;
 mod health;
 mod inventory;
-mod kept;
 mod origin;
-mod report;
+mod retention;
 mod run;
 mod schedule;
 
@@ -27,11 +26,11 @@ use crate::observed::Observed;
 use crate::plan::{Facts, sleeps};
 use crate::status::events::NewEvent;
 
+pub use crate::observed::report::{Failure, Restored, failure};
 pub use continuous::ContinuousSeen;
 pub use health::{Health, health};
 pub use inventory::Inventory;
 pub(crate) use inventory::missing;
-pub use report::{Failure, Restored, failure};
 pub use run::refused;
 
 /// Values of a `QuorateBackup`'s `spec.schedule` when it comes from the cluster's `spec.backup`: scheduled, before an
@@ -232,7 +231,7 @@ impl BackupSeen {
 pub fn next(cluster: Option<&Cluster<'_>>, seen: &Backups, now: Timestamp) -> Option<(Act, String)> {
     let run = run::next(cluster, seen, now);
     let Some(cluster) = cluster else { return run.or_else(|| schedule::without_cluster(seen, now)) };
-    let others = run.or_else(|| schedule::next(cluster, seen, now)).or_else(|| kept::next(seen, now));
+    let others = run.or_else(|| schedule::next(cluster, seen, now)).or_else(|| retention::next(seen, now));
     let others = others.or_else(|| origin::retry(cluster.desired, seen)).or_else(|| {
         // A Job that is running may have pruned them, which its report will say.
         let may_prune =

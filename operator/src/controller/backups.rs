@@ -19,7 +19,7 @@ use kube::{Api, Client};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior};
 
-use super::telling::publish;
+use super::report::publish;
 use super::watches::{self, Read};
 use super::{Error, Shared};
 use crate::act;
@@ -29,7 +29,7 @@ use crate::crd::schedule::QuorateBackupSchedule;
 use crate::crd::{GROUP, LABEL_CLUSTER, QuorateCluster};
 use crate::desired::Desired;
 use crate::observe;
-use crate::status::refusal;
+use crate::status::rejection;
 
 /// Interval at which the queue is checked for due clusters.
 const EVERY: Duration = Duration::from_millis(500);
@@ -317,7 +317,7 @@ async fn perform(
 /// Why Kubernetes rejects an action, if the rejection will persist. The backup's name is omitted: it changes every
 /// minute, and every status change triggers a reconcile.
 fn persistent_rejection(act: &Act, error: &act::Error) -> Option<Failure> {
-    let said = (error.is_refused() || error.is_overruled()).then(|| refusal::said(error))?;
+    let said = (error.is_refused() || error.is_overruled()).then(|| rejection::said(error))?;
     let message = match act {
         Act::Ask { name, .. } => said.replace(&format!(" \"{name}\""), ""),
         _ => said,

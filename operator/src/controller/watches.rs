@@ -10,7 +10,7 @@ use kube::runtime::watcher::{Error, Event};
 use kube::{Api, Client, Resource, ResourceExt as _};
 use tokio::time::Instant;
 
-use super::{Shared, pace};
+use super::{Shared, requeue};
 use crate::crd::LABEL_CLUSTER;
 
 /// A watch that fails after this long is assumed to have worked, even without events. A request times out sooner.
@@ -118,7 +118,7 @@ impl<'a, F: FnMut(Event<DynamicObject>)> Watch<'a, F> {
         }
         let has_worked = self.failed_at.replace(now).is_some_and(|before| now.duration_since(before) >= WORKS_MIN);
         self.failures = if has_worked { 1 } else { self.failures.saturating_add(1) };
-        pace::after_failures(self.failures)
+        requeue::after_failures(self.failures)
     }
 
     fn dispatch(&mut self, event: Event<DynamicObject>) {
@@ -142,8 +142,8 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::leader::OwnLease;
-    use crate::platform::Platform;
+    use crate::controller::leader::OwnLease;
+    use crate::kubernetes::platform::Platform;
 
     /// State with a cluster `team/main`, and an API server that is never called.
     fn shared() -> Arc<Shared> {

@@ -1,13 +1,14 @@
 //! The desired state of a cluster with an invalid spec: everything stays as it is. Essential work such as certificate
 //! renewal continues, and the object can still be deleted.
 
-use crate::claim::Claim;
 use crate::crd::{
     ANNOTATION_ADOPT, ANNOTATION_PLAINTEXT_PEERS, LimitsSpec, QuorateCluster, RaftSpec, RepairSpec, UpdateSpec,
 };
+use crate::desired::claim::Claim;
 use crate::observed::Observed;
 
-use super::{Desired, Error, is_server_name, quantity, timers};
+use super::{Desired, Error, is_server_name, timers};
+use crate::crd::quantity;
 
 /// Substitute for a size that cannot be parsed.
 const SIZE: &str = "1Gi";

@@ -4,7 +4,8 @@ use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
 use super::schedule::Schedule;
-use super::{Error, quantity, within};
+use super::{Error, within};
+use crate::crd::quantity;
 use crate::crd::{MaintenanceSpec, WindowSpec};
 
 /// Seconds in a minute. Windows open at the start of a minute.

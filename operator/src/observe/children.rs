@@ -9,9 +9,9 @@ use kube::{Api, Client, ResourceExt};
 use serde_json::Value;
 
 use super::volumes::request;
-use crate::claim::Claim;
 use crate::crd::ANNOTATION_RETRIED_AT;
 use crate::desired::Desired;
+use crate::desired::claim::Claim;
 use crate::observed::{Observed, ObservedBudget, StatefulSetSeen};
 use crate::plan::CLOSED_BUDGET;
 use crate::render::{self, Child, Drift};

@@ -19,7 +19,7 @@ use crate::render;
 use crate::render::job::continuous::{ANNOTATION_DESTINATION, STATUS_PORT, name, selector};
 
 use super::pods::has_failed;
-use super::{question, trouble};
+use super::{http, pod_problem};
 
 /// How long to wait for the pod after the members have responded. It responds from memory, and every reconcile waits
 /// for it.
@@ -53,10 +53,10 @@ async fn read(client: &Client, desired: &Desired) -> Result<Option<ContinuousSee
     let pods: Api<Pod> = Api::namespaced(client.clone(), &desired.namespace);
     let pods = pods.list(&ListParams::default().labels(&selector(desired))).await?.items;
     let mut seen = judge(desired, &deployment, &pods);
-    if let Some((uid, since)) = trouble::stuck(&pods, Timestamp::now()).first()
+    if let Some((uid, since)) = pod_problem::stuck(&pods, Timestamp::now()).first()
         && seen.trouble.is_none()
     {
-        let warning = trouble::warning(client, desired, uid, *since).await?;
+        let warning = pod_problem::warning(client, desired, uid, *since).await?;
         seen.trouble = warning.map(|warning| failed("NotRunning", &warning.text));
     }
     Ok(Some(seen))
@@ -87,7 +87,7 @@ async fn concurrently<T>(
 }
 
 async fn answer(pod: SocketAddr) -> Option<Shipped> {
-    let answer = question::ask(pod, "/status").await.ok()?;
+    let answer = http::ask(pod, "/status").await.ok()?;
     serde_json::from_str(answer.split_once("\r\n\r\n")?.1).ok()
 }
 
@@ -135,7 +135,7 @@ fn trouble(pod: &Pod) -> Option<Failure> {
             Some(failed("OutOfMemory", message))
         }
         Some(ended) => Some(failure(ended.message.as_deref(), "the continuous backup pod exited; see its log")),
-        None => Some(trouble::trouble(pod)).filter(|why| !why.is_empty()).map(|why| failed("NotRunning", &why)),
+        None => Some(pod_problem::trouble(pod)).filter(|why| !why.is_empty()).map(|why| failed("NotRunning", &why)),
     }
 }
 

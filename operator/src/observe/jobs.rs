@@ -14,7 +14,7 @@ use crate::crd::LABEL_CLUSTER;
 use crate::desired::Desired;
 use crate::render::job::{CONTAINER, LABEL_JOB_OF, made_of};
 
-use super::trouble;
+use super::pod_problem;
 
 /// The Jobs by name.
 pub async fn jobs(client: &Client, desired: &Desired) -> Result<BTreeMap<String, JobSeen>, kube::Error> {
@@ -58,10 +58,10 @@ async fn unbound(client: &Client, desired: &Desired, pod: &Pod) -> Result<String
     let claim = format!("{}-{volume}", pod.name_any());
     // A PVC that was rejected, for example by a quota, has no events.
     let rejected = format!("involvedObject.uid={},reason=FailedBinding", pod.uid().unwrap_or_default());
-    let mut events = trouble::events(client, desired, &format!("involvedObject.name={claim}")).await?;
-    events.extend(trouble::events(client, desired, &rejected).await?);
-    if events.iter().any(trouble::is_warning) {
-        events.retain(trouble::is_warning);
+    let mut events = pod_problem::events(client, desired, &format!("involvedObject.name={claim}")).await?;
+    events.extend(pod_problem::events(client, desired, &rejected).await?);
+    if events.iter().any(pod_problem::is_warning) {
+        events.retain(pod_problem::is_warning);
     }
     Ok(format!("the PVC {claim} is not bound. {}", refusal(events)).trim_end().to_owned())
 }
@@ -75,7 +75,7 @@ async fn problem_from_events(
 ) -> Result<String, kube::Error> {
     if pods.is_empty() {
         let about = format!("involvedObject.uid={},reason=FailedCreate", job.uid().unwrap_or_default());
-        let error = refusal(trouble::events(client, desired, &about).await?);
+        let error = refusal(pod_problem::events(client, desired, &about).await?);
         // A LimitRange can default a limit to less than the request. A limit from the operator could exceed its maximum instead.
         let remedy = if error.contains(".resources.requests") {
             "; set a higher limit in destination.pods.resources"
@@ -84,9 +84,9 @@ async fn problem_from_events(
         };
         return Ok(format!("{error}{remedy}"));
     }
-    match trouble::stuck(pods, Timestamp::now()).first() {
+    match pod_problem::stuck(pods, Timestamp::now()).first() {
         Some((uid, since)) => {
-            let warning = trouble::warning(client, desired, uid, *since).await?;
+            let warning = pod_problem::warning(client, desired, uid, *since).await?;
             Ok(warning.map(|warning| warning.text).unwrap_or_default())
         }
         None => Ok(String::new()),
@@ -170,7 +170,7 @@ fn said(pods: &[Pod], well: bool) -> Option<String> {
 fn trouble(pods: &[Pod]) -> String {
     let phase = |pod: &Pod| pod.status.as_ref().and_then(|status| status.phase.clone()).unwrap_or_default();
     match pods.iter().find(|pod| !["Failed", "Succeeded"].contains(&phase(pod).as_str())) {
-        Some(pod) => lingering_sidecar(pod).unwrap_or_else(|| trouble::trouble(pod)),
+        Some(pod) => lingering_sidecar(pod).unwrap_or_else(|| pod_problem::trouble(pod)),
         None => match said(pods, false) {
             Some(said) => format!("{}; retrying", failure(Some(&said), "the pod failed").message),
             None => String::new(),

@@ -7,8 +7,8 @@ use std::time::Duration;
 use futures::future::join_all;
 use tokio::time::Instant;
 
+use crate::crd::id::Id;
 use crate::desired::Desired;
-use crate::id::Id;
 use crate::member_client::{Access, Member};
 use crate::observed::{Configuration, MemberPhase, MemberSeen, MemberState, Observed};
 

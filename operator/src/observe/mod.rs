@@ -6,14 +6,14 @@
 pub mod backups;
 mod children;
 pub mod continuous;
+pub mod http;
 pub mod jobs;
 mod members;
 mod nodes;
-mod orders;
+mod pod_problem;
 mod pods;
-pub mod question;
+mod requests;
 mod secrets;
-mod trouble;
 mod volumes;
 
 use std::collections::BTreeMap;
@@ -23,9 +23,9 @@ use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim, Pod};
 use kube::api::ListParams;
 use kube::{Api, Client, ResourceExt};
 
-use crate::claim::Claim;
 use crate::crd::LABEL_CLUSTER;
 use crate::desired::Desired;
+use crate::desired::claim::Claim;
 use crate::member_client::Access;
 use crate::observed::{MemberPhase, MemberSeen, Observed, RecordSeen, Tracked};
 use crate::record::{Record, Work};
@@ -90,28 +90,28 @@ pub async fn read(
         async { Ok((children::documents(client, desired).await?, pods.list(&selector).await?)) },
         claims.list(&selector),
         async { if extras.secrets { Secrets::read(client, desired).await } else { Ok(Secrets::default()) } },
-        async { if extras.orders { orders::orders(client, desired).await } else { Ok((Vec::new(), false)) } },
+        async { if extras.orders { requests::orders(client, desired).await } else { Ok((Vec::new(), false)) } },
         async { Ok::<_, kube::Error>(backups::seen(client, desired).await) },
         async { Ok::<_, kube::Error>(continuous::seen(client, desired).await) },
     )?;
-    let stuck = trouble::stuck(&pods.items, jiff::Timestamp::now());
+    let stuck = pod_problem::stuck(&pods.items, jiff::Timestamp::now());
     let (mut pods, strangers) = pods::pods(desired, pods.items);
     for (uid, since) in stuck {
-        let warning = trouble::warning(client, desired, &uid, since).await?;
+        let warning = pod_problem::warning(client, desired, &uid, since).await?;
         if let Some((pod, warning)) = pods.values_mut().find(|pod| pod.uid == uid).zip(warning) {
             (pod.trouble, pod.awaits_volume) = (warning.text, warning.is_of_volume);
         }
     }
-    for (ordinal, uid, name, since) in trouble::unprovided(desired, &claims.items, jiff::Timestamp::now()) {
+    for (ordinal, uid, name, since) in pod_problem::unprovided(desired, &claims.items, jiff::Timestamp::now()) {
         let Some(pod) = pods.get_mut(&ordinal).filter(|pod| !pod.ready) else { continue };
-        if let Some(why) = trouble::unprovided_why(client, desired, &uid, since).await? {
+        if let Some(why) = pod_problem::unprovided_why(client, desired, &uid, since).await? {
             (pod.trouble, pod.awaits_volume) = (format!("no volume is provisioned for {name}: {why}"), true);
         }
     }
     let tracked = tracked(desired, record.as_ref(), &secrets, &claims.items);
     let wanted = set.as_ref().and_then(|set| set.spec.as_ref()?.replicas).unwrap_or(0);
     let is_missing = (0..wanted.unsigned_abs()).any(|ordinal| !pods.contains_key(&ordinal));
-    let refused_pods = if is_missing { trouble::refusals(client, desired).await? } else { BTreeMap::new() };
+    let refused_pods = if is_missing { pod_problem::refusals(client, desired).await? } else { BTreeMap::new() };
     // The first member may be restored before the StatefulSet exists, and the result is reported when the record is
     // created.
     let restoration = if desired.bootstrap.is_some() && (set.is_none() || record.is_none()) {
@@ -166,7 +166,7 @@ impl Objects {
         let connections = members::Connections::default();
         ask(desired, &mut observed, access.as_ref(), &connections).await;
         if !has_orders && has_fence_or_recovery(&observed) {
-            (observed.orders, observed.has_hidden_orders) = orders::orders(client, desired).await?;
+            (observed.orders, observed.has_hidden_orders) = requests::orders(client, desired).await?;
             has_orders = true;
         }
         observed.drift = secrets.drift(desired, observed.record.record(), jiff::Timestamp::now());

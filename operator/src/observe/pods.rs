@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ContainerStateTerminated, Pod};
 use kube::ResourceExt;
 
-use super::trouble::trouble;
+use super::pod_problem::trouble;
 use crate::desired::Desired;
 use crate::observed::{PodSeen, StrangerSeen};
 use crate::render;

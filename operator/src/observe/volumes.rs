@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, PersistentVolumeClaimSpec};
 use kube::ResourceExt;
 
-use crate::claim::Claim;
 use crate::crd::{
     ANNOTATION_CLAIM_UID, ANNOTATION_CLUSTER_ID, ANNOTATION_DISK_ID, ANNOTATION_MEMBER_ID, ANNOTATION_RESIZED_AT,
 };
 use crate::desired::Desired;
+use crate::desired::claim::Claim;
 use crate::observed::{VolumeMark, VolumeSeen};
 
 /// The PVCs of one kind, by ordinal.

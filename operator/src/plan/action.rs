@@ -1,9 +1,9 @@
 //! The planner's output: the actions that `act` can perform, and the other outcomes of a reconcile.
 
-use crate::claim::Claim;
 use crate::crd::backup::QuorateBackupSpec;
+use crate::crd::id::Id;
+use crate::desired::claim::Claim;
 use crate::desired::{Limits, Timers};
-use crate::id::Id;
 use crate::observed::{Configuration, ConfiguredMember, MemberState, OrderStatus, PodSeen, Tracked, VolumeMark};
 use crate::record::{Disk, Record};
 use crate::render::Child;

@@ -16,7 +16,7 @@ pub(super) fn set_aside(desired: &Desired, ordinal: u32) -> String {
 mod tests {
     use jiff::Timestamp;
 
-    use crate::id::Id;
+    use crate::crd::id::Id;
     use crate::observed::{MemberSeen, Observed, RecordSeen};
     use crate::plan::{fixture, plan};
 

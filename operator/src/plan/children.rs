@@ -2,7 +2,7 @@
 
 use jiff::{SignedDuration, Timestamp};
 
-use crate::claim::Claim;
+use crate::desired::claim::Claim;
 use crate::desired::{Desired, is_same_quantity};
 use crate::observed::{Observed, PodSeen, RecordSeen, VolumeSeen};
 use crate::record::RecordedMember;

@@ -5,12 +5,12 @@
 
 use std::cmp::Reverse;
 
-use crate::id;
+use crate::crd::id;
 use crate::observed::{MemberPhase, MemberState, RecordSeen};
 use crate::record::{Disk, Operation, Record, RecordedMember, RemovalReason, Work};
 
+use super::bootstrap::{self, await_pod};
 use super::facts::state;
-use super::founding::{self, await_pod};
 use super::{Action, Context, Step, advice, operation};
 
 /// Whether PVCs with the members' names exist, but none has a recorded UID.
@@ -56,7 +56,7 @@ fn fenced<'a>(context: Context<'a>, record: &Record) -> Result<Vec<Fenced<'a>>, 
             MemberPhase::Fenced if state.configuration.is_some() => {
                 // The member may have been replaced after its volume was copied.
                 let member_id = state.member_id.unwrap_or(disk.member_id);
-                let disk = founding::disk(context, ordinal, member_id, state.disk_id.clone())?;
+                let disk = bootstrap::disk(context, ordinal, member_id, state.disk_id.clone())?;
                 copies.push(Fenced { ordinal, disk, state });
                 continue;
             }

@@ -6,8 +6,8 @@
 
 use jiff::SignedDuration;
 
-use crate::claim::Claim;
 use crate::crd::VolumePolicy;
+use crate::desired::claim::Claim;
 use crate::observed::{Observed, RecordSeen, VolumeSeen};
 use crate::record::{Disk, Operation, Record};
 

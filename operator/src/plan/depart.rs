@@ -2,7 +2,7 @@
 
 use jiff::SignedDuration;
 
-use crate::id::Id;
+use crate::crd::id::Id;
 use crate::observed::MemberPhase;
 use crate::record::Operation;
 

@@ -10,7 +10,7 @@ use crate::record::Work;
 use crate::render::Child;
 
 use super::guard::{Guard, is_removed};
-use super::{Action, Context, Facts, Step, budget, order, remove};
+use super::{Action, Context, Facts, Step, budget, remove, request};
 
 /// `minAvailable` of a closed budget: more pods than any cluster has.
 pub(crate) const CLOSED_BUDGET: u32 = 100;
@@ -34,7 +34,7 @@ fn is_target(desired: &Desired, observed: &Observed, ordinal: u32, pod: &PodSeen
         Work::Join { .. } | Work::Retire { .. } | Work::Recover { .. } => false,
     });
     record.editions.turn.is_some_and(|turn| turn.ordinal == ordinal && turn.edition != pod.edition)
-        || desired.invalid.is_none() && (has_operation || order::disrupts(desired, observed, ordinal, pod))
+        || desired.invalid.is_none() && (has_operation || request::disrupts(desired, observed, ordinal, pod))
 }
 
 /// Waits until the budget is closed, if it counts this pod.

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use crate::crd::id::Id;
 use crate::desired::Desired;
-use crate::id::Id;
 use crate::observed::{Configuration, MemberPhase, MemberState, Observed};
 use crate::record::{Disk, Record, RemovalReason};
 

@@ -6,9 +6,9 @@ use jiff::{SignedDuration, Timestamp};
 use serde_json::json;
 use ulid::Ulid;
 
-use crate::claim::Claim;
+use crate::crd::id::Id;
+use crate::desired::claim::Claim;
 use crate::desired::{Desired, WalStorage};
-use crate::id::Id;
 use crate::observed::{
     Bundles, Configuration, ConfiguredMember, Defragmentation, MemberPhase, MemberSeen, MemberState, Observed,
     ObservedBudget, PodSeen, Progress, RecordSeen, Role, StatefulSetSeen, TrustSeen, VolumeMark, VolumeSeen,

@@ -4,7 +4,7 @@
 use crate::desired::Desired;
 use crate::observed::{Observed, RecordSeen};
 
-use super::{Action, Context, Step, backup_first, children, identity, operation, order, resize, terminating};
+use super::{Action, Context, Step, backup_first, children, identity, operation, request, resize, terminating};
 
 /// Whether the pods must be stopped now. Until then, a cluster with `spec.hibernated` is reconciled like any other.
 pub fn sleeps(desired: &Desired, observed: &Observed) -> bool {
@@ -19,7 +19,7 @@ pub(super) fn next(context: Context<'_>) -> Step {
     let next = children::renewal(context).or_else(|| identity::owner(context));
     let next = next.or_else(|| end_replacement(context)).or_else(set).or_else(|| await_termination(context));
     let next = next.or_else(|| operation::without_deadline(context, "the cluster is hibernated"));
-    let next = next.or_else(|| order::ended(context));
+    let next = next.or_else(|| request::ended(context));
     // Some volumes support only offline expansion.
     next.or_else(|| resize::next(context)).unwrap_or(Step::Hibernated)
 }

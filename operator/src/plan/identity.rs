@@ -1,7 +1,7 @@
 //! Checks which cluster the disks belong to. No disk and no member is touched before that is known.
 
-use crate::claim::Claim;
-use crate::id::Id;
+use crate::crd::id::Id;
+use crate::desired::claim::Claim;
 use crate::observed::{MemberPhase, MemberState, Observed, RecordSeen, VolumeSeen};
 use crate::record::Record;
 use crate::render::Child;
@@ -39,9 +39,9 @@ fn another_statefulset(context: Context<'_>) -> Option<Step> {
 
 /// Invariant: any evidence of an existing cluster forbids bootstrap.
 fn without_record(context: Context<'_>) -> Option<Step> {
-    if let Some(record) = super::restoration::record(context) {
+    if let Some(record) = super::restore::record(context) {
         let action = Action::CreateRecord(Box::new(record));
-        return Some(Step::act(action, super::restoration::why(context)));
+        return Some(Step::act(action, super::restore::why(context)));
     }
     let trace = trace_of_a_cluster(context.observed)?;
     if is_removed(Guard::FoundOnce) {

@@ -136,7 +136,7 @@ mod tests {
         observed.pods.get_mut(&2).unwrap().serving = false;
         assert!(matches!(action(&observed), Some(Action::SetServing { serving: true, .. })));
         observed.pods.get_mut(&2).unwrap().serving = true;
-        state_of(&mut observed, 1).cluster_id = Some(crate::id::Id(9));
+        state_of(&mut observed, 1).cluster_id = Some(crate::crd::id::Id(9));
         assert!(matches!(action(&observed), Some(Action::SetServing { serving: false, .. })), "it is another's");
     }
 

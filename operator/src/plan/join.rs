@@ -2,12 +2,12 @@
 //! is then added as a learner with that disk, admitted, and promoted once it has caught up.
 
 use crate::crd::VolumePolicy;
-use crate::id;
+use crate::crd::id;
 use crate::observed::{Configuration, ConfiguredMember, MemberPhase, MemberState, RecordSeen};
 use crate::record::{Disk, Operation, Record, RemovalReason, Work};
 
+use super::bootstrap::{self, await_pod, mark};
 use super::facts::{has_caught_up, has_its_claims, state, staying};
-use super::founding::{self, await_pod, mark};
 use super::guard::{self, Guard, Votes, guard, is_removed};
 use super::{Action, Context, MembershipChange, Step, advice};
 use super::{disruption, operation, pending, remove, replace, terminating, update};
@@ -119,7 +119,7 @@ impl<'a> Join<'a> {
         }
         let peer_url = self.context.desired.peer_url(self.ordinal);
         let member_id = id::joining_member(&peer_url, &state.disk_id, self.configuration.index);
-        let found = match founding::disk(self.context, self.ordinal, member_id, state.disk_id.clone()) {
+        let found = match bootstrap::disk(self.context, self.ordinal, member_id, state.disk_id.clone()) {
             Ok(found) => found,
             Err(step) => return *step,
         };
@@ -261,8 +261,8 @@ mod tests {
     use jiff::Timestamp;
 
     use super::*;
-    use crate::claim::Claim;
     use crate::desired::Desired;
+    use crate::desired::claim::Claim;
     use crate::observed::{Observed, VolumeSeen};
     use crate::plan::{fixture, plan};
 

@@ -3,9 +3,9 @@
 
 use std::ops::Range;
 
-use crate::claim::Claim;
+use crate::crd::id::{self, Id};
 use crate::desired::TEMPLATE_EPOCH;
-use crate::id::{self, Id};
+use crate::desired::claim::Claim;
 use crate::observed::{Configuration, ConfiguredMember, MemberPhase, MemberState, VolumeSeen};
 use crate::record::{Disk, Editions, FORMAT, FORMAT_WITH_EDITIONS, Phase, Record, RecordedMember, Tuning};
 

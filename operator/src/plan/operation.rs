@@ -9,8 +9,8 @@ use crate::desired::Desired;
 use crate::observed::RecordSeen;
 use crate::record::{Operation, Record, Work};
 
+use super::bootstrap::FOUNDER;
 use super::facts::answered;
-use super::founding::FOUNDER;
 use super::{Action, Answer, Context, Lane, Stall, Step};
 
 /// Time to schedule a pod, attach its volume, pull its image and start its server. Kubernetes allows the same for a

@@ -144,7 +144,7 @@ mod tests {
         observed.pods.get_mut(&2).unwrap().serving = true;
         assert!(matches!(step(&desired, &observed), Step::Paused));
         // No member is taken out of service.
-        state_of(&mut observed, 1).cluster_id = Some(crate::id::Id(9));
+        state_of(&mut observed, 1).cluster_id = Some(crate::crd::id::Id(9));
         assert!(matches!(step(&desired, &observed), Step::Paused));
     }
 

@@ -50,7 +50,7 @@ fn members(
     Ok(members)
 }
 
-fn disk_of(record: &Record, ordinal: u32, id: crate::id::Id) -> Option<Disk> {
+fn disk_of(record: &Record, ordinal: u32, id: crate::crd::id::Id) -> Option<Disk> {
     let recorded = record.members.iter().map(|member| (member.ordinal, &member.disk));
     let operations = record.operation.iter().chain(&record.postponed);
     let under_way = operations.filter(|operation| !matches!(operation.work, Work::Retire { .. }));

@@ -3,8 +3,8 @@
 
 use jiff::SignedDuration;
 
-use crate::claim::Claim;
 use crate::crd::VolumePolicy;
+use crate::desired::claim::Claim;
 use crate::observed::{Configuration, Observed, RecordSeen, VolumeSeen};
 use crate::record::{Disk, Record, RemovalReason, Work};
 

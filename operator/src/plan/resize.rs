@@ -7,13 +7,13 @@
 
 use jiff::SignedDuration;
 
-use crate::claim::Claim;
+use crate::desired::claim::Claim;
 use crate::desired::{Desired, quantity_bytes};
 use crate::observed::{Observed, RecordSeen, VolumeSeen};
 use crate::record::Work;
 
 use super::facts::{is_full, state};
-use super::{Action, Context, Step, restoration, sleeps, terminating};
+use super::{Action, Context, Step, restore, sleeps, terminating};
 
 /// An online expansion takes less time than this.
 const EXPANSION_TIMEOUT: SignedDuration = SignedDuration::from_mins(3);
@@ -22,7 +22,7 @@ pub(super) fn next(context: Context<'_>) -> Option<Step> {
     let Context { desired, observed, .. } = context;
     let ordinals: Vec<u32> = match &observed.record {
         RecordSeen::Present { record, .. } => record.members.iter().map(|member| member.ordinal).collect(),
-        RecordSeen::Absent if observed.restoration.is_some() => vec![restoration::FIRST],
+        RecordSeen::Absent if observed.restoration.is_some() => vec![restore::FIRST],
         _ => return None,
     };
     let claims = ordinals.into_iter().flat_map(|ordinal| Claim::ALL.map(|claim| (claim, ordinal)));

@@ -5,7 +5,7 @@ use crate::record::{Operation, Record, RemovalReason, Work};
 
 use super::facts::has_its_claims;
 use super::operation::{self, begin};
-use super::{Context, Step, order, pending, rebalance, remove, replace, terminating, update};
+use super::{Context, Step, pending, rebalance, remove, replace, request, terminating, update};
 
 pub(super) fn next(context: Context<'_>) -> Option<Step> {
     let RecordSeen::Present { record, resource_version } = &context.observed.record else { return None };
@@ -70,7 +70,7 @@ pub(super) fn leaves_next(context: Context<'_>) -> Option<u32> {
         return Some(highest);
     }
     let away = unwanted.find(|ordinal| !update::is_ready(context, *ordinal) && may_go(*ordinal));
-    let is_repairing = order::open_replacements(observed).next().is_some() || vacancies(context).next().is_some();
+    let is_repairing = request::open_replacements(observed).next().is_some() || vacancies(context).next().is_some();
     away.or_else(|| (!is_repairing).then_some(highest))
 }
 

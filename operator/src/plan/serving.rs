@@ -10,7 +10,7 @@ use crate::record::{Phase, Record, Work};
 
 use super::identity::is_copy;
 use super::update::{Hindrance, may_go};
-use super::{Action, Context, Facts, Step, order, sleeps};
+use super::{Action, Context, Facts, Step, request, sleeps};
 
 /// The reason for the actions of `unheard`.
 pub const UNHEARD: &str = "its member does not respond, and the other members have a quorum";
@@ -140,7 +140,7 @@ fn leaves(context: Context<'_>, record: &Record, ordinal: u32, pod: &PodSeen) ->
         }
         Work::Join { .. } | Work::Retire { .. } => false,
     });
-    is_under_way || order::sends_away(context, ordinal, pod)
+    is_under_way || request::sends_away(context, ordinal, pod)
 }
 
 fn is_configured(context: Context<'_>, state: &MemberState) -> bool {

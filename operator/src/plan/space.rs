@@ -5,9 +5,9 @@
 
 use jiff::{SignedDuration, Timestamp};
 
-use crate::claim::Claim;
+use crate::crd::id::Id;
+use crate::desired::claim::Claim;
 use crate::desired::{Desired, Limits};
-use crate::id::Id;
 use crate::observed::{MEBIBYTE, MemberPhase, MemberState, Observed, VolumeSeen};
 
 use super::facts::answered;

@@ -2,7 +2,7 @@
 
 use jiff::Timestamp;
 
-use crate::claim::Claim;
+use crate::desired::claim::Claim;
 use crate::observed::{MemberPhase, MemberSeen, MemberState, Observed, RecordSeen, VolumeSeen};
 use crate::record::{Disk, Operation, RemovalReason, Work};
 use crate::render::{Child, Drift};
@@ -127,7 +127,7 @@ fn retained_disks_wait_for_the_annotation_and_are_then_taken_over() {
     let observed = running(&desired, 3);
     desired.uid = "uid-2".to_owned();
     assert_eq!(stalled(&desired, &observed), "DisksOfAnotherCluster");
-    desired.adopt = Some(crate::id::Id(1));
+    desired.adopt = Some(crate::crd::id::Id(1));
     assert_eq!(stalled(&desired, &observed), "DisksOfAnotherCluster");
     desired.adopt = Some(fixture::CLUSTER);
     let Action::WriteRecord { record, .. } = action(&desired, &observed) else { panic!("the record is handed over") };
@@ -151,8 +151,8 @@ fn record_adopted_during_bootstrap_keeps_its_disk_or_bootstraps_for_the_new_owne
     // It had not.
     observed.members.insert(0, awaiting(&desired, 0, "disk-0"));
     let Action::WriteRecord { record, .. } = action(&desired, &observed) else { panic!("new ids come first") };
-    assert_eq!(record.founder.member_id, crate::id::founding_member(&desired.peer_url(0), "uid-2"));
-    assert_eq!(record.cluster_id, crate::id::founding_cluster(record.founder.member_id));
+    assert_eq!(record.founder.member_id, crate::crd::id::founding_member(&desired.peer_url(0), "uid-2"));
+    assert_eq!(record.cluster_id, crate::crd::id::founding_cluster(record.founder.member_id));
     assert_eq!((record.founder.disk_id.as_str(), record.founder.pvc_uid.as_str()), ("disk-0", "pvc-0"));
 }
 
@@ -187,7 +187,7 @@ fn pods_whose_member_does_not_belong_to_the_cluster_are_taken_out_of_service_fir
     assert_eq!(taken_out(&copied), "main-1");
     let mut foreign = whole.clone();
     let state = fixture::state(&desired, 2, 3);
-    foreign.members.insert(2, answered(MemberState { cluster_id: Some(crate::id::Id(9)), ..state }));
+    foreign.members.insert(2, answered(MemberState { cluster_id: Some(crate::crd::id::Id(9)), ..state }));
     assert_eq!(taken_out(&foreign), "main-2");
     let mut unknown = whole.clone();
     unknown.configuration.as_mut().unwrap().members.pop();

@@ -10,7 +10,7 @@ use crate::record::Work;
 
 use super::facts::state;
 use super::replace::dispensable;
-use super::{Context, Stall, order, remove, terminating};
+use super::{Context, Stall, remove, request, terminating};
 
 /// Kubernetes waits as long for an unreachable node before it evicts the pods. A reboot takes less.
 const UNAVAILABLE_MAX: SignedDuration = SignedDuration::from_mins(5);
@@ -56,7 +56,7 @@ fn voters(context: Context<'_>) -> Option<String> {
         matches!(work(ordinal), Some(Work::Remove { .. }))
             || facts.lost_disks.contains(&ordinal)
             || terminating::includes(observed, ordinal)
-            || order::open_replacements(observed).any(|id| id == facts.voters[&ordinal])
+            || request::open_replacements(observed).any(|id| id == facts.voters[&ordinal])
     };
     let down = facts.voters.keys().copied().filter(|one| is_unavailable(context, *one) && !is_handled(*one));
     let down: Vec<u32> = down.filter(|ordinal| dispensable(context, *ordinal).is_ok()).collect();

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeSet;
 
+use crate::desired::version::Minor;
 use crate::desired::{Desired, Template};
-use crate::minor::Minor;
 use crate::observed::{MemberPhase, MemberState, Observed};
 use crate::record::{Phase, Record};
 

@@ -4,7 +4,7 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use ulid::Ulid;
 
-use crate::id::Id;
+use crate::crd::id::Id;
 
 use super::{Disk, FORMAT, FORMAT_WITH_REASONS, FORMAT_WITH_RECOVERY};
 

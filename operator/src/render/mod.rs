@@ -10,8 +10,8 @@ mod statefulset;
 
 use serde_json::{Value, json};
 
-use crate::claim::Claim;
 use crate::crd::{GROUP, LABEL_CLUSTER};
+use crate::desired::claim::Claim;
 use crate::desired::{Desired, Template, is_same_quantity, quantity_bytes};
 use crate::observed::{Observed, VolumeSeen};
 use crate::plan;

@@ -12,9 +12,9 @@ use kube::ResourceExt as _;
 use serde_json::{Map, Value, json};
 use sha2::{Digest as _, Sha256};
 
-use crate::claim::Claim;
 use crate::crd::LABEL_CLUSTER;
 use crate::crd::pods::{PodsSpec, QuantityText};
+use crate::desired::claim::Claim;
 use crate::desired::{Desired, Template, scheme};
 use crate::tls::{LeafKind, SecretKind};
 
@@ -282,7 +282,7 @@ fn container(desired: &Desired, template: &Template) -> Value {
         "livenessProbe": probe("/livez", 10, 3),
         "readinessProbe": probe(READY_PATH, PROBE_SECONDS, READY_FAILURES_MAX),
         "volumeMounts": mounts(desired),
-        // The cluster's conditions report why a member exited (`observe/trouble.rs`).
+        // The cluster's conditions report why a member exited (`observe/pod_problem.rs`).
         "terminationMessagePolicy": "FallbackToLogsOnError",
     })
 }

@@ -1,9 +1,9 @@
 //! Tests and snapshots of the rendered child objects.
 
 use crate::backup::fixture::backup;
+use crate::kubernetes::platform::Platform;
 use crate::observed::RecordSeen;
 use crate::plan::fixture;
-use crate::platform::Platform;
 use crate::record::Work;
 
 use super::*;

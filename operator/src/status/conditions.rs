@@ -6,11 +6,11 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use crate::backup;
 use crate::crd::{QuorateClusterStatus, whole_seconds};
 use crate::desired::Desired;
+use crate::kubernetes::protection::CLUSTERS;
 use crate::observed::{Bundles, MemberPhase, PodSeen};
 use crate::plan::{
     MaintenanceState, Step, awaited_feature_level, is_at_rest, maintenance_state, misnamed, shortages, sleeps,
 };
-use crate::protection::CLUSTERS;
 use crate::record::Work;
 use crate::render::{Child, Drift};
 use crate::tls::{LeafKind, SecretKind};

@@ -226,7 +226,7 @@ fn of_change(desired: &Desired, record: Option<&Record>, change: &MembershipChan
 }
 
 /// Pod name and ID of a member in the record or in its operation.
-fn name_of(desired: &Desired, record: Option<&Record>, id: crate::id::Id) -> String {
+fn name_of(desired: &Desired, record: Option<&Record>, id: crate::crd::id::Id) -> String {
     let recorded = record.into_iter().flat_map(|record| &record.members).map(|one| (one.ordinal, one.disk.member_id));
     let operation = record.and_then(|record| record.operation.as_ref());
     let operation = operation.and_then(|operation| Some((operation.ordinal, operation.disk()?.member_id)));

@@ -5,7 +5,7 @@ use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use serde_json::json;
 
-use super::{invalid, refusal, type_};
+use super::{invalid, rejection, type_};
 use crate::crd::{QuorateCluster, QuorateClusterStatus, schema};
 
 /// The kstatus result.
@@ -65,7 +65,7 @@ fn invalid_or_unobservable_cluster_is_failed_even_after_an_edit() {
     .unwrap();
     let mut unobserved = |generation: i64, tries: u32| {
         object.metadata.generation = Some(generation);
-        let status = refusal::unobserved(&object, "no answer", tries, Timestamp::UNIX_EPOCH)?;
+        let status = rejection::unobserved(&object, "no answer", tries, Timestamp::UNIX_EPOCH)?;
         object.status = Some(status.clone());
         Some((judge_consistent(generation, &status), status.conditions[0].reason.clone()))
     };
@@ -76,6 +76,6 @@ fn invalid_or_unobservable_cluster_is_failed_even_after_an_edit() {
     assert_eq!(judge_consistent(3, &invalid), Verdict::Failed);
     object.status = Some(invalid.clone());
     object.metadata.generation = Some(3);
-    let urgent = refusal::unobserved(&object, "no answer", 3, Timestamp::UNIX_EPOCH);
+    let urgent = rejection::unobserved(&object, "no answer", 3, Timestamp::UNIX_EPOCH);
     assert_eq!(urgent, Some(invalid), "what the spec is stalled for already");
 }

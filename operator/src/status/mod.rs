@@ -1,14 +1,14 @@
 //! The cluster's status: a pure view of what was observed and decided. It is written with one patch on every exit path,
 //! and only if it changed.
 
+mod changes;
 mod conditions;
-mod definition;
 pub mod events;
 #[cfg(test)]
 pub(crate) mod kstatus;
-mod news;
+mod outdated_crd;
 mod problems;
-pub mod refusal;
+pub mod rejection;
 mod variables;
 mod view;
 
@@ -21,8 +21,8 @@ use serde_json::json;
 
 use crate::crd::{GROUP, QuorateCluster, QuorateClusterStatus};
 
+pub use changes::is_news;
 pub use conditions::{invalid, type_};
-pub use news::is_news;
 pub use view::{View, view};
 
 /// The field manager name for the status.
@@ -31,7 +31,7 @@ const FIELD_MANAGER: &str = "quorate-operator-status";
 /// Most retries after the API server rejects unknown fields. It usually names all of them in one response.
 const REFUSALS_MAX: usize = 4;
 /// Global, because all clusters share one CRD.
-static LACKING: definition::Lacking = definition::Lacking::nothing();
+static LACKING: outdated_crd::Lacking = outdated_crd::Lacking::nothing();
 
 /// Writes the status unless it equals `known`. Fields that the installed CRD lacks are omitted and reported. Returns
 /// the new resource version if the status was written.
@@ -58,7 +58,7 @@ pub async fn write(
     let mut refusals = 0;
     loop {
         if !lacking.is_empty() {
-            document["status"] = definition::without(status, known, &lacking, Timestamp::now());
+            document["status"] = outdated_crd::without(status, known, &lacking, Timestamp::now());
         }
         let written =
             api.patch_status(name, &PatchParams::apply(FIELD_MANAGER).force(), &Patch::Apply(&document)).await;
@@ -67,7 +67,7 @@ pub async fn write(
             Err(kube::Error::Api(refusal)) if refusals < REFUSALS_MAX => refusal,
             Err(error) => return Err(error),
         };
-        let fields = definition::unknown_fields(&refusal.message);
+        let fields = outdated_crd::unknown_fields(&refusal.message);
         if fields.is_empty() {
             return Err(kube::Error::Api(refusal));
         }

@@ -4,7 +4,7 @@
 //! CA keys are never mounted in pods. The operator's own certificate for the admin plane is kept only in memory.
 
 mod issue;
-mod succession;
+mod rotation;
 
 use std::net::IpAddr;
 
@@ -16,7 +16,7 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 use crate::desired::Desired;
 
 pub use issue::{Authority, Pair, authority, leaf, operator_client, token};
-pub use succession::{Held, outdated, signer, spent, succeed, trusts, worn};
+pub use rotation::{Held, outdated, signer, spent, succeed, trusts, worn};
 
 /// Lifetime of a CA: ten years.
 pub const AUTHORITY_LIFE: SignedDuration = SignedDuration::from_hours(3_650 * 24);

@@ -1,8 +1,8 @@
 //! Tests of the issued certificates: issuer, names and renewal time.
 
 use super::*;
+use crate::kubernetes::platform::Platform;
 use crate::plan::fixture;
-use crate::platform::Platform;
 
 #[test]
 fn leaf_is_signed_by_its_ca_and_names_only_this_cluster() {

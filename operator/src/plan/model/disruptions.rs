@@ -6,7 +6,7 @@ use super::liveness::Repair::{Advised, Automatic};
 use super::liveness::{Liveness, Repair};
 use super::world::{Node, VERSIONS, Violation, World};
 use super::{Budget, Explored, NONE, editing, explore_checking, rest, whole, whole_with_logs};
-use crate::claim::Claim;
+use crate::desired::claim::Claim;
 use crate::observed::Task;
 
 /// More than the largest scenario has.

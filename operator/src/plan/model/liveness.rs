@@ -8,7 +8,7 @@ use jiff::{SignedDuration, Timestamp};
 use serde_json::Value;
 
 use super::world::{Violation, World};
-use crate::claim::Claim;
+use crate::desired::claim::Claim;
 use crate::observed::Task;
 use crate::plan::{Stall, Step, plan};
 

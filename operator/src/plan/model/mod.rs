@@ -12,7 +12,7 @@ mod disruptions;
 mod editing;
 mod hibernation;
 mod liveness;
-mod orders;
+mod requests;
 mod shown;
 mod world;
 
@@ -21,8 +21,8 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 
 use jiff::Timestamp;
 
-use crate::claim::Claim;
 use crate::crd::VolumePolicy;
+use crate::desired::claim::Claim;
 use crate::observed::Task;
 
 use super::guard::{Guard, planted};

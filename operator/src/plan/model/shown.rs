@@ -5,9 +5,9 @@ use jiff::Timestamp;
 
 use super::world::{FAILING, VERSIONS, World};
 use super::{REST_STEPS_MAX, editing, next_act, plan, rest, whole};
-use crate::claim::Claim;
 use crate::crd::QuorateClusterStatus;
 use crate::desired::Desired;
+use crate::desired::claim::Claim;
 use crate::status::kstatus::{Verdict, judge_consistent};
 use crate::status::{View, view};
 

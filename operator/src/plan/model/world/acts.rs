@@ -1,7 +1,7 @@
 //! The effect of actions on Kubernetes in the model, and the invariants that they must keep.
 
-use crate::claim::Claim;
 use crate::crd::VolumePolicy;
+use crate::desired::claim::Claim;
 use crate::plan::Action;
 use crate::render::Child;
 use crate::tls::{LeafKind, SecretKind};

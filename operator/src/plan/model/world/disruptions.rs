@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use crate::claim::Claim;
-use crate::id::Id;
+use crate::crd::id::Id;
+use crate::desired::claim::Claim;
 use crate::plan::CLOSED_BUDGET;
 use crate::plan::guard::quorum;
 

@@ -1,8 +1,8 @@
 //! Transitions of the model that do not involve the operator: Kubernetes' own steps, faults, and user actions.
 
-use crate::claim::Claim;
 use crate::crd::VolumePolicy;
 use crate::desired::Timers;
+use crate::desired::claim::Claim;
 
 use super::acts::ENDING;
 use super::{ClaimObject, Content, Log, Node, Owner, Pod, Set, Volume, World};

@@ -1,7 +1,7 @@
 //! The effect of actions on the members in the model, and the invariants that they must keep.
 
+use crate::crd::id::Id;
 use crate::desired::{Limits, Timers};
-use crate::id::Id;
 use crate::observed::{Configuration, ConfiguredMember, Task};
 use crate::plan::{Action, MembershipChange};
 
@@ -132,8 +132,8 @@ impl World {
         if let Some(raft) = &self.raft {
             return violation(format!("cluster {} exists and another one is founded on {disk_id}", raft.cluster_id));
         }
-        let id = crate::id::founding_member(&self.desired.peer_url(ordinal), &uid(owner));
-        if crate::id::founding_cluster(id) != cluster_id {
+        let id = crate::crd::id::founding_member(&self.desired.peer_url(ordinal), &uid(owner));
+        if crate::crd::id::founding_cluster(id) != cluster_id {
             return Ok(());
         }
         self.begin(ordinal, Content::Member(id, owner));

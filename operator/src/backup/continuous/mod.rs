@@ -1,0 +1,150 @@
+//! Continuous backup (`spec.backup.continuous`): decides when its pod runs, and reports the lag and the cause of a high
+//! lag.
+//!
+//! Continuous backup starts after the first full backup, which fails if another cluster owns the destination.
+
+use jiff::{SignedDuration, Timestamp};
+use serde::Deserialize;
+use serde_json::Value;
+
+use crate::crd::QuorateClusterStatus;
+use crate::crd::destination::DestinationSpec;
+use crate::crd::status::ContinuousBackupStatus;
+use crate::desired::Desired;
+use crate::observed::Observed;
+use crate::render::{self, job};
+
+use super::Inventory;
+use super::{Act, Backups, Cluster};
+use crate::observed::report::Failure;
+
+/// The normal lag: changes are batched before they are written.
+const NORMAL_LAG: SignedDuration = SignedDuration::from_secs(10);
+/// A higher lag is reported as a failure. Elections, rolling updates and a slow bucket cause less.
+const BEHIND_MAX: SignedDuration = SignedDuration::from_secs(60);
+
+/// The observed state of continuous backup.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct ContinuousSeen {
+    /// The address of the pod's status endpoint.
+    pub address: Option<String>,
+    /// Whether the pod passes its readiness probe, which checks the lag.
+    pub is_ready: bool,
+    /// The destination that the pod writes to.
+    pub destination: Option<String>,
+    /// When the pod was last queried.
+    pub asked_at: Timestamp,
+    /// The pod's response; `None` if it did not respond.
+    pub report: Option<Shipped>,
+    /// Why no pod is running, if known.
+    pub trouble: Option<Failure>,
+    /// Upper bound on the age of the oldest change that is not backed up. The controller tracks it while the pod does
+    /// not respond.
+    pub behind: SignedDuration,
+}
+
+/// The response of the status endpoint of `quoratectl backup follow`.
+#[derive(Deserialize, Clone, Debug, Default, PartialEq, Eq)]
+#[serde(rename_all = "camelCase")]
+pub struct Shipped {
+    pub behind_revisions: i64,
+    /// `None` until it has caught up for the first time.
+    pub behind_seconds: Option<i64>,
+    /// Why it is not making progress; empty while it is.
+    #[serde(default)]
+    pub reason: String,
+    #[serde(default)]
+    pub message: String,
+    /// `None` until it has listed the destination, and from earlier releases.
+    pub inventory: Option<Inventory>,
+}
+
+/// Plans the creation, update or deletion of the continuous backup Deployment.
+pub(super) fn next(cluster: &Cluster<'_>, seen: &Backups) -> Option<(Act, String)> {
+    let (desired, live) = (cluster.desired, seen.continuous.as_ref());
+    let is_deleted = |live: &Value| !live["metadata"]["deletionTimestamp"].is_null();
+    if live.is_some_and(|live| is_deleted(live) || !render::is_ours(desired, live)) {
+        return None;
+    }
+    let Some(backup) = desired.backup.as_ref().filter(|backup| backup.continuous && !cluster.sleeps) else {
+        let uid = live?["metadata"]["uid"].as_str()?.to_owned();
+        let why = if cluster.sleeps { "the cluster is hibernated" } else { "spec.backup.continuous is not true" };
+        let why = format!("stopping continuous backup: {why}");
+        return Some((Act::StopShipping { name: job::continuous::name(desired), uid }, why));
+    };
+    let place = backup.destination.place();
+    // After the destination or the key changes, the old settings stay in use until a full backup with the new ones
+    // exists.
+    let stored = seen.made.iter().filter(|one| one.is_of(desired) && one.is_stored_in(&place));
+    let stored: Vec<Option<&DestinationSpec>> = stored.map(|one| one.spec.destination.as_ref()).collect();
+    // A backup without `spec.destination` does not record which key it used.
+    let mut known = stored.iter().flatten().peekable();
+    if stored.is_empty() || (known.peek().is_some() && !known.any(|there| backup.destination.continues(there))) {
+        return None;
+    }
+    let document = job::continuous::deployment(desired, &cluster.template, &backup.destination);
+    let why = match live {
+        None => format!("starting continuous backup to {place}"),
+        Some(live) => {
+            let path = render::holds(live, &document).err()?;
+            format!("updating the Deployment for continuous backup to {place}: {path} differs")
+        }
+    };
+    Some((Act::Ship { document: Box::new(document) }, why))
+}
+
+/// Whether the lag is normal.
+pub fn keeps_up(observed: &Observed) -> bool {
+    observed.continuous.as_ref().is_some_and(|seen| seen.behind <= NORMAL_LAG)
+}
+
+/// The failure to report if the lag is too high. Without a quorum there are no writes, and another condition reports
+/// that.
+pub fn trouble(observed: &Observed) -> Option<Failure> {
+    let seen = observed.continuous.as_ref().filter(|seen| seen.behind > BEHIND_MAX)?;
+    observed.configuration.as_ref()?;
+    let failure = |reason: &str, message: &str| Failure { reason: reason.to_owned(), message: message.to_owned() };
+    let Failure { reason, message } = match &seen.report {
+        Some(Shipped { reason, message, .. }) if !reason.is_empty() => failure(reason, message),
+        Some(_) => failure(
+            "Behind",
+            "the cluster is written to faster than the changes can be stored, or the destination is slow",
+        ),
+        None => {
+            seen.trouble.clone().unwrap_or_else(|| failure("NoAnswer", "the continuous backup pod does not respond"))
+        }
+    };
+    let seconds = coarse(seen.behind.as_secs());
+    Some(Failure { reason, message: format!("continuous backup lags by up to {seconds} s: {message}") })
+}
+
+/// Computes `status.continuousBackup`. `before` is its current value.
+pub fn shown(observed: &Observed, before: Option<&ContinuousBackupStatus>) -> Option<ContinuousBackupStatus> {
+    let seen = observed.continuous.as_ref()?;
+    let is_usual = seen.behind <= NORMAL_LAG;
+    let beyond_usual = |value: i64| if is_usual { 0 } else { coarse(value) };
+    let reported = seen.report.as_ref().map(|report| beyond_usual(report.behind_revisions));
+    // A busy pod occasionally misses a query. Keep the previous value while the lag is normal.
+    let known = || before.and_then(|before| before.behind_revisions).filter(|revisions| is_usual && *revisions == 0);
+    Some(ContinuousBackupStatus {
+        behind_seconds: beyond_usual(seen.behind.as_secs()),
+        behind_revisions: reported.or_else(known),
+    })
+}
+
+/// The lag of a cluster that was hibernated while continuous backup was failing. It lasts until the cluster resumes.
+pub(crate) fn hibernated_lag(
+    desired: &Desired,
+    previous: Option<&QuorateClusterStatus>,
+) -> Option<ContinuousBackupStatus> {
+    desired.backup.as_ref().filter(|backup| desired.hibernated && backup.continuous && !backup.before_hibernation)?;
+    previous?.continuous_backup.clone().filter(|lag| lag.behind_seconds > BEHIND_MAX.as_secs())
+}
+
+/// Rounds up to a power of two, because every change of the status costs a write.
+fn coarse(value: i64) -> i64 {
+    if value <= 0 { 0 } else { i64::try_from(value.unsigned_abs().next_power_of_two()).unwrap_or(i64::MAX) }
+}
+
+#[cfg(test)]
+mod tests;

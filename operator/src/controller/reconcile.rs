@@ -1,0 +1,343 @@
+//! One reconcile: observe, plan, write the status, act. It repeats immediately while there is work, so that bootstrap
+//! takes no longer than its requests.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use jiff::Timestamp;
+use kube::api::{ApiResource, DynamicObject};
+use kube::runtime::controller::Action as Next;
+use kube::{Api, Resource as _, ResourceExt as _};
+use tokio::sync::SemaphorePermit;
+use tokio::time::Instant;
+
+use super::probe::Known;
+use super::report::{about, announce, publish, write_status};
+use super::{Error, STEADY, Shared, Trigger, WAITING, backups, idle, name_of, spec};
+use crate::act::{self, Context};
+use crate::controller::rbac::{self, Obtained};
+use crate::crd::{QuorateCluster, QuorateClusterStatus, Stored};
+use crate::desired::Desired;
+use crate::observe::{self, Extras, Observation, Secrets};
+use crate::observed::Observed;
+use crate::plan::{self, Action, Decision, Stall, Step};
+use crate::status::rejection::{self, Lasting};
+use crate::status::{self, View, events};
+
+/// Most reconciles in one run, before it yields to other clusters. Bootstrap and joining need about ten.
+const ROUNDS_MAX: usize = 32;
+/// Delay after a history compaction. Clients that delete keys while the quota is reached add history with every delete,
+/// so it is not repeated immediately.
+const COMPACTED: Duration = Duration::from_secs(2);
+
+/// Reconciles until there is nothing more to do right now. `at` is the current time.
+pub(super) async fn rounds(object: &Trigger, shared: &Shared, at: Instant) -> Result<Next, Error> {
+    let (namespace, name) = (object.namespace().unwrap_or_default(), object.name_any());
+    let cluster = name_of(object);
+    if let Some(pause) = idle::poll_idle(shared, object, &cluster, at).await {
+        return Ok(Next::requeue(pause));
+    }
+    let resource = ApiResource::erase::<QuorateCluster>(&());
+    let clusters: Api<DynamicObject> = Api::namespaced_with(shared.client.clone(), &namespace, &resource);
+    for _ in 0..ROUNDS_MAX {
+        // The operator is shutting down, and the next leader continues.
+        let Ok(permit) = shared.read_permits.acquire().await else { return Ok(Next::await_change()) };
+        let timer = shared.metrics.round(&namespace, &name);
+        // The trigger's copy comes from a cache, but decisions need live reads.
+        let unread = |error: kube::Error| rbac::lost(object, &error).map_or(Error::Observe(error), Error::Rights);
+        let Some(live) = clusters.get_opt(&name).await.map_err(unread)? else {
+            shared.forget(object);
+            return Ok(Next::await_change());
+        };
+        let stored = Stored::read(live);
+        let next = match round(shared, &stored, at, permit).await {
+            Ok(next) => next,
+            Err(error) => {
+                show_failure(shared, &stored.object, &error).await;
+                return Err(error);
+            }
+        };
+        drop(timer);
+        if let Some(uid) = stored.object.uid() {
+            shared.failures.lock().expect("nothing panics while it holds this lock").remove(&uid);
+        }
+        if let Some(next) = next {
+            return Ok(next);
+        }
+    }
+    Ok(Next::requeue(WAITING))
+}
+
+/// Shows a repeated failure to observe the cluster in its status. The reconcile itself shows an action's error.
+async fn show_failure(shared: &Shared, object: &QuorateCluster, error: &Error) {
+    if !matches!(error, Error::Observe(_) | Error::Rights(_)) || !shared.own_lease.holds() {
+        return;
+    }
+    let Some(status) = rejection::unobserved(object, &error.to_string(), shared.tries(object), Timestamp::now()) else {
+        return;
+    };
+    if let Err(error) = write_status(shared, object, object.status.as_ref(), &status).await {
+        tracing::warn!(cluster = %name_of(object), %error, "cannot report the failure in the status");
+    }
+}
+
+/// Observes the cluster and its object. `None` if RBAC permissions were just granted and need a moment to take effect.
+async fn observe_cluster(
+    shared: &Shared,
+    object: &QuorateCluster,
+    desired: Desired,
+    now: Timestamp,
+    permit: SemaphorePermit<'_>,
+) -> Result<Option<(Desired, Observation)>, Error> {
+    let extras = Extras { orders: shared.open_orders.is_due(&desired.namespace, &desired.name, now), secrets: true };
+    let look = |extras| observe::read(&shared.client, &desired, &shared.credentials, extras);
+    let mut read = look(extras).await;
+    if read.as_ref().is_err_and(rbac::is_missing) {
+        shared.check_lease()?;
+        match rbac::obtain(&shared.client, &desired).await? {
+            Obtained::Now => return Ok(None),
+            Obtained::Never if desired.deleting => read = look(Extras { secrets: false, ..extras }).await,
+            Obtained::Before | Obtained::Never => {}
+        }
+    }
+    let objects = read.map_err(Error::Observe)?;
+    drop(permit);
+    let desired = desired.kept(objects.observed());
+    let mut observation = objects.ask(&shared.client, &desired).await.map_err(Error::Observe)?;
+    observation.observed.finalizer = object.finalizers().iter().any(|one| one == crate::crd::FINALIZER);
+    let shown = object.status.as_ref().and_then(|status| status.cluster_id.as_deref());
+    observation.observed.status_cluster_id = shown.and_then(|id| id.parse().ok());
+    shared.recall(object, &desired, &mut observation.observed, now);
+    Ok(Some((desired, observation)))
+}
+
+/// One reconcile. `None` requests another immediately. The permit is held only while objects are read.
+async fn round(
+    shared: &Shared,
+    stored: &Stored,
+    at: Instant,
+    permit: SemaphorePermit<'_>,
+) -> Result<Option<Next>, Error> {
+    let (object, now) = (&stored.object, Timestamp::now());
+    let desired = match spec::of(stored) {
+        Ok(desired) => Desired { platform: shared.platform.clone(), ..desired },
+        Err(error) => {
+            drop(permit);
+            return spec::show_invalid(shared, object, &error, now).await.map(Some);
+        }
+    };
+    let changes = shared.rests.begin(&name_of(object));
+    let Some((desired, observation)) = observe_cluster(shared, object, desired, now, permit).await? else {
+        return Ok(Some(Next::requeue(WAITING)));
+    };
+    let observation = Arc::new(observation);
+    let desired = shared.settle(desired, &observation.observed, now);
+    share_observation(shared, object, &desired, &observation);
+    let decision = plan::plan(&desired, &observation.observed, now, rand::random());
+    if !matches!(decision.step, Step::Act { .. }) {
+        shared.refusals.end(&desired.uid);
+    }
+    let lasting = shared.refusals.lasting(&desired.uid);
+    let show = |step: &Step| {
+        let decided = Decided { decision: &decision, step, refusal: lasting.as_ref() };
+        status_of(&desired, &observation.observed, &observation.secrets, &decided, object, now)
+    };
+    let refused = rejection::standing(object.status.as_ref(), desired.generation, &decision.step).map(Step::Stall);
+    let status = show(refused.as_ref().unwrap_or(&decision.step));
+    shared.check_lease()?;
+    let written = write_status(shared, object, object.status.as_ref(), &status).await;
+    idle::conclude(shared, object, (&decision, &status), written.map_err(Error::Status)?, changes, at);
+    let waits = idle::waits(&decision);
+    if let Some(stall) = decision.stalled() {
+        announce(shared, object, stall).await;
+    }
+    // Losing members is expected during a deletion.
+    for event in
+        events::of_transitions(object.status.as_ref(), &status).into_iter().filter(|_| desired.deleted_at.is_none())
+    {
+        publish(shared, &object.object_ref(&()), &event, "Observe").await;
+    }
+    if !waits {
+        shared.waits.end(&desired.uid);
+    }
+    let pause = || shared.waits.pause(&desired.uid, at);
+    let context = Context { client: &shared.client, desired: &desired, observation: &observation };
+    perform_extras(shared, object, &context, &decision, now).await;
+    match &decision.step {
+        Step::Act { action, why } => match perform(shared, object, &context, action, why).await {
+            Err(Error::Act { source, action }) => {
+                if let Some(stall) = rejection::stall(action, &source, shared.tries(object)) {
+                    let (is_one_done, others) = act_on_other_lanes(shared, object, &context, &decision).await;
+                    let stall = rejection::together(stall, &others);
+                    let refused = show(&Step::Stall(stall.clone()));
+                    shared.check_lease()?;
+                    write_status(shared, object, Some(&status), &refused).await.map_err(Error::Status)?;
+                    announce(shared, object, &stall).await;
+                    shared.metrics.stall(stall.reason);
+                    if is_one_done {
+                        return Ok(Some(Next::requeue(WAITING)));
+                    }
+                }
+                Err(Error::Act { source, action })
+            }
+            result => result,
+        },
+        Step::Wait { .. } => Ok(Some(Next::requeue(pause()))),
+        Step::Stall(stall) => {
+            shared.metrics.stall(stall.reason);
+            Ok(Some(Next::requeue(if waits { pause() } else { STEADY })))
+        }
+        Step::Paused | Step::Hibernated | Step::Steady => Ok(Some(Next::requeue(STEADY))),
+        Step::Gone => {
+            shared.forget(object);
+            Ok(Some(Next::await_change()))
+        }
+    }
+}
+
+/// Shares the observation with the member prober and the backup worker, which run between reconciles.
+fn share_observation(shared: &Shared, object: &QuorateCluster, desired: &Desired, observation: &Arc<Observation>) {
+    shared.clusters.note(Known { object: object.clone(), desired: desired.clone(), observation: observation.clone() });
+    let observed = &observation.observed;
+    let seen = backups::Seen {
+        generation: desired.generation,
+        has_quorum: observed.configuration.is_some(),
+        edition: observed.record.record().map_or(0, |record| record.editions.proven),
+        missing: crate::backup::missing(observed).len(),
+    };
+    shared.backups.note(&name_of(object), seen, desired.backup.is_some());
+}
+
+/// A decision, and the step that the status shows for it.
+pub(super) struct Decided<'a> {
+    pub decision: &'a Decision,
+    pub step: &'a Step,
+    pub refusal: Option<&'a Lasting>,
+}
+
+/// The status of a cluster.
+pub(super) fn status_of(
+    desired: &Desired,
+    observed: &Observed,
+    secrets: &Secrets,
+    &Decided { decision, step, refusal }: &Decided<'_>,
+    object: &QuorateCluster,
+    now: Timestamp,
+) -> QuorateClusterStatus {
+    status::view(&View {
+        desired,
+        observed,
+        facts: &decision.facts,
+        step,
+        answers: &decision.answers,
+        overdue: decision.overdue.as_ref(),
+        refusal,
+        certificates: secrets.lives(desired),
+        previous: object.status.as_ref(),
+        now,
+    })
+}
+
+/// Performs an action, and records it in logs, metrics and events. `None` requests another reconcile immediately.
+pub(super) async fn perform(
+    shared: &Shared,
+    object: &QuorateCluster,
+    context: &Context<'_>,
+    action: &Action,
+    why: &str,
+) -> Result<Option<Next>, Error> {
+    let name = action.name();
+    let cluster = name_of(object);
+    shared.check_lease()?;
+    match act::act(context, action).await {
+        Ok(()) => {
+            tracing::info!(%cluster, action = name, detail = ?Brief(action), why, "done");
+            shared.metrics.action(name, "done");
+            shared.refusals.end(&context.desired.uid);
+            let event = match act::replaced(context, action) {
+                Some(plane) => Some(events::of_replaced(context.desired, plane, why)),
+                None => events::of_action(context.desired, &context.observation.observed.record, action, why),
+            };
+            if let Some(event) = event {
+                publish(shared, &about(object, action), &event, name).await;
+            }
+            if matches!(action, Action::RemoveFinalizer) {
+                shared.forget(object);
+                return Ok(Some(Next::await_change()));
+            }
+            if matches!(action, Action::Compact { .. }) {
+                return Ok(Some(Next::requeue(COMPACTED)));
+            }
+            Ok(None)
+        }
+        Err(error) if error.is_stale() && !(error.is_refused() && applies_the_spec(action)) => {
+            tracing::info!(%cluster, action = name, %error, "the observed state is stale; replanning");
+            shared.metrics.action(name, "stale");
+            Ok(Some(Next::requeue(shared.refusals.note(&context.desired.uid, name, &error, Instant::now()))))
+        }
+        Err(source) => {
+            shared.metrics.action(name, "failed");
+            Err(Error::Act { action: name, source })
+        }
+    }
+}
+
+/// Performs the actions that no step of the plan depends on: reports what operations are waiting for, and retries
+/// rejected pods. A later reconcile repeats any that fail.
+async fn perform_extras(
+    shared: &Shared,
+    object: &QuorateCluster,
+    context: &Context<'_>,
+    decision: &Decision,
+    now: Timestamp,
+) {
+    let (desired, observed) = (context.desired, &context.observation.observed);
+    let retried = plan::retry_pods(desired, observed, decision, now);
+    for (action, why) in plan::tell_orders(desired, observed, decision, now).into_iter().chain(retried) {
+        if let Err(error) = perform(shared, object, context, &action, &why).await {
+            tracing::warn!(cluster = %name_of(object), %error, "action failed; a later reconcile retries it");
+        }
+    }
+}
+
+/// Performs the first action of another lane that succeeds, so that a rejection in one lane blocks no other. Returns
+/// whether one succeeded, and the rejections before it.
+async fn act_on_other_lanes(
+    shared: &Shared,
+    object: &QuorateCluster,
+    context: &Context<'_>,
+    decision: &Decision,
+) -> (bool, Vec<Stall>) {
+    let mut refused = Vec::new();
+    for (action, why) in decision.beside() {
+        match perform(shared, object, context, action, why).await {
+            Ok(_) => return (true, refused),
+            Err(error) => {
+                tracing::warn!(cluster = %name_of(object), %error, "the action of another lane also failed");
+                if let Error::Act { action, source } = &error {
+                    refused.extend(rejection::stall(action, source, shared.tries(object)));
+                }
+            }
+        }
+    }
+    (false, refused)
+}
+
+/// Whether a rejection of this action persists until the spec changes.
+fn applies_the_spec(action: &Action) -> bool {
+    matches!(action, Action::Apply(_) | Action::ProposeTemplate { .. } | Action::ResizeVolume { .. } | Action::Restore)
+}
+
+/// Formats an action for the log without the whole record.
+struct Brief<'a>(&'a Action);
+
+impl std::fmt::Debug for Brief<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self.0 {
+            Action::CreateRecord(record) | Action::RestoreRecord(record) => write!(f, "cluster {}", record.cluster_id),
+            Action::WriteRecord { what, .. } => write!(f, "{what}"),
+            Action::ProposeTemplate { .. } => write!(f, "new template revision"),
+            other => write!(f, "{other:?}"),
+        }
+    }
+}

@@ -1,0 +1,151 @@
+//! Parses the output of `quoratectl backup --report`, which Kubernetes keeps as the container's termination message.
+
+use jiff::Timestamp;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+
+/// The report of a created backup.
+#[derive(Deserialize, Clone, Debug, PartialEq)]
+pub struct Made {
+    pub name: String,
+    pub cluster: String,
+    pub time: Timestamp,
+    pub revision: i64,
+    pub hash: i64,
+    pub keys: i64,
+    pub bytes: i64,
+    /// Names of the backups that its retention then deleted. Earlier versions do not report them.
+    #[serde(default)]
+    pub deleted: Vec<String>,
+    /// The backups in the destination after that. Earlier versions do not report it.
+    pub inventory: Option<crate::backup::Inventory>,
+}
+
+/// The report of a successful verification: the restored data had the cluster's hash.
+#[derive(Deserialize, Clone, Debug, PartialEq)]
+pub struct Verified {
+    pub seconds: f64,
+}
+
+/// The report of the restore that a new cluster starts from.
+#[derive(Deserialize, Clone, Debug, PartialEq, Eq)]
+#[serde(rename_all = "camelCase")]
+pub struct Restored {
+    /// Name of the backup or snapshot.
+    name: String,
+    /// The last restored revision, if known.
+    revision: Option<i64>,
+    /// The requested point in time, if any. Earlier versions do not report the corresponding revision.
+    until: Option<String>,
+    /// A revision that the old cluster reached, but that cannot be restored because changes are missing or corrupt.
+    missing_revision: Option<i64>,
+    /// The last revision of another cluster that has newer changes in the destination.
+    later_revision: Option<i64>,
+}
+
+impl Restored {
+    /// The report of a restore; `None` if it is lost.
+    pub fn read(said: Option<&str>) -> Option<Self> {
+        read(said)
+    }
+
+    /// A human-readable summary.
+    pub fn words(&self) -> String {
+        let Self { name, revision, until, missing_revision, later_revision } = self;
+        let until = match (revision, until) {
+            (Some(revision), _) => format!(" up to revision {revision}"),
+            (None, Some(time)) => format!(" with all changes up to {time}"),
+            (None, None) => String::new(),
+        };
+        let missing = missing_revision.map(|missing| {
+            format!("; the later changes up to revision {missing} are missing or corrupt, and were not restored")
+        });
+        let later = later_revision.map(|later| {
+            format!(
+                "; another cluster has later changes in this destination, which `bootstrap.backup: {{revision: \
+                 {later}}}` restores"
+            )
+        });
+        format!("{name}{until}{}{}", missing.unwrap_or_default(), later.unwrap_or_default())
+    }
+}
+
+/// A failure, as a machine-readable reason and a message.
+#[derive(Deserialize, Clone, Debug, PartialEq, Eq)]
+pub struct Failure {
+    pub reason: String,
+    pub message: String,
+}
+
+/// Parses the report of a successful run. `None` if it is lost or comes from an incompatible release.
+pub fn read<T: DeserializeOwned>(said: Option<&str>) -> Option<T> {
+    serde_json::from_str(said?).ok()
+}
+
+/// Advice of `quoratectl` for the command line, and its equivalent in the spec.
+const REMEDIES: [(&str, &str); 3] = [
+    (
+        "give it with --user=NAME:PASSWORD, or in QUORATECTL_USER",
+        "set QUORATECTL_USER to NAME:PASSWORD in the Secret of destination.credentialsSecret, or in destination.pods.env. The client certificate counts as root only with tls.client.requireClientCertificates",
+    ),
+    (
+        ", or give --instance-credentials where this machine's cloud has them",
+        " in the Secret of destination.credentialsSecret, or set destination.pods.serviceAccountName to use workload identity",
+    ),
+    ("Set AWS_REGION to", "Set destination.s3.region to"),
+];
+
+/// Why a Job failed. Without a report, falls back to the end of its log, then to the reason from Kubernetes.
+pub fn failure(said: Option<&str>, why: &str) -> Failure {
+    let failed = |message: &str| Failure { reason: "Failed".to_owned(), message: message.to_owned() };
+    let said = said.map(str::trim).filter(|said| !said.is_empty());
+    let mut failure = read(said).unwrap_or_else(|| failed(said.unwrap_or(why)));
+    if let Some((advice, remedy)) = REMEDIES.iter().find(|(advice, _)| failure.message.contains(advice)) {
+        failure.message = failure.message.replace(advice, remedy);
+    }
+    failure
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn failure_comes_from_the_report_or_the_log_or_kubernetes() {
+        let why = "Job was active longer than specified deadline";
+        for (said, reason, message) in [
+            (Some("{\"reason\":\"PlaceFull\",\"message\":\"no room\"}"), "PlaceFull", "no room"),
+            (Some("Error: unknown flag: --report\n"), "Failed", "Error: unknown flag: --report"),
+            (Some("Set AWS_REGION to its region"), "Failed", "Set destination.s3.region to its region"),
+            (Some(""), "Failed", why),
+            (None, "Failed", why),
+        ] {
+            let expected = Failure { reason: reason.to_owned(), message: message.to_owned() };
+            assert_eq!(failure(said, why), expected, "{said:?}");
+        }
+    }
+
+    #[test]
+    fn restore_summary_names_what_was_not_restored() {
+        for (said, expected) in [
+            (r#"{"name":"snapshot.db"}"#, "snapshot.db"),
+            (r#"{"name":"b","revision":12,"time":"2026-01-01T00:00:00Z","keys":3}"#, "b up to revision 12"),
+            (r#"{"name":"b","until":"2026-01-01T00:00:09Z"}"#, "b with all changes up to 2026-01-01T00:00:09Z"),
+            (r#"{"name":"b","revision":9,"missingRevision":30}"#, "b up to revision 9; the later changes up to"),
+            (r#"{"name":"b","revision":9,"laterRevision":8}"#, "b up to revision 9; another cluster has later changes"),
+        ] {
+            let words = Restored::read(Some(said)).unwrap().words();
+            assert!(words.starts_with(expected), "{words}");
+        }
+    }
+
+    #[test]
+    fn report_has_what_the_status_shows() {
+        let said = r#"{"name":"20260101T000000Z-r9","cluster":"00c1-ab","time":"2026-01-01T00:00:00Z","revision":9,
+            "compactRevision":1,"hash":7,"keys":3,"bytes":90,"parts":1,"partsWritten":1,"bytesWritten":80}"#;
+        let made: Made = read(Some(said)).unwrap();
+        assert_eq!((made.name.as_str(), made.revision, made.hash), ("20260101T000000Z-r9", 9, 7));
+        assert_eq!(read::<Made>(Some("{}")), None);
+        assert_eq!(read::<Verified>(Some("{\"seconds\":1.5,\"name\":\"a\"}")), Some(Verified { seconds: 1.5 }));
+    }
+}

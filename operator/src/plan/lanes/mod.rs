@@ -1,0 +1,238 @@
+//! The table of all concerns: which run concurrently, and which yield to which. A lane that waits or is stalled blocks
+//! another lane only where the table says so.
+
+use super::{Context, Step};
+use super::{
+    annotations, backup_first, bootstrap, children, finalize, identity, join, lost_nodes, maintain, pending, quorum,
+    rebalance, record, remove, replace, request, resize, restore, scale, serving, space, template, tune, update,
+};
+
+/// A group of concerns that runs concurrently with the other groups.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Lane {
+    Identity,
+    Certificates,
+    Children,
+    Membership,
+    /// An operation that waits only for Kubernetes, while other operations continue.
+    Pending,
+    Settings,
+    Storage,
+    Maintenance,
+    Backups,
+}
+
+/// The next step of one lane: an action, a wait or a stall.
+#[derive(Clone, Debug)]
+pub struct Answer {
+    pub lane: Lane,
+    pub step: Step,
+}
+
+/// One responsibility of the operator. Each is one function, usually in a separate file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Concern {
+    Renewal,
+    Service,
+    Owner,
+    Members,
+    Marks,
+    Fences,
+    Turns,
+    Secrets,
+    Services,
+    Restoration,
+    Pods,
+    Founding,
+    Record,
+    Recovery,
+    Quorum,
+    LostNodes,
+    Replacement,
+    Leaving,
+    Joining,
+    Scaling,
+    Orders,
+    Limits,
+    Timers,
+    Growth,
+    Templates,
+    Update,
+    Finalization,
+    Rebalancing,
+    Pending,
+    Space,
+    Defragmentation,
+    EndedOrders,
+    LastBackup,
+}
+
+/// A row of the table.
+pub(super) struct Row {
+    pub concern: Concern,
+    pub lane: Lane,
+    /// Description for the architecture page.
+    #[cfg_attr(not(test), allow(dead_code, reason = "the architecture page prints it, and a test compares them"))]
+    pub what: &'static str,
+    pub next: fn(Context<'_>) -> Option<Step>,
+    /// Concerns in other lanes that take precedence: this one is skipped while any of them acts, waits or is stalled.
+    /// It always yields to the concerns above it in its own lane.
+    pub gives_way_to: &'static [Concern],
+}
+
+/// All concerns in order of priority. The first one that can act does so.
+pub(super) static TABLE: [Row; 33] = {
+    use Concern as C;
+    use Lane::{Backups, Certificates, Children, Identity, Maintenance, Membership, Pending, Settings, Storage};
+    const fn row(
+        (concern, lane): (Concern, Lane),
+        what: &'static str,
+        next: fn(Context<'_>) -> Option<Step>,
+        gives_way_to: &'static [Concern],
+    ) -> Row {
+        Row { concern, lane, what, next, gives_way_to }
+    }
+    [
+        row(
+            (C::Renewal, Certificates),
+            "renews existing members' certificates, even while paused",
+            children::renewal,
+            &[],
+        ),
+        row((C::Service, Identity), "selects the pods that serve clients", serving::next, &[]),
+        row((C::Owner, Identity), "checks volume ownership", identity::owner, &[]),
+        row((C::Members, Identity), "detects copied volumes and unknown members", identity::members, &[]),
+        row((C::Marks, Identity), "annotates objects that must survive", annotations::next, &[]),
+        row((C::Fences, Identity), "lifts fences that are no longer requested", request::fence::lift, &[]),
+        row((C::Turns, Children), "aborts overdue pod replacements", template::late, &[C::Owner]),
+        row((C::Secrets, Certificates), "issues CAs and certificates", children::secrets, &[C::Owner]),
+        row((C::Services, Children), "applies Services and the PDB", children::services, &[C::Owner, C::Secrets]),
+        row(
+            (C::Restoration, Membership),
+            "restores the first member's volume from a backup",
+            restore::next,
+            &[C::Owner],
+        ),
+        row(
+            (C::Pods, Children),
+            "applies the StatefulSet and handles unschedulable pods",
+            children::pods,
+            &[C::Owner, C::Secrets, C::Restoration],
+        ),
+        row(
+            (C::Founding, Membership),
+            "bootstraps the cluster",
+            bootstrap::next,
+            &[C::Owner, C::Members, C::Secrets, C::Services, C::Pods],
+        ),
+        row((C::Record, Membership), "records the membership", record::next, &[C::Owner, C::Members]),
+        row(
+            (C::Recovery, Membership),
+            "recovers from permanent quorum loss, on request",
+            request::recovery::next,
+            &[C::Owner, C::Members],
+        ),
+        row((C::Quorum, Membership), "waits for a quorum", quorum::next, &[C::Owner, C::Members]),
+        row(
+            (C::LostNodes, Membership),
+            "records when a member's node was deleted",
+            lost_nodes::next,
+            &[C::Owner, C::Members],
+        ),
+        row(
+            (C::Replacement, Membership),
+            "replaces voters that are corrupt or lost their volume or node",
+            replace::next,
+            &[C::Owner, C::Members],
+        ),
+        row((C::Leaving, Membership), "removes a member", remove::next, &[C::Owner, C::Members]),
+        row((C::Joining, Membership), "adds a member", join::next, &[C::Owner, C::Members]),
+        row((C::Scaling, Membership), "scales to `spec.replicas`", scale::next, &[C::Owner, C::Members]),
+        row(
+            (C::Orders, Membership),
+            "runs `QuorateOperation`s",
+            request::next,
+            &[C::Owner, C::Members, C::Turns, C::Pods],
+        ),
+        row((C::Limits, Settings), "applies limits to running members", tune::limits, &[C::Owner]),
+        row((C::Timers, Settings), "applies Raft timers to running members", tune::timers, &[C::Owner, C::Members]),
+        row((C::Growth, Storage), "expands volumes", resize::next, &[C::Owner]),
+        row(
+            (C::Templates, Children),
+            "records template revisions and recreates failed pods from the spec",
+            template::next,
+            &[C::Owner, C::Secrets],
+        ),
+        row(
+            (C::Update, Membership),
+            "performs rolling updates",
+            update::next,
+            &[C::Owner, C::Members, C::Turns, C::Secrets, C::Services, C::Pods, C::Timers, C::Templates],
+        ),
+        row(
+            (C::Finalization, Membership),
+            "finalizes upgrades",
+            finalize::next,
+            &[C::Owner, C::Members, C::Turns, C::Pods, C::Templates],
+        ),
+        row(
+            (C::Rebalancing, Membership),
+            "spreads a majority that a scale-in left on one node",
+            rebalance::next,
+            &[C::Owner, C::Members, C::Secrets, C::Services, C::Pods, C::Templates],
+        ),
+        row(
+            (C::Pending, Pending),
+            "reports waits that block no other operation",
+            pending::next,
+            &[C::Owner, C::Members, C::Leaving, C::Joining],
+        ),
+        row((C::Space, Maintenance), "handles full volumes and the quota", space::next, &[C::Owner, C::Members]),
+        row(
+            (C::Defragmentation, Maintenance),
+            "defragments members",
+            maintain::next,
+            &[
+                C::Owner,
+                C::Members,
+                C::Recovery,
+                C::Quorum,
+                C::Replacement,
+                C::Leaving,
+                C::Joining,
+                C::Scaling,
+                C::Orders,
+            ],
+        ),
+        row(
+            (C::EndedOrders, Maintenance),
+            "deletes a `QuorateOperation` after its `ttlSecondsAfterFinished`",
+            request::ended,
+            &[C::Owner],
+        ),
+        row((C::LastBackup, Backups), "takes a backup before hibernation", backup_first::of_hibernation, &[C::Owner]),
+    ]
+};
+
+/// The step of each lane that has unfinished work, in order of priority.
+pub(super) fn ask(context: Context<'_>) -> Vec<Answer> {
+    ask_some(context, |_| true)
+}
+
+/// Like `ask`, but for a subset of the concerns, ignoring all others.
+pub(super) fn ask_some(context: Context<'_>, is_asked: impl Fn(Concern) -> bool) -> Vec<Answer> {
+    let mut active: Vec<(&Row, Step)> = Vec::new();
+    for row in TABLE.iter().filter(|row| is_asked(row.concern)) {
+        let is_blocker =
+            |(other, _): &(&Row, Step)| other.lane == row.lane || row.gives_way_to.contains(&other.concern);
+        if !active.iter().any(is_blocker)
+            && let Some(step) = (row.next)(context)
+        {
+            active.push((row, step));
+        }
+    }
+    active.into_iter().map(|(row, step)| Answer { lane: row.lane, step }).collect()
+}
+
+#[cfg(test)]
+mod tests;
