@@ -1,24 +1,42 @@
 //! The operator that turns a `QuorateCluster` into a running cluster and keeps it so.
 //!
-//! Pipeline: `observe` (the only reader) → `plan` (pure) → `status` (one patch) → `act` (the only writer, one action).
-//! `operator/README.md` says what each module is for. Here they are in reading order.
+//! A reconcile is a one-way pipeline: `observe` (the only reader) → `plan` (pure) → `status` (one patch) → `act` (one
+//! action). The modules are listed in layers, and each imports only those before it. `operator/README.md` says what
+//! each is for.
 
-pub mod controller;
+// The API, and access to Kubernetes.
+pub mod reason;
 
-pub mod backup;
 pub mod crd;
-pub mod desired;
-pub mod observed;
-pub mod record;
-
-pub mod act;
-pub mod observe;
-pub mod plan;
-pub mod render;
-pub mod status;
-
-pub mod member_client;
-pub mod tls;
 
 pub mod kubernetes;
+
+// The inputs of a decision, as plain data.
+pub mod desired;
+
+pub mod tls;
+
+pub mod record;
+
+pub mod observed;
+
+// Pure functions of these inputs.
+pub mod plan;
+
+pub mod render;
+
+pub mod backup;
+
+// Reads and writes.
+pub mod member_client;
+
+pub mod observe;
+
+pub mod status;
+
+pub mod act;
+
+// The process.
 pub mod telemetry;
+
+pub mod controller;

@@ -5,8 +5,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use clap::Parser;
-use quorate_operator::controller::leader;
-use quorate_operator::controller::{self, Shared};
+use quorate_operator::controller::{self, Shared, leader};
 use quorate_operator::kubernetes::platform::{self, Platform, PodUsers};
 use quorate_operator::kubernetes::{self, protection};
 use quorate_operator::telemetry::metrics::Metrics;

@@ -17,7 +17,8 @@ use tonic::transport::{Channel, ClientTlsConfig, Endpoint, Identity};
 use tonic::{Request, Status};
 
 use crate::crd::id::Id;
-use crate::desired::{Limits, Timers};
+use crate::crd::raft::Timers;
+use crate::desired::Limits;
 use crate::observed::{
     Bundles, Configuration, ConfiguredMember, Defragmentation, EndedDefragmentation, MemberPhase, MemberState,
     Progress, Role,

@@ -5,15 +5,18 @@ use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::batch::v1::Job;
 use kube::api::{ApiResource, DeleteParams, DynamicObject, Patch, PatchParams, PropagationPolicy};
 use kube::{Api, Client, Resource};
-use serde_json::{Value, json};
+use serde_json::Value;
 
-use crate::backup::{Act, Cluster, Key};
+use crate::backup::{Act, Cluster};
 use crate::crd::LABEL_CLUSTER;
 use crate::crd::backup::{QuorateBackup, QuorateBackupSpec};
 use crate::crd::schedule::QuorateBackupSchedule;
+use crate::desired::restore;
+use crate::kubernetes::{FIELD_MANAGER, parameters};
+use crate::observed::Key;
 use crate::render::{self, job};
 
-use super::{Context, Error, FIELD_MANAGER, as_operator, only, parameters, volumes};
+use super::{Context, Error, as_operator, only, volumes};
 
 /// Performs one backup action. Without a cluster, only actions that need no pod are possible.
 pub async fn act(client: &Client, namespace: &str, cluster: Option<&Cluster<'_>>, act: &Act) -> Result<(), Error> {
@@ -80,7 +83,7 @@ pub async fn ask(client: &Client, namespace: &str, name: &str, spec: &QuorateBac
 /// Creates the first member's PVCs, if they do not exist, and the Job that restores it.
 pub async fn restore(context: &Context<'_>) -> Result<(), Error> {
     let desired = context.desired;
-    let destination = job::source(desired).ok_or(Error::NoMember)?;
+    let destination = restore::source(desired).ok_or(Error::NoMember)?;
     // An existing PVC is safe: `quoratectl` checks its contents and overwrites nothing.
     let claims = render::claims_of(desired, 0).into_iter().map(|(_, claim)| claim).collect();
     volumes::create(context, claims).await?;

@@ -15,10 +15,12 @@ use serde_json::{Value, json};
 
 use crate::crd::{ANNOTATION_RETRIED_AT, FINALIZER, QuorateCluster, whole_seconds};
 use crate::desired::Desired;
+use crate::observed::Child;
 use crate::record::Record;
-use crate::render::{self, Child, LABEL_SERVING, LABEL_TRACKING};
+use crate::render::{self, LABEL_SERVING, LABEL_TRACKING};
 
-use super::{Context, Error, FIELD_MANAGER, as_operator, only, parameters, secrets, volumes};
+use super::{Context, Error, as_operator, only, secrets, volumes};
+use crate::kubernetes::{FIELD_MANAGER, parameters};
 
 /// Adds or removes the operator's finalizer, conditional on the resource version that is read here.
 pub async fn finalizer(context: &Context<'_>, present: bool) -> Result<(), Error> {

@@ -7,35 +7,27 @@ pub mod backups;
 mod children;
 mod members;
 mod record;
+pub mod rejection;
 pub mod requests;
 mod secrets;
 mod volumes;
 
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Secret};
 use kube::Client;
-use kube::api::{DeleteParams, PatchParams, PostParams, Preconditions};
+use kube::api::{DeleteParams, PatchParams, Preconditions};
 
 use crate::desired::Desired;
-use crate::kubernetes;
-use crate::member_client;
+use crate::kubernetes::{self, FIELD_MANAGER};
 use crate::observe::Observation;
 use crate::observed::Tracked;
 use crate::plan::Action;
-use crate::tls;
+use crate::{member_client, tls};
 
 pub use secrets::replaced;
-
-/// The operator's field manager name.
-pub const FIELD_MANAGER: &str = "quorate-operator";
 
 /// Parameters of a write that makes the operator the owner of the written fields.
 fn as_operator() -> PatchParams {
     PatchParams { field_manager: Some(FIELD_MANAGER.to_owned()), ..PatchParams::default() }
-}
-
-/// Parameters of a create or replace request, with the operator as field manager.
-pub(crate) fn parameters() -> PostParams {
-    PostParams { field_manager: Some(FIELD_MANAGER.to_owned()), ..PostParams::default() }
 }
 
 /// Parameters that delete an object only if it still has this UID and, if given, this version.

@@ -11,7 +11,8 @@ use crate::record::Record;
 use crate::render;
 
 use super::children::check_untracked;
-use super::{Context, Error, parameters};
+use super::{Context, Error};
+use crate::kubernetes::parameters;
 
 /// Creates the record. Fails if it exists.
 pub async fn create(context: &Context<'_>, record: &Record) -> Result<(), Error> {

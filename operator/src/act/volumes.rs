@@ -13,7 +13,8 @@ use crate::crd::{
 };
 use crate::observed::VolumeMark;
 
-use super::{Context, Error, as_operator, only, parameters};
+use super::{Context, Error, as_operator, only};
+use crate::kubernetes::parameters;
 
 /// Creates PVCs for future pods. Existing PVCs are left unchanged.
 pub async fn create(context: &Context<'_>, claims: Vec<Value>) -> Result<(), Error> {

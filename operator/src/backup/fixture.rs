@@ -7,7 +7,8 @@ use crate::crd::backup::{BackupPhase, ClusterBackupSpec, QuorateBackupStatus};
 use crate::crd::whole_seconds;
 use crate::desired::Desired;
 
-use super::{BackupSeen, Cluster, JobSeen, JobState};
+use super::Cluster;
+use crate::observed::{BackupSeen, JobSeen, JobState};
 
 /// Midnight on a day of January 2026.
 pub fn time(day: i64) -> Timestamp {

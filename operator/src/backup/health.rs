@@ -6,9 +6,9 @@ use crate::crd::backup::BackupPhase;
 use crate::crd::status::LastBackupStatus;
 use crate::crd::whole_seconds;
 use crate::desired::Desired;
-use crate::observed::Observed;
+use crate::observed::{BackupSeen, Failure, Observed, Unread};
 
-use super::{BackupSeen, Failure, Unread, continuous, inventory, run, schedule};
+use super::{continuous, inventory, run, schedule, status};
 
 /// The reported health of a cluster's backups.
 #[derive(Clone, Debug, PartialEq)]
@@ -84,9 +84,9 @@ fn of_backups(desired: &Desired, made: &[BackupSeen], now: Timestamp) -> Option<
         Some((reason, message)) => {
             Health { is_good: false, reason: reason.to_owned(), message: format!("{message}; {newest}"), first, last }
         }
-        None if ended.is_some_and(|one| one.status.reason == run::NOT_VERIFIED) => {
+        None if ended.is_some_and(|one| one.status.reason == status::NOT_VERIFIED) => {
             let message = format!("{newest} (verification is disabled)");
-            Health { is_good: true, reason: run::NOT_VERIFIED.to_owned(), message, first, last }
+            Health { is_good: true, reason: status::NOT_VERIFIED.to_owned(), message, first, last }
         }
         None => Health { is_good: true, reason: "Verified".to_owned(), message: newest, first, last },
     })
@@ -106,7 +106,8 @@ fn none_yet(desired: &Desired, own: &[&BackupSeen]) -> String {
 mod tests {
     use super::*;
     use crate::backup::fixture::{asks, backup, complete, time};
-    use crate::backup::{ContinuousSeen, OF_CLUSTER};
+    use crate::crd::backup::OF_CLUSTER;
+    use crate::observed::ContinuousSeen;
     use crate::plan::fixture;
 
     #[test]

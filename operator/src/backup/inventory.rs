@@ -2,30 +2,16 @@
 //! each new backup, and every minute during continuous backup.
 
 use jiff::{SignedDuration, Timestamp};
-use serde::Deserialize;
 
 use crate::crd::backup::BackupPhase;
-use crate::observed::Observed;
+use crate::observed::{BackupSeen, Failure, Inventory, Observed};
 
-use super::{Act, BackupSeen, Failure, run};
+use super::{Act, status};
 
 /// The reason of a backup that was deleted by something other than its retention.
 pub(super) const MISSING: &str = "Missing";
 /// Covers the truncation of both times to seconds, and clock skew between operator replicas.
 const MARGIN: SignedDuration = SignedDuration::from_secs(5);
-
-/// The backups in a destination. Reports are limited in size, so it omits names between `oldest` and `newest`. Names sort by time.
-#[derive(Deserialize, Clone, Debug, Default, PartialEq, Eq)]
-#[serde(rename_all = "camelCase", default)]
-pub struct Inventory {
-    oldest: Option<String>,
-    /// In ascending order, without gaps.
-    newest: Vec<String>,
-    /// Time since the listing started. An age is independent of the pod's clock.
-    age_seconds: u32,
-    /// The other cluster that has taken the destination over.
-    taken_by: Option<String>,
-}
 
 impl Inventory {
     /// Whether this inventory of `destination` proves that a backup is gone which was complete before the listing.
@@ -62,7 +48,7 @@ pub(super) fn taken(observed: &Observed) -> Option<Failure> {
 
 /// Records that a backup is gone.
 pub(super) fn mark(backup: &BackupSeen, now: Timestamp) -> Option<(Act, String)> {
-    run::tell(backup, BackupPhase::Deleted, MISSING, message(backup), now, |_| {})
+    status::tell(backup, BackupPhase::Deleted, MISSING, message(backup), now, |_| {})
 }
 
 pub(super) fn message(backup: &BackupSeen) -> String {
@@ -73,11 +59,11 @@ pub(super) fn message(backup: &BackupSeen) -> String {
 
 #[cfg(test)]
 mod tests {
+
     use super::*;
-    use crate::backup::ContinuousSeen;
-    use crate::backup::continuous::Shipped;
     use crate::backup::fixture::{asks, complete, time};
     use crate::desired::Desired;
+    use crate::observed::{ContinuousSeen, Shipped};
     use crate::plan::fixture;
 
     fn listed(destination: &str, inventory: &str) -> Observed {

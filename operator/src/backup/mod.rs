@@ -12,6 +12,7 @@ mod origin;
 mod retention;
 mod run;
 mod schedule;
+mod status;
 
 use std::collections::BTreeMap;
 
@@ -20,24 +21,15 @@ use serde_json::Value;
 
 use crate::crd::backup::{BackupPhase, QuorateBackupSpec, QuorateBackupStatus};
 use crate::crd::destination::DestinationSpec;
-use crate::crd::schedule::{QuorateBackupScheduleSpec, QuorateBackupScheduleStatus};
+use crate::crd::schedule::QuorateBackupScheduleStatus;
 use crate::desired::{Desired, Template, quantity_bytes};
-use crate::observed::Observed;
+use crate::observed::{BackupSeen, JobSeen, Key, Observed, ScheduleSeen};
 use crate::plan::{Facts, sleeps};
-use crate::status::events::NewEvent;
+use crate::reason::NewEvent;
 
-pub use crate::observed::report::{Failure, Restored, failure};
-pub use continuous::ContinuousSeen;
 pub use health::{Health, health};
-pub use inventory::Inventory;
 pub(crate) use inventory::missing;
 pub use run::refused;
-
-/// Values of a `QuorateBackup`'s `spec.schedule` when it comes from the cluster's `spec.backup`: scheduled, before an
-/// update, or before hibernation.
-pub const OF_CLUSTER: &str = "spec.backup";
-pub const OF_UPDATE: &str = "spec.backup.beforeUpdate";
-pub const OF_HIBERNATION: &str = "spec.backup.beforeHibernation";
 
 /// The observed backup objects of a cluster.
 #[derive(Clone, Debug, Default)]
@@ -56,59 +48,6 @@ impl Backups {
     pub fn under_way(&self) -> Option<&BackupSeen> {
         self.made.iter().find(|backup| matches!(backup.status.phase, BackupPhase::Running | BackupPhase::Verifying))
     }
-}
-
-/// Why the backups of a cluster could not be read.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Unread {
-    pub why: Failure,
-    /// Whether the failure may be transient. A missing RBAC permission is not.
-    pub may_pass: bool,
-}
-
-/// A `QuorateBackup`.
-#[derive(Clone, Debug, PartialEq)]
-pub struct BackupSeen {
-    pub name: String,
-    pub uid: String,
-    pub resource_version: String,
-    pub created_at: Option<Timestamp>,
-    pub spec: QuorateBackupSpec,
-    pub status: QuorateBackupStatus,
-}
-
-/// A `QuorateBackupSchedule`.
-#[derive(Clone, Debug, PartialEq)]
-pub struct ScheduleSeen {
-    pub name: String,
-    pub uid: String,
-    pub resource_version: String,
-    pub generation: Option<i64>,
-    pub spec: QuorateBackupScheduleSpec,
-    pub status: QuorateBackupScheduleStatus,
-}
-
-/// A Job that the operator created.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct JobSeen {
-    pub uid: String,
-    /// UID of the object that the Job was created for.
-    pub owner_uid: String,
-    pub deleting: bool,
-    /// Hash of the Job's inputs, if it has one.
-    pub made_of: String,
-    pub state: JobState,
-}
-
-/// The state of a Job.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum JobState {
-    /// `trouble` says why no pod is running, and is empty while one is.
-    Running { trouble: String },
-    /// `said` is the container's report, or `None` if the pod is already gone.
-    Complete { said: Option<String> },
-    /// `said` is as above, and `why` is the reason for which Kubernetes failed the Job.
-    Failed { said: Option<String>, why: String },
 }
 
 /// The parts of a cluster's state that backups depend on.
@@ -165,14 +104,6 @@ pub enum Act {
     StopShipping { name: String, uid: String },
 }
 
-/// Name, UID and version of an object.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Key {
-    pub name: String,
-    pub uid: String,
-    pub resource_version: String,
-}
-
 impl Act {
     /// The name used in metrics, logs and events. Dashboards depend on these names, so they must not change.
     pub fn name(&self) -> &'static str {
@@ -187,43 +118,6 @@ impl Act {
             Self::Ship { .. } => "ShipChanges",
             Self::StopShipping { .. } => "StopShipping",
         }
-    }
-}
-
-impl BackupSeen {
-    /// The name and preconditions for writing this object.
-    pub fn key(&self) -> Key {
-        Key { name: self.name.clone(), uid: self.uid.clone(), resource_version: self.resource_version.clone() }
-    }
-
-    /// The backup's destination; `None` if neither it nor the cluster specifies one.
-    pub fn destination<'a>(&'a self, desired: &'a Desired) -> Option<&'a DestinationSpec> {
-        self.spec.destination.as_ref().or_else(|| Some(&desired.backup.as_ref()?.destination))
-    }
-
-    /// Whether the backup belongs to this `QuorateCluster` rather than an earlier one of the same name. The start time
-    /// counts because the backup may have waited for the cluster. The creation time counts because the operator's clock
-    /// may lag behind the API server's.
-    pub fn is_of(&self, desired: &Desired) -> bool {
-        let began = [self.created_at, self.status.started_at.as_ref().map(|at| at.0)];
-        desired.created_at.is_none_or(|since| began.iter().flatten().any(|at| *at >= since))
-    }
-
-    /// Whether the backup is, or was, stored in this destination.
-    fn is_stored_in(&self, place: &str) -> bool {
-        self.status.name.is_some() && self.status.place.as_deref() == Some(place)
-    }
-
-    fn is_complete(&self) -> bool {
-        self.status.phase == BackupPhase::Complete
-    }
-
-    fn is_missing(&self) -> bool {
-        self.status.reason == inventory::MISSING
-    }
-
-    fn finished_at(&self) -> Option<Timestamp> {
-        self.status.finished_at.as_ref().map(|at| at.0)
     }
 }
 

@@ -1,10 +1,11 @@
 //! The spec of a `QuorateBackup` is immutable. One that the operator created follows its origin instead: `spec.backup` of the cluster, or its
 //! `QuorateBackupSchedule`.
 
-use crate::crd::backup::BackupPhase;
+use crate::crd::backup::{BackupPhase, OF_CLUSTER, OF_HIBERNATION, OF_UPDATE};
 use crate::desired::Desired;
+use crate::observed::BackupSeen;
 
-use super::{Act, BackupSeen, Backups, OF_CLUSTER, OF_HIBERNATION, OF_UPDATE};
+use super::{Act, Backups};
 
 /// The backup with the destination and the verification settings that apply now.
 pub(super) fn current(desired: &Desired, seen: &Backups, backup: &BackupSeen) -> BackupSeen {

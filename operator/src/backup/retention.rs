@@ -9,10 +9,11 @@
 
 use jiff::{SignedDuration, Timestamp};
 
-use crate::crd::backup::{BackupPhase, RetentionSpec};
-
-use super::{Act, BackupSeen, Backups, OF_CLUSTER, due};
+use crate::crd::backup::{BackupPhase, OF_CLUSTER, RetentionSpec};
+use crate::observed::BackupSeen;
 use crate::observed::report::Made;
+
+use super::{Act, Backups, due};
 
 /// Number of failed scheduled backups that are kept for troubleshooting.
 const FAILED_KEPT: usize = 3;
@@ -46,7 +47,7 @@ fn expired(seen: &Backups, now: Timestamp) -> Option<(Act, String)> {
     let counts = |one: &BackupSeen| one.uid == last.uid || one.status.reason != DAMAGED;
     stored.retain(|(_, one)| one.status.archive.as_ref() == archive && counts(one));
     let is_verified = |one: &BackupSeen| {
-        one.is_complete() && one.status.reason != super::run::NOT_VERIFIED || one.status.reason == LOG_DAMAGED
+        one.is_complete() && one.status.reason != super::status::NOT_VERIFIED || one.status.reason == LOG_DAMAGED
     };
     let verified = stored.iter().map(|(_, one)| *one).find(|one| is_verified(one) && one.uid != last.uid);
     let since = last.finished_at().unwrap_or(now);
@@ -79,7 +80,7 @@ fn forget(seen: &Backups, one: &BackupSeen, by: &BackupSeen, now: Timestamp) -> 
         return Some((Act::DeleteBackup { backup: one.key() }, why));
     }
     let message = format!("deleted from the destination under spec.retention of {}", by.name);
-    super::run::tell(one, BackupPhase::Deleted, "Retention", message, now, |_| {})
+    super::status::tell(one, BackupPhase::Deleted, "Retention", message, now, |_| {})
 }
 
 /// Whether this object records the last run of the schedule in `spec.backup`. Deleting it would start another backup
@@ -130,8 +131,8 @@ fn failed(seen: &Backups) -> Option<(Act, String)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::backup::OF_CLUSTER;
     use crate::backup::fixture::{backup, complete, time as at};
+    use crate::crd::backup::OF_CLUSTER;
 
     /// The names of the deleted objects, in order. `!` marks those that are only set to Deleted.
     fn gone(mut seen: Backups) -> Vec<String> {

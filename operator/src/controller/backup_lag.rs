@@ -6,10 +6,9 @@ use std::sync::{Mutex, MutexGuard};
 
 use jiff::{SignedDuration, Timestamp};
 
-use crate::backup::Failure;
 use crate::crd::status::ContinuousBackupStatus;
 use crate::desired::Desired;
-use crate::observed::Observed;
+use crate::observed::{Failure, Observed};
 
 /// By namespace and name of the cluster. A cluster without an entry has not been reconciled by this process.
 #[derive(Default)]
@@ -78,10 +77,11 @@ impl Shipping {
 
 #[cfg(test)]
 mod tests {
+
     use super::*;
-    use crate::backup::continuous::Shipped;
+    use crate::backup;
     use crate::backup::fixture::{asks, complete, time};
-    use crate::backup::{self, ContinuousSeen};
+    use crate::observed::{ContinuousSeen, Shipped};
     use crate::plan::fixture;
 
     #[test]

@@ -13,23 +13,22 @@ use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::ObjectReference;
 use kube::api::DynamicObject;
-use kube::runtime::watcher;
-use kube::runtime::watcher::Event;
+use kube::runtime::watcher::{self, Event};
 use kube::{Api, Client};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior};
 
-use super::report::publish;
-use super::watches::{self, Read};
-use super::{Error, Shared};
-use crate::act;
-use crate::backup::{self, Act, Backups, Cluster, Failure};
+use crate::backup::{self, Act, Backups, Cluster};
 use crate::crd::backup::QuorateBackup;
 use crate::crd::schedule::QuorateBackupSchedule;
 use crate::crd::{GROUP, LABEL_CLUSTER, QuorateCluster};
 use crate::desired::Desired;
-use crate::observe;
-use crate::status::rejection;
+use crate::observed::Failure;
+use crate::{act, observe};
+
+use super::report::publish;
+use super::watches::{self, Read};
+use super::{Error, Shared};
 
 /// Interval at which the queue is checked for due clusters.
 const EVERY: Duration = Duration::from_millis(500);
@@ -317,7 +316,7 @@ async fn perform(
 /// Why Kubernetes rejects an action, if the rejection will persist. The backup's name is omitted: it changes every
 /// minute, and every status change triggers a reconcile.
 fn persistent_rejection(act: &Act, error: &act::Error) -> Option<Failure> {
-    let said = (error.is_refused() || error.is_overruled()).then(|| rejection::said(error))?;
+    let said = (error.is_refused() || error.is_overruled()).then(|| act::rejection::said(error))?;
     let message = match act {
         Act::Ask { name, .. } => said.replace(&format!(" \"{name}\""), ""),
         _ => said,

@@ -13,14 +13,14 @@ use jiff::Timestamp;
 use kube::ResourceExt as _;
 use tokio::time::Instant;
 
-use super::probe::Known;
-use super::reconcile::{Decided, status_of};
-use super::{STEADY, Shared, Trigger, name_of};
 use crate::crd::{QuorateCluster, QuorateClusterStatus};
 use crate::desired::Desired;
-use crate::observe;
 use crate::plan::{self, Decision, Step};
-use crate::status;
+use crate::{observe, status};
+
+use super::probe::Known;
+use super::report::{Decided, status_of};
+use super::{STEADY, Shared, Trigger, name_of};
 
 /// The interval between reads is the time since the last change divided by this.
 const IDLE_DIVISOR: u32 = 4;

@@ -8,6 +8,7 @@ mod cost;
 mod idle;
 pub mod leader;
 mod open_requests;
+mod perform;
 mod probe;
 pub mod rbac;
 mod reconcile;

@@ -14,7 +14,7 @@ use kube::runtime::reflector::ObjectRef;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, sleep_until, timeout, timeout_at};
 
-use super::reconcile::perform;
+use super::perform::perform;
 use super::{Shared, Trigger, name_of, of_label};
 use crate::act::Context;
 use crate::crd::{LABEL_CLUSTER, QuorateCluster, QuorateClusterStatus};

@@ -8,8 +8,8 @@ use kube::{Api, Client, ResourceExt};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
-use crate::act::parameters;
 use crate::desired::Desired;
+use crate::kubernetes::parameters;
 use crate::render::{labels, owner_reference};
 
 /// Prefix of a service account's user name.

@@ -2,7 +2,6 @@
 //! takes no longer than its requests.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use jiff::Timestamp;
 use kube::api::{ApiResource, DynamicObject};
@@ -11,25 +10,21 @@ use kube::{Api, Resource as _, ResourceExt as _};
 use tokio::sync::SemaphorePermit;
 use tokio::time::Instant;
 
-use super::probe::Known;
-use super::report::{about, announce, publish, write_status};
-use super::{Error, STEADY, Shared, Trigger, WAITING, backups, idle, name_of, spec};
 use crate::act::{self, Context};
 use crate::controller::rbac::{self, Obtained};
-use crate::crd::{QuorateCluster, QuorateClusterStatus, Stored};
+use crate::crd::{QuorateCluster, Stored};
 use crate::desired::Desired;
-use crate::observe::{self, Extras, Observation, Secrets};
-use crate::observed::Observed;
-use crate::plan::{self, Action, Decision, Stall, Step};
-use crate::status::rejection::{self, Lasting};
-use crate::status::{self, View, events};
+use crate::observe::{self, Extras, Observation};
+use crate::plan::{self, Decision, Stall, Step};
+use crate::status::{self, events, rejection};
+
+use super::perform::perform;
+use super::probe::Known;
+use super::report::{Decided, announce, publish, status_of, write_status};
+use super::{Error, STEADY, Shared, Trigger, WAITING, backups, idle, name_of, spec};
 
 /// Most reconciles in one run, before it yields to other clusters. Bootstrap and joining need about ten.
 const ROUNDS_MAX: usize = 32;
-/// Delay after a history compaction. Clients that delete keys while the quota is reached add history with every delete,
-/// so it is not repeated immediately.
-const COMPACTED: Duration = Duration::from_secs(2);
-
 /// Reconciles until there is nothing more to do right now. `at` is the current time.
 pub(super) async fn rounds(object: &Trigger, shared: &Shared, at: Instant) -> Result<Next, Error> {
     let (namespace, name) = (object.namespace().unwrap_or_default(), object.name_any());
@@ -166,7 +161,7 @@ async fn round(
     match &decision.step {
         Step::Act { action, why } => match perform(shared, object, &context, action, why).await {
             Err(Error::Act { source, action }) => {
-                if let Some(stall) = rejection::stall(action, &source, shared.tries(object)) {
+                if let Some(stall) = act::rejection::stall(action, &source, shared.tries(object)) {
                     let (is_one_done, others) = act_on_other_lanes(shared, object, &context, &decision).await;
                     let stall = rejection::together(stall, &others);
                     let refused = show(&Step::Stall(stall.clone()));
@@ -208,80 +203,6 @@ fn share_observation(shared: &Shared, object: &QuorateCluster, desired: &Desired
     shared.backups.note(&name_of(object), seen, desired.backup.is_some());
 }
 
-/// A decision, and the step that the status shows for it.
-pub(super) struct Decided<'a> {
-    pub decision: &'a Decision,
-    pub step: &'a Step,
-    pub refusal: Option<&'a Lasting>,
-}
-
-/// The status of a cluster.
-pub(super) fn status_of(
-    desired: &Desired,
-    observed: &Observed,
-    secrets: &Secrets,
-    &Decided { decision, step, refusal }: &Decided<'_>,
-    object: &QuorateCluster,
-    now: Timestamp,
-) -> QuorateClusterStatus {
-    status::view(&View {
-        desired,
-        observed,
-        facts: &decision.facts,
-        step,
-        answers: &decision.answers,
-        overdue: decision.overdue.as_ref(),
-        refusal,
-        certificates: secrets.lives(desired),
-        previous: object.status.as_ref(),
-        now,
-    })
-}
-
-/// Performs an action, and records it in logs, metrics and events. `None` requests another reconcile immediately.
-pub(super) async fn perform(
-    shared: &Shared,
-    object: &QuorateCluster,
-    context: &Context<'_>,
-    action: &Action,
-    why: &str,
-) -> Result<Option<Next>, Error> {
-    let name = action.name();
-    let cluster = name_of(object);
-    shared.check_lease()?;
-    match act::act(context, action).await {
-        Ok(()) => {
-            tracing::info!(%cluster, action = name, detail = ?Brief(action), why, "done");
-            shared.metrics.action(name, "done");
-            shared.refusals.end(&context.desired.uid);
-            let event = match act::replaced(context, action) {
-                Some(plane) => Some(events::of_replaced(context.desired, plane, why)),
-                None => events::of_action(context.desired, &context.observation.observed.record, action, why),
-            };
-            if let Some(event) = event {
-                publish(shared, &about(object, action), &event, name).await;
-            }
-            if matches!(action, Action::RemoveFinalizer) {
-                shared.forget(object);
-                return Ok(Some(Next::await_change()));
-            }
-            if matches!(action, Action::Compact { .. }) {
-                return Ok(Some(Next::requeue(COMPACTED)));
-            }
-            Ok(None)
-        }
-        Err(error) if error.is_stale() && !(error.is_refused() && applies_the_spec(action)) => {
-            tracing::info!(%cluster, action = name, %error, "the observed state is stale; replanning");
-            shared.metrics.action(name, "stale");
-            Ok(Some(Next::requeue(shared.refusals.note(&context.desired.uid, name, &error, Instant::now()))))
-        }
-        Err(source) => {
-            shared.metrics.action(name, "failed");
-            Err(Error::Act { action: name, source })
-        }
-    }
-}
-
 /// Performs the actions that no step of the plan depends on: reports what operations are waiting for, and retries
 /// rejected pods. A later reconcile repeats any that fail.
 async fn perform_extras(
@@ -315,29 +236,10 @@ async fn act_on_other_lanes(
             Err(error) => {
                 tracing::warn!(cluster = %name_of(object), %error, "the action of another lane also failed");
                 if let Error::Act { action, source } = &error {
-                    refused.extend(rejection::stall(action, source, shared.tries(object)));
+                    refused.extend(act::rejection::stall(action, source, shared.tries(object)));
                 }
             }
         }
     }
     (false, refused)
-}
-
-/// Whether a rejection of this action persists until the spec changes.
-fn applies_the_spec(action: &Action) -> bool {
-    matches!(action, Action::Apply(_) | Action::ProposeTemplate { .. } | Action::ResizeVolume { .. } | Action::Restore)
-}
-
-/// Formats an action for the log without the whole record.
-struct Brief<'a>(&'a Action);
-
-impl std::fmt::Debug for Brief<'_> {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self.0 {
-            Action::CreateRecord(record) | Action::RestoreRecord(record) => write!(f, "cluster {}", record.cluster_id),
-            Action::WriteRecord { what, .. } => write!(f, "{what}"),
-            Action::ProposeTemplate { .. } => write!(f, "new template revision"),
-            other => write!(f, "{other:?}"),
-        }
-    }
 }

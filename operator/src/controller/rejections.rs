@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::requeue;
 use crate::act;
-use crate::status::rejection::{self, Lasting};
+use crate::status::rejection::Lasting;
+
+use super::requeue;
 
 /// A rejection that persists this long is shown in the status.
 const SHOWN_AFTER: Duration = Duration::from_secs(10);
@@ -35,7 +36,7 @@ impl Refusals {
         // Keep the first message. Later ones may contain different numbers, and every status change triggers a
         // reconcile.
         let said = known.map(|known| known.refusal).filter(|refusal| refusal.action == action);
-        let refusal = said.unwrap_or_else(|| Lasting { action, said: rejection::said(error) });
+        let refusal = said.unwrap_or_else(|| Lasting { action, said: act::rejection::said(error) });
         all.insert(uid.to_owned(), Refused { since, last: now, refusal });
         requeue::after_waiting(now.duration_since(since))
     }

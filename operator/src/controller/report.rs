@@ -1,15 +1,21 @@
 //! Reports the state of clusters in their status, in metrics and as Kubernetes events.
 
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::ObjectReference;
 use kube::runtime::events::{Event, EventType};
 use kube::{Resource as _, ResourceExt as _};
 use sha2::{Digest as _, Sha256};
 
-use super::{Shared, name_of};
 use crate::crd::{QuorateCluster, QuorateClusterStatus};
-use crate::plan::{Action, Stall};
-use crate::status;
-use crate::status::events::NewEvent;
+use crate::desired::Desired;
+use crate::observe::Secrets;
+use crate::observed::Observed;
+use crate::plan::{Action, Decision, Stall, Step};
+use crate::reason::NewEvent;
+use crate::status::rejection::Lasting;
+use crate::status::{self, View};
+
+use super::{Shared, name_of};
 
 /// Longest note of an event. The API server accepts 1024 bytes.
 const NOTE_CHARS_MAX: usize = 1_000;
@@ -79,6 +85,36 @@ fn with_note_hash(action: &str, note: &str) -> String {
     let action: String = action.trim_end_matches(':').chars().take(ACTION_CHARS_MAX).collect();
     let digits = hex::encode(Sha256::digest(note));
     format!("{action}:{}", &digits[..HASH_DIGITS])
+}
+
+/// A decision, and the step that the status shows for it.
+pub(super) struct Decided<'a> {
+    pub decision: &'a Decision,
+    pub step: &'a Step,
+    pub refusal: Option<&'a Lasting>,
+}
+
+/// The status of a cluster.
+pub(super) fn status_of(
+    desired: &Desired,
+    observed: &Observed,
+    secrets: &Secrets,
+    &Decided { decision, step, refusal }: &Decided<'_>,
+    object: &QuorateCluster,
+    now: Timestamp,
+) -> QuorateClusterStatus {
+    status::view(&View {
+        desired,
+        observed,
+        facts: &decision.facts,
+        step,
+        answers: &decision.answers,
+        overdue: decision.overdue.as_ref(),
+        refusal,
+        certificates: secrets.lives(desired),
+        previous: object.status.as_ref(),
+        now,
+    })
 }
 
 #[cfg(test)]

@@ -10,8 +10,8 @@ use futures::future::join_all;
 use jiff::Timestamp;
 use tokio::time::{sleep, timeout};
 
+use super::perform::perform;
 use super::probe::Known;
-use super::reconcile::perform;
 use super::{Error, Shared, name_of};
 use crate::act::Context;
 use crate::desired::Desired;

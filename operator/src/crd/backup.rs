@@ -5,8 +5,8 @@ use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::cel::rules;
 use super::destination::DestinationSpec;
-use super::schema::rules;
 use super::verification::VerificationSpec;
 
 /// The cluster to back up, and the destination. Immutable.
@@ -214,3 +214,9 @@ impl BackupPhase {
         }
     }
 }
+
+/// Values of a `QuorateBackup`'s `spec.schedule` when it comes from the cluster's `spec.backup`: scheduled, before an
+/// update, or before hibernation.
+pub const OF_CLUSTER: &str = "spec.backup";
+pub const OF_UPDATE: &str = "spec.backup.beforeUpdate";
+pub const OF_HIBERNATION: &str = "spec.backup.beforeHibernation";

@@ -4,8 +4,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::cel::rules;
 use super::destination::DestinationSpec;
-use super::schema::rules;
 
 /// The initial data of a new cluster. Ignored after bootstrap, and never overwrites existing data.
 #[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, PartialEq, Default)]

@@ -9,11 +9,11 @@ use serde::{Deserialize, Serialize};
 
 use super::backup::ClusterBackupSpec;
 use super::bootstrap::BootstrapSpec;
+use super::cel::{and_if_changed, rules};
 use super::maintenance::MaintenanceSpec;
 use super::pods::{PodsSpec, QuantityText};
 use super::raft::RaftSpec;
 use super::repair::RepairSpec;
-use super::schema::{and_if_changed, rules};
 use super::spelling;
 use super::status::QuorateClusterStatus;
 use super::storage::StorageSpec;

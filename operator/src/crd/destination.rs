@@ -6,8 +6,8 @@ use k8s_openapi::api::core::v1::{ConfigMapKeySelector, SecretKeySelector};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::cel::rules;
 use super::pods::{QuantityText, ResourcesSpec};
-use super::schema::rules;
 
 /// A bucket, container or PVC. Each cluster needs a separate prefix or PVC.
 #[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, PartialEq, Default)]

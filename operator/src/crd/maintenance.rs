@@ -3,8 +3,8 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::cel::rules;
 use super::pods::QuantityText;
-use super::schema::rules;
 use super::spelling;
 
 /// Maintenance of healthy members. Repairs do not wait for a window.

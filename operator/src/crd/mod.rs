@@ -5,6 +5,7 @@
 
 pub mod backup;
 pub mod bootstrap;
+mod cel;
 pub mod cluster;
 pub mod destination;
 pub mod id;

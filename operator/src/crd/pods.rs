@@ -7,7 +7,7 @@ use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::json;
 
-use super::schema::rules;
+use super::cel::rules;
 
 /// Variables that the operator sets itself.
 const OWN: [&str; 2] = ["POD_NAME", "TMPDIR"];

@@ -3,8 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::schema::rules;
-use crate::desired::Timers;
+use super::cel::rules;
 
 /// Raft settings. Timer changes apply without a restart.
 #[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, PartialEq)]
@@ -77,4 +76,12 @@ impl RaftProfile {
         };
         Some(Timers { heartbeat_milliseconds, election_milliseconds })
     }
+}
+
+/// Raft timers in milliseconds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Timers {
+    pub heartbeat_milliseconds: u64,
+    pub election_milliseconds: u64,
 }

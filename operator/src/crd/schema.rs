@@ -4,28 +4,12 @@
 //! message; without `nullable` the API server drops such a null before validation.
 
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
-use kube::CustomResourceExt;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::QuorateCluster;
 use super::backup::QuorateBackup;
 use super::operation::QuorateOperation;
 use super::schedule::QuorateBackupSchedule;
-
-/// CEL rules of a field or struct with their messages, as `x-kubernetes-validations` wants them. (kube's own attribute
-/// does not work on a struct whose defaults come from `Default`.)
-pub(super) fn rules(rules: &[(&str, &str)]) -> Value {
-    rules.iter().map(|(rule, message)| json!({"rule": rule, "message": message})).collect()
-}
-
-/// Adds a rule that only new and changed values must meet, so that objects stored by an earlier release stay writable.
-pub(super) fn and_if_changed(mut rules: Value, rule: &str, message: &str) -> Value {
-    if let Value::Array(rules) = &mut rules {
-        let rule = format!("{rule} || oldSelf == optional.of(self)");
-        rules.push(json!({"rule": rule, "message": message, "optionalOldSelf": true}));
-    }
-    rules
-}
 
 /// Generated files by their path in the repository.
 pub fn generated() -> [(&'static str, String); 8] {

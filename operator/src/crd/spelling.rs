@@ -5,7 +5,7 @@ use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
 
 use super::pods::QuantityText;
-use crate::desired::quantity_bytes;
+use super::quantity;
 
 /// A quantity or a number, as text.
 pub(super) fn quantity<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
@@ -19,7 +19,7 @@ pub(super) fn optional_quantity<'de, D: Deserializer<'de>>(deserializer: D) -> R
 /// A quantity or an integer, in bytes. The range is checked by `desired`.
 pub(super) fn bytes<'de, D: Deserializer<'de>>(deserializer: D) -> Result<i64, D::Error> {
     let text = quantity(deserializer)?;
-    text.parse().or_else(|_| quantity_bytes(&text)).map_err(D::Error::custom)
+    text.parse().or_else(|_| quantity::bytes(&text)).map_err(D::Error::custom)
 }
 
 /// A list of object names, each as `NAME` or `{name: NAME}`.

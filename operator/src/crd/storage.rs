@@ -3,8 +3,8 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::cel::{and_if_changed, rules};
 use super::pods::QuantityText;
-use super::schema::{and_if_changed, rules};
 use super::spelling;
 
 /// The rule that rejects sizes such as `500m`, which is half a byte.

@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::schema::rules;
+use super::cel::rules;
 
 /// TLS for clients and peers. The modes are immutable, because members with different modes cannot communicate.
 #[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, PartialEq, Default)]

@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::schema::rules;
+use super::cel::rules;
 
 /// Settings of rolling updates.
 #[derive(JsonSchema, Serialize, Deserialize, Clone, Debug, PartialEq)]

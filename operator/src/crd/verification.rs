@@ -3,8 +3,8 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::cel::rules;
 use super::pods::QuantityText;
-use super::schema::rules;
 use super::storage::size_rules;
 
 /// The verification of backups. It uses an emptyDir unless storageClassName or size asks for a PVC.

@@ -3,12 +3,10 @@
 
 use crate::crd::{
     ANNOTATION_ADOPT, ANNOTATION_PLAINTEXT_PEERS, LimitsSpec, QuorateCluster, RaftSpec, RepairSpec, UpdateSpec,
+    quantity,
 };
-use crate::desired::claim::Claim;
-use crate::observed::Observed;
 
 use super::{Desired, Error, is_server_name, timers};
-use crate::crd::quantity;
 
 /// Substitute for a size that cannot be parsed.
 const SIZE: &str = "1Gi";
@@ -38,31 +36,6 @@ impl Desired {
         // The valid names stay in the certificates.
         spec.tls.server_names.retain(|name| is_server_name(name));
         Self::parse(&object)
-    }
-
-    /// If the spec is invalid, replaces the desired state with the observed one.
-    pub fn kept(mut self, observed: &Observed) -> Self {
-        if self.invalid.is_none() {
-            return self;
-        }
-        self.hibernated = observed.statefulset.as_ref().is_some_and(|set| set.replicas == 0);
-        if let Some(record) = observed.record.record() {
-            self.template = record.template.clone();
-            (self.timers, self.limits) = (record.tuning.timers, record.tuning.limits);
-            let voters = record.members.iter().filter(|member| member.voter).count();
-            self.replicas = u32::try_from(voters).unwrap_or(u32::MAX).max(1);
-        }
-        let largest = |claim: Claim| {
-            let sizes = observed.claims().filter(|(of, ..)| *of == claim).map(|(.., volume)| &volume.request);
-            sizes.max_by_key(|size| quantity::bytes(size).unwrap_or(0)).cloned()
-        };
-        if let Some(size) = largest(Claim::Data) {
-            self.storage.size = size;
-        }
-        if let Some((wal, size)) = self.storage.wal.as_mut().zip(largest(Claim::Wal)) {
-            wal.size = size;
-        }
-        self
     }
 }
 

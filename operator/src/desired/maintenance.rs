@@ -3,10 +3,10 @@
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
+use crate::crd::{MaintenanceSpec, WindowSpec, quantity};
+
 use super::schedule::Schedule;
 use super::{Error, within};
-use crate::crd::quantity;
-use crate::crd::{MaintenanceSpec, WindowSpec};
 
 /// Seconds in a minute. Windows open at the start of a minute.
 const MINUTE: i64 = 60;

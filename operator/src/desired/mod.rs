@@ -2,8 +2,10 @@
 //! stored under an older schema or with validation disabled.
 
 pub mod claim;
+mod hash;
 mod invalid;
 mod maintenance;
+pub mod restore;
 mod schedule;
 mod times;
 pub mod version;
@@ -13,13 +15,13 @@ use std::ops::RangeInclusive;
 
 use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
-use serde_json::json;
 use sha2::{Digest as _, Sha256};
 
 use crate::crd::backup::ClusterBackupSpec;
 use crate::crd::bootstrap::BootstrapSpec;
 use crate::crd::id::{Id, InvalidId};
 use crate::crd::pods::is_reserved;
+use crate::crd::raft::Timers;
 use crate::crd::{
     ANNOTATION_ADOPT, ANNOTATION_PAUSED, ANNOTATION_PLAINTEXT_PEERS, Finalize, ImageSpec, PodsSpec, QuorateCluster,
     RaftProfile, RaftSpec, TlsMode, UpdateStrategy, VolumePolicy,
@@ -29,6 +31,7 @@ use crate::kubernetes::platform::{Platform, parse_domain};
 
 pub(crate) use crate::crd::quantity::compare as compare_quantities;
 pub use crate::crd::quantity::{InvalidQuantity, bytes as quantity_bytes, is_same as is_same_quantity};
+pub(crate) use hash::hash;
 pub use maintenance::Maintenance;
 pub use schedule::InvalidSchedule;
 pub use times::{InvalidTimes, Times};
@@ -139,14 +142,6 @@ impl Template {
 /// Pre-vote was always enabled in records written before this field existed.
 fn pre_vote_default() -> bool {
     RaftSpec::default().pre_vote
-}
-
-/// Raft timers in milliseconds.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct Timers {
-    pub heartbeat_milliseconds: u64,
-    pub election_milliseconds: u64,
 }
 
 /// The storage quota and request limits.

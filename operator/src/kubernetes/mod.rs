@@ -10,6 +10,7 @@ use std::time::Duration;
 use axum::http::Request;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use kube::api::PostParams;
 use kube::client::{Body, ClientBuilder};
 use kube::{Client, Config};
 use tower::{BoxError, Layer, Service};
@@ -81,6 +82,14 @@ where
         }
         .boxed()
     }
+}
+
+/// The operator's field manager name.
+pub const FIELD_MANAGER: &str = "quorate-operator";
+
+/// Parameters of a create or replace request, with the operator as field manager.
+pub(crate) fn parameters() -> PostParams {
+    PostParams { field_manager: Some(FIELD_MANAGER.to_owned()), ..PostParams::default() }
 }
 
 #[cfg(test)]

@@ -13,8 +13,8 @@ use kube::api::{Patch, PatchParams};
 use kube::{Api, Client};
 use serde_json::{Value, json};
 
-use crate::act::FIELD_MANAGER;
 use crate::crd::GROUP;
+use crate::kubernetes::FIELD_MANAGER;
 
 const DEFINITION: &str = "quorateclusters.quorate.io";
 /// An annotation on the CRD that confirms the deletion of every cluster.

@@ -4,10 +4,10 @@ use kube::api::{ApiResource, DynamicObject, ListParams};
 use kube::{Api, Client, Resource};
 use serde_json::Value;
 
-use crate::backup::{BackupSeen, Failure, ScheduleSeen, Unread};
 use crate::crd::backup::{QuorateBackup, QuorateBackupSpec, QuorateBackupStatus};
 use crate::crd::schedule::{QuorateBackupSchedule, QuorateBackupScheduleSpec, QuorateBackupScheduleStatus};
 use crate::desired::Desired;
+use crate::observed::{BackupSeen, Failure, ScheduleSeen, Unread};
 
 /// The backups of a cluster, the oldest first.
 pub async fn made(client: &Client, namespace: &str, cluster: &str) -> Result<Vec<BackupSeen>, kube::Error> {

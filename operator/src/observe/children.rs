@@ -8,13 +8,14 @@ use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::{Api, Client, ResourceExt};
 use serde_json::Value;
 
-use super::volumes::request;
 use crate::crd::ANNOTATION_RETRIED_AT;
 use crate::desired::Desired;
 use crate::desired::claim::Claim;
-use crate::observed::{Observed, ObservedBudget, StatefulSetSeen};
+use crate::observed::{Child, Drift, Observed, ObservedBudget, StatefulSetSeen};
 use crate::plan::CLOSED_BUDGET;
-use crate::render::{self, Child, Drift};
+use crate::render;
+
+use super::volumes::request;
 
 /// Live child objects, as JSON.
 pub type Documents = BTreeMap<Child, Value>;

@@ -12,9 +12,8 @@ use kube::{Api, Client, ResourceExt as _};
 use serde_json::json;
 use tokio::time::timeout;
 
-use crate::backup::continuous::Shipped;
-use crate::backup::{ContinuousSeen, Failure, failure};
 use crate::desired::Desired;
+use crate::observed::{ContinuousSeen, Failure, Shipped, failure};
 use crate::render;
 use crate::render::job::continuous::{ANNOTATION_DESTINATION, STATUS_PORT, name, selector};
 

@@ -9,9 +9,9 @@ use kube::api::ListParams;
 use kube::{Api, Client, ResourceExt};
 use serde_json::json;
 
-use crate::backup::{JobSeen, JobState, failure};
 use crate::crd::LABEL_CLUSTER;
 use crate::desired::Desired;
+use crate::observed::{JobSeen, JobState, failure};
 use crate::render::job::{CONTAINER, LABEL_JOB_OF, made_of};
 
 use super::pod_problem;

@@ -24,12 +24,12 @@ use kube::api::ListParams;
 use kube::{Api, Client, ResourceExt};
 
 use crate::crd::LABEL_CLUSTER;
-use crate::desired::Desired;
 use crate::desired::claim::Claim;
+use crate::desired::{Desired, restore};
 use crate::member_client::Access;
 use crate::observed::{MemberPhase, MemberSeen, Observed, RecordSeen, Tracked};
 use crate::record::{Record, Work};
-use crate::render::{LABEL_TRACKING, job};
+use crate::render::LABEL_TRACKING;
 
 pub use pods::{is_ready, is_serving};
 pub use secrets::{Credentials, LEAF_CERTIFICATE, PRIVATE_KEY, REPLACED_AT, Secrets, TOKEN, TRUST};
@@ -115,7 +115,7 @@ pub async fn read(
     // The first member may be restored before the StatefulSet exists, and the result is reported when the record is
     // created.
     let restoration = if desired.bootstrap.is_some() && (set.is_none() || record.is_none()) {
-        jobs::jobs(client, desired).await?.remove(&job::restore_name(desired))
+        jobs::jobs(client, desired).await?.remove(&restore::restore_name(desired))
     } else {
         None
     };

@@ -11,9 +11,9 @@ use sha2::{Digest, Sha256};
 use crate::crd::status::CertificateStatus;
 use crate::desired::Desired;
 use crate::member_client::Access;
-use crate::observed::{AuthoritySeen, Bundles, TrustSeen};
+use crate::observed::{AuthoritySeen, Bundles, Child, Drift, TrustSeen};
 use crate::record::Record;
-use crate::render::{ANNOTATION_OWNER_UID, Child, Drift};
+use crate::render::ANNOTATION_OWNER_UID;
 use crate::tls::{self, Authority, Held, LeafKind, Pair, Plane, SecretKind};
 
 /// Keys in the Secrets, as Kubernetes names them.

@@ -2,19 +2,24 @@
 //!
 //! Everything here comes from live reads, never from a watch cache.
 
+mod backups;
+mod child;
 pub(crate) mod report;
 
 use std::collections::BTreeMap;
 
 use jiff::{SignedDuration, Timestamp};
 
-use crate::backup::{BackupSeen, ContinuousSeen, Failure, JobSeen, Unread};
 use crate::crd::id::Id;
 use crate::crd::operation::OperationPhase;
+use crate::crd::raft::Timers;
 use crate::desired::claim::Claim;
-use crate::desired::{Limits, Timers, quantity_bytes};
+use crate::desired::{Limits, quantity_bytes};
 use crate::record::Record;
-use crate::render::Drift;
+
+pub use backups::{BackupSeen, ContinuousSeen, JobSeen, JobState, Key, ScheduleSeen, Shipped, Unread};
+pub use child::{Child, Drift};
+pub use report::{Failure, Inventory, Restored, failure};
 
 /// Bytes in a mebibyte.
 pub const MEBIBYTE: i64 = 1 << 20;

@@ -18,7 +18,7 @@ pub struct Made {
     #[serde(default)]
     pub deleted: Vec<String>,
     /// The backups in the destination after that. Earlier versions do not report it.
-    pub inventory: Option<crate::backup::Inventory>,
+    pub inventory: Option<Inventory>,
 }
 
 /// The report of a successful verification: the restored data had the cluster's hash.
@@ -104,6 +104,19 @@ pub fn failure(said: Option<&str>, why: &str) -> Failure {
         failure.message = failure.message.replace(advice, remedy);
     }
     failure
+}
+
+/// The backups in a destination. Reports are limited in size, so it omits names between `oldest` and `newest`. Names sort by time.
+#[derive(Deserialize, Clone, Debug, Default, PartialEq, Eq)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Inventory {
+    pub(crate) oldest: Option<String>,
+    /// In ascending order, without gaps.
+    pub(crate) newest: Vec<String>,
+    /// Time since the listing started. An age is independent of the pod's clock.
+    pub(crate) age_seconds: u32,
+    /// The other cluster that has taken the destination over.
+    pub(crate) taken_by: Option<String>,
 }
 
 #[cfg(test)]

@@ -2,11 +2,11 @@
 
 use crate::crd::backup::QuorateBackupSpec;
 use crate::crd::id::Id;
+use crate::crd::raft::Timers;
+use crate::desired::Limits;
 use crate::desired::claim::Claim;
-use crate::desired::{Limits, Timers};
-use crate::observed::{Configuration, ConfiguredMember, MemberState, OrderStatus, PodSeen, Tracked, VolumeMark};
+use crate::observed::{Child, Configuration, ConfiguredMember, MemberState, OrderStatus, PodSeen, Tracked, VolumeMark};
 use crate::record::{Disk, Record};
-use crate::render::Child;
 
 use super::{Answer, Facts};
 

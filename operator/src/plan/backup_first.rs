@@ -3,10 +3,9 @@
 
 use sha2::{Digest as _, Sha256};
 
-use crate::backup::{OF_HIBERNATION, OF_UPDATE, Unread};
-use crate::crd::backup::{BackupPhase, ClusterBackupSpec, QuorateBackupSpec};
+use crate::crd::backup::{BackupPhase, ClusterBackupSpec, OF_HIBERNATION, OF_UPDATE, QuorateBackupSpec};
 use crate::desired::Desired;
-use crate::observed::Observed;
+use crate::observed::{Observed, Unread};
 use crate::record::Record;
 
 use super::{Action, Context, Step};
@@ -115,9 +114,8 @@ mod tests {
 
     use super::*;
     use crate::backup::fixture::{asks, backup};
-    use crate::backup::{BackupSeen, Failure};
     use crate::crd::UpdateStrategy;
-    use crate::observed::{MemberSeen, OrderSeen, RecordSeen, Task};
+    use crate::observed::{BackupSeen, Failure, MemberSeen, OrderSeen, RecordSeen, Task};
     use crate::plan::{Stall, fixture, plan, sleeps, statefulset_replicas};
 
     /// Three members at 0.1.0 whose spec requests 0.2.0 after a backup, and the number of that template revision.

@@ -9,7 +9,7 @@ use crate::record::{Disk, Editions, FORMAT, Phase, Record, RecordedMember, Tunin
 
 use super::facts::{has_its_claims, state};
 use super::guard::{Guard, guard};
-use super::{Action, Context, Step, restore};
+use super::{Action, Context, Step};
 
 pub(super) const FOUNDER: u32 = 0;
 
@@ -45,7 +45,7 @@ fn create_record(context: Context<'_>) -> Step {
         Ok(founder) => founder,
         Err(step) => return *step,
     };
-    if let Some(step) = restore::forbids_founding(context) {
+    if let Some(step) = forbids_founding(context) {
         return step;
     }
     Step::act(Action::CreateRecord(Box::new(record(context, founder))), "the first pod is waiting on an empty disk")
@@ -193,4 +193,16 @@ pub(super) fn await_pod(context: Context<'_>, ordinal: u32) -> Step {
         (Some(_), _) => format!("{pod} is starting"),
     };
     Step::wait("AwaitPod", message)
+}
+
+/// Stalls if the first pod waits on an empty disk although the spec requests a restore.
+fn forbids_founding(context: Context<'_>) -> Option<Step> {
+    let desired = context.desired;
+    desired.bootstrap.as_ref()?;
+    let (pod, claims) = (desired.pod(FOUNDER), desired.claims(FOUNDER).join(" "));
+    let message = format!(
+        "{pod} has an empty volume, but spec.bootstrap requests a restore. Delete this QuorateCluster, run \
+         `kubectl delete pvc {claims}`, and create it again; or remove spec.bootstrap to start empty"
+    );
+    Some(Step::stall("NotRestored", message))
 }

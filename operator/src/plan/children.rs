@@ -4,9 +4,7 @@ use jiff::{SignedDuration, Timestamp};
 
 use crate::desired::claim::Claim;
 use crate::desired::{Desired, is_same_quantity};
-use crate::observed::{Observed, PodSeen, RecordSeen, VolumeSeen};
-use crate::record::RecordedMember;
-use crate::render::{Child, Drift};
+use crate::observed::{Child, Drift, Observed, PodSeen, RecordSeen, VolumeSeen};
 use crate::tls::SecretKind;
 
 use super::{Action, Context, Decision, Step, delete, sleeps, template};
@@ -115,22 +113,6 @@ pub fn retry(desired: &Desired, observed: &Observed, decision: &Decision, now: T
     Some((Action::RetryPods { uid, resource_version }, why))
 }
 
-/// Whether the spec's inter-pod scheduling rules are relaxed. A member's volume may be bound to a node, and the member
-/// must then run there. Relaxing starts when a member that has its volumes is unschedulable, and ends when all such
-/// members are scheduled. It lasts while the pod is recreated and the scheduler has not yet evaluated it.
-pub fn is_lenient(observed: &Observed) -> bool {
-    let Some(record) = observed.record.record() else { return false };
-    let is_already = observed.statefulset.as_ref().is_some_and(|set| set.lenient);
-    let is_bound = |member: &&RecordedMember| {
-        let mut claims = member.disk.claims().map(|(claim, uid)| (observed.claim(claim, member.ordinal), uid));
-        claims.all(|(volume, uid)| volume.is_some_and(|volume| volume.uid == uid && !volume.deleting))
-    };
-    record.members.iter().filter(is_bound).any(|member| match observed.pods.get(&member.ordinal) {
-        Some(pod) => pod.node.is_none() && (is_already || pod.unschedulable),
-        None => is_already,
-    })
-}
-
 /// Renews this cluster's CAs and the certificates that they signed, even while the cluster is paused or stalled.
 /// Otherwise the members could lose the ability to talk to each other.
 pub(super) fn renewal(context: Context<'_>) -> Option<Step> {
@@ -168,6 +150,7 @@ fn apply(context: Context<'_>, drift: &Drift) -> Step {
 mod tests {
     use super::*;
     use crate::observed::{AuthoritySeen, RefusedPod};
+    use crate::plan::size::is_lenient;
     use crate::plan::{fixture, plan};
     use crate::record::Work;
     use crate::tls::{LeafKind, Plane};

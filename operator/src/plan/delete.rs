@@ -139,8 +139,8 @@ mod tests {
     use jiff::Timestamp;
 
     use super::*;
-    use crate::backup::continuous::{ContinuousSeen, Shipped};
     use crate::desired::Desired;
+    use crate::observed::{ContinuousSeen, Shipped};
     use crate::plan::{fixture, plan};
 
     #[test]

@@ -5,12 +5,11 @@
 //! for evictions that were already granted, checks the other members again, and only then disrupts a member.
 
 use crate::desired::Desired;
-use crate::observed::{Observed, PodSeen};
+use crate::observed::{Child, MemberPhase, Observed, PodSeen};
 use crate::record::Work;
-use crate::render::Child;
 
-use super::guard::{Guard, is_removed};
-use super::{Action, Context, Facts, Step, budget, remove, request};
+use super::guard::{self, Guard, is_removed};
+use super::{Action, Context, Facts, Step, facts, open_requests, terminating, tolerance};
 
 /// `minAvailable` of a closed budget: more pods than any cluster has.
 pub(crate) const CLOSED_BUDGET: u32 = 100;
@@ -30,11 +29,11 @@ fn is_target(desired: &Desired, observed: &Observed, ordinal: u32, pod: &PodSeen
     let has_operation = operation.is_some_and(|operation| match operation.work {
         Work::Update { edition } => pod.edition != edition,
         // A rejected removal can wait indefinitely.
-        Work::Remove { .. } => remove::refusal(observed, &Facts::new(desired, observed), ordinal).is_none(),
+        Work::Remove { .. } => tolerance::refusal(observed, &Facts::new(desired, observed), ordinal).is_none(),
         Work::Join { .. } | Work::Retire { .. } | Work::Recover { .. } => false,
     });
     record.editions.turn.is_some_and(|turn| turn.ordinal == ordinal && turn.edition != pod.edition)
-        || desired.invalid.is_none() && (has_operation || request::disrupts(desired, observed, ordinal, pod))
+        || desired.invalid.is_none() && (has_operation || open_requests::disrupts(desired, observed, ordinal, pod))
 }
 
 /// Waits until the budget is closed, if it counts this pod.
@@ -63,4 +62,30 @@ fn is_outdated(observed: &Observed) -> bool {
 fn wait(context: Context<'_>) -> Step {
     let name = &context.desired.name;
     Step::wait("AwaitBudget", format!("Kubernetes is processing a change or an eviction of PodDisruptionBudget {name}"))
+}
+
+/// The budget's `minAvailable`: the quorum now, or after the upcoming promotion. It exceeds the number of pods while
+/// all evictions are blocked. `None` means no budget, because a single member could otherwise never be evicted.
+pub fn budget(desired: &Desired, observed: &Observed) -> Option<u32> {
+    let record = observed.record.record()?;
+    if terminating::any(observed) {
+        return Some(CLOSED_BUDGET);
+    }
+    let voters = match &observed.configuration {
+        Some(configuration) => configuration.voters().count(),
+        None => record.members.iter().filter(|member| member.voter).count(),
+    };
+    let promotion =
+        observed.configuration.as_ref().and_then(|configuration| configuration.learner()).is_some_and(|learner| {
+            desired
+                .ordinal(&learner.name)
+                .and_then(|ordinal| facts::state(observed, ordinal))
+                .is_some_and(|state| state.phase == MemberPhase::Running && state.member_id == Some(learner.id))
+        });
+    let voters = voters + usize::from(promotion);
+    match voters {
+        0 | 1 => None,
+        _ if is_under_way(desired, observed) => Some(CLOSED_BUDGET),
+        _ => u32::try_from(guard::quorum(voters)).ok(),
+    }
 }

@@ -7,6 +7,8 @@ use crate::desired::Desired;
 use crate::observed::{Configuration, MemberPhase, MemberState, Observed};
 use crate::record::{Disk, Record, RemovalReason};
 
+use super::Context;
+
 /// Maximum lag, in log entries, of a member that counts as healthy and can be promoted. It can catch up within one
 /// election timeout.
 pub const LAG_ENTRIES_MAX: u64 = 1_000;
@@ -168,4 +170,9 @@ fn disk_is_lost(observed: &Observed, record: &Record, ordinal: u32, id: Id) -> b
     let other_disk = state(observed, ordinal)
         .is_some_and(|state| state.phase == MemberPhase::AwaitingAdmission && state.disk_id != member.disk.disk_id);
     claim_is_gone || other_disk
+}
+
+/// Ordinals below `spec.replicas` that have no voter.
+pub(super) fn vacancies(context: Context<'_>) -> impl Iterator<Item = u32> {
+    (0..context.desired.replicas).filter(move |ordinal| !context.facts.voters.contains_key(ordinal))
 }

@@ -5,7 +5,7 @@ use crate::observed::{MemberPhase, Observed, PodSeen, RecordSeen};
 use crate::record::{Finalized, Record};
 
 use super::facts::state;
-use super::update::{has_soaked, is_whole};
+use super::health::{has_soaked, is_whole};
 use super::{Action, Context, Facts, Step};
 
 pub(super) fn next(context: Context<'_>) -> Option<Step> {

@@ -46,6 +46,9 @@ pub(super) fn is_removed(which: Guard) -> bool {
     planted::REMOVED.with(|removed| removed.get() == Some(which))
 }
 
+/// The smallest cluster that has a quorum without one of its voters.
+pub(super) const VOTERS_MIN: u32 = 3;
+
 #[cfg(test)]
 pub(super) mod planted {
     use std::cell::Cell;

@@ -45,9 +45,9 @@ mod tests {
     use jiff::Timestamp;
 
     use super::*;
+    use crate::observed::{Child, Drift};
     use crate::plan::{fixture, in_force, plan, statefulset_replicas};
     use crate::record::{Turn, Work};
-    use crate::render::{Child, Drift};
 
     fn step(desired: &Desired, observed: &Observed) -> Step {
         plan(desired, observed, Timestamp::UNIX_EPOCH, 7).step

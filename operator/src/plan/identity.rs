@@ -2,9 +2,8 @@
 
 use crate::crd::id::Id;
 use crate::desired::claim::Claim;
-use crate::observed::{MemberPhase, MemberState, Observed, RecordSeen, VolumeSeen};
+use crate::observed::{Child, MemberPhase, MemberState, Observed, RecordSeen, VolumeSeen};
 use crate::record::Record;
-use crate::render::Child;
 
 use super::facts::{answered, has_its_claims};
 use super::guard::{Guard, is_removed};

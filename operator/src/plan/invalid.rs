@@ -2,6 +2,10 @@
 //! cluster is kept running: certificates are renewed, lost pods are recreated unchanged, clients are routed to serving
 //! members, and full volumes grow. The size, the template and the membership do not change.
 
+use crate::crd::quantity;
+use crate::desired::Desired;
+use crate::desired::claim::Claim;
+use crate::observed::Observed;
 use crate::record::Phase;
 
 use super::lanes::{self, Concern};
@@ -46,17 +50,43 @@ pub(super) fn ask(context: Context<'_>, why: &str) -> Vec<Answer> {
     answers
 }
 
+impl Desired {
+    /// If the spec is invalid, replaces the desired state with the observed one.
+    pub fn kept(mut self, observed: &Observed) -> Self {
+        if self.invalid.is_none() {
+            return self;
+        }
+        self.hibernated = observed.statefulset.as_ref().is_some_and(|set| set.replicas == 0);
+        if let Some(record) = observed.record.record() {
+            self.template = record.template.clone();
+            (self.timers, self.limits) = (record.tuning.timers, record.tuning.limits);
+            let voters = record.members.iter().filter(|member| member.voter).count();
+            self.replicas = u32::try_from(voters).unwrap_or(u32::MAX).max(1);
+        }
+        let largest = |claim: Claim| {
+            let sizes = observed.claims().filter(|(of, ..)| *of == claim).map(|(.., volume)| &volume.request);
+            sizes.max_by_key(|size| quantity::bytes(size).unwrap_or(0)).cloned()
+        };
+        if let Some(size) = largest(Claim::Data) {
+            self.storage.size = size;
+        }
+        if let Some((wal, size)) = self.storage.wal.as_mut().zip(largest(Claim::Wal)) {
+            wal.size = size;
+        }
+        self
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use jiff::Timestamp;
 
     use super::*;
     use crate::desired::Desired;
-    use crate::observed::{MemberSeen, Observed, RecordSeen};
+    use crate::observed::{Child, Drift, MemberSeen, Observed, RecordSeen};
     use crate::plan::fixture::{self, state_of};
     use crate::plan::{Action, Decision, in_force, plan};
     use crate::record::{Record, RemovalReason, Turn, Work};
-    use crate::render::{Child, Drift};
     use crate::tls::{LeafKind, SecretKind};
 
     /// The decision for a cluster whose spec requests one member of a nonexistent version.

@@ -1,22 +1,22 @@
 //! Adds a member, one learner at a time. The pod starts on an empty disk, which is recorded and annotated. The member
 //! is then added as a learner with that disk, admitted, and promoted once it has caught up.
 
-use crate::crd::VolumePolicy;
-use crate::crd::id;
+use crate::crd::{VolumePolicy, id};
 use crate::observed::{Configuration, ConfiguredMember, MemberPhase, MemberState, RecordSeen};
 use crate::record::{Disk, Operation, Record, RemovalReason, Work};
 
 use super::bootstrap::{self, await_pod, mark};
 use super::facts::{has_caught_up, has_its_claims, state, staying};
 use super::guard::{self, Guard, Votes, guard, is_removed};
-use super::{Action, Context, MembershipChange, Step, advice};
-use super::{disruption, operation, pending, remove, replace, terminating, update};
+use super::{
+    Action, Context, MembershipChange, Step, advice, disruption, operation, remove, replace, stuck, terminating, update,
+};
 
 /// Reason of the only wait during which a learner makes progress without intervention.
 const AWAIT_CATCH_UP: &str = "AwaitCatchUp";
 
 pub(super) fn next(context: Context<'_>) -> Option<Step> {
-    go_on(context).filter(|step| !pending::gives_way(context, step))
+    go_on(context).filter(|step| !stuck::gives_way(context, step))
 }
 
 /// The next step of the current operation if it is a join, even if other work takes precedence.
@@ -84,7 +84,7 @@ impl<'a> Join<'a> {
 
     /// Whether a rolling update is due while the learner's pod is pending indefinitely.
     fn blocks_an_update(&self) -> bool {
-        pending::hangs(self.context, self.operation) && update::is_under_way(self.context)
+        stuck::hangs(self.context, self.operation) && update::is_under_way(self.context)
     }
 
     /// The steps up to adding the learner, starting with its pod.

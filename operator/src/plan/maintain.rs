@@ -8,8 +8,8 @@ use crate::desired::Desired;
 use crate::observed::{MemberState, Observed};
 
 use super::facts::{defragmenting, is_full, state};
-use super::update::{self, is_whole};
-use super::{Action, Context, Facts, Step, pending};
+use super::health::is_whole;
+use super::{Action, Context, Facts, Step, stuck, update};
 
 /// Cooldown in seconds between defragmentations of a member. Without it, space under constant churn would be freed and
 /// reused in a loop, and a failure would repeat. The cooldown also applies to all members after any member has crashed,
@@ -85,7 +85,7 @@ pub fn maintenance_state(desired: &Desired, observed: &Observed, facts: &Facts, 
     }
     let context = Context { desired, observed, facts, now, entropy: 0 };
     let operation = observed.record.record().and_then(|record| record.operation.as_ref());
-    if let Some(operation) = operation.filter(|operation| !pending::hangs(context, operation)) {
+    if let Some(operation) = operation.filter(|operation| !stuck::hangs(context, operation)) {
         return MaintenanceState::AwaitOperation(operation.ordinal);
     }
     if update::is_under_way(context) {

@@ -1,8 +1,9 @@
 //! The planner: a pure function that decides a cluster's next step. `observe` gathers the state, `act` performs the one
 //! action, and the next reconcile observes again, so a crash at any point only repeats a step.
 //!
-//! Each file is one concern. Concerns are grouped into concurrent lanes (`lanes`), and the first concern that can act
-//! does so.
+//! Most files are one concern. Concerns are grouped into concurrent lanes (`lanes`), and the first concern that can act
+//! does so. The predicates that concerns share are below them: `facts`, `guard`, `health`, `terminating`, `tolerance`,
+//! `stuck` and `open_requests`.
 
 mod action;
 mod advice;
@@ -17,6 +18,7 @@ mod disruption;
 mod facts;
 mod finalize;
 pub mod guard;
+mod health;
 mod hibernate;
 mod identity;
 mod invalid;
@@ -25,6 +27,7 @@ mod lanes;
 mod lost_nodes;
 mod lost_record;
 mod maintain;
+mod open_requests;
 mod operation;
 mod pause;
 mod pending;
@@ -41,8 +44,10 @@ mod scale;
 mod serving;
 mod size;
 mod space;
+mod stuck;
 mod template;
 mod terminating;
+mod tolerance;
 mod tune;
 mod unavailable;
 mod update;
@@ -54,9 +59,10 @@ use crate::desired::Desired;
 use crate::observed::Observed;
 
 pub use action::{Action, Decision, MembershipChange, Stall, Step};
-pub use children::{is_lenient, retry as retry_pods};
+pub use children::retry as retry_pods;
 pub(crate) use delete::DELETED_WITH_LAG;
 pub(crate) use disruption::CLOSED_BUDGET;
+pub use disruption::budget;
 pub use facts::{Facts, LAG_ENTRIES_MAX};
 pub use finalize::awaited as awaited_feature_level;
 pub use hibernate::sleeps;
@@ -66,7 +72,8 @@ pub use pause::shutdown;
 pub use request::waiting::{tell as tell_orders, without_cluster as order_without_cluster};
 pub(crate) use resize::grown_size;
 pub use serving::{UNHEARD, unheard};
-pub use size::{budget, statefulset_replicas};
+pub use size::is_lenient;
+pub use size::statefulset_replicas;
 pub use space::{Shortage, shortages};
 pub use template::in_force;
 pub(crate) use terminating::warning as terminating_volumes;
@@ -99,7 +106,7 @@ fn overdue(context: Context<'_>, answers: &[Answer]) -> Option<Stall> {
     let Context { desired, observed, .. } = context;
     let is_running = !desired.deleting && !sleeps(desired, observed);
     let all = [
-        terminating::blocked(context).filter(|_| is_running),
+        replace::blocked(context).filter(|_| is_running),
         operation::overdue(context, answers),
         unavailable::stall(context).filter(|_| is_running && !desired.paused),
     ];

@@ -5,9 +5,8 @@
 use jiff::Timestamp;
 
 use crate::desired::Desired;
-use crate::observed::{Observed, RecordSeen};
+use crate::observed::{Child, Observed, RecordSeen};
 use crate::record::{Record, Work};
-use crate::render::Child;
 
 use super::{Action, Context, Facts, Step, children, disruption, operation, serving};
 

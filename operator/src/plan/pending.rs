@@ -1,15 +1,7 @@
-//! Operations that wait indefinitely for Kubernetes, such as for an unschedulable pod or for a volume that is stuck
-//! terminating. No voter depends on them, so they yield to all other membership work and resume as soon as they can.
+//! Reports the wait of a stuck operation (`stuck`) in a lane of its own, so that it blocks no other operation.
 
-use jiff::{SignedDuration, Timestamp};
-
-use crate::record::{Operation, Record, Work};
-
-use super::facts::state;
+use super::stuck::hangs;
 use super::{Context, Step, join, remove};
-
-/// Normally a pod has its node, volumes and image by then, and a removed member's pod and volumes are gone.
-const STUCK_AFTER: SignedDuration = SignedDuration::from_mins(1);
 
 /// Reports what the current operation waits for. Its actions run in its original lane, where more urgent operations
 /// come first.
@@ -19,53 +11,15 @@ pub(super) fn next(context: Context<'_>) -> Option<Step> {
     step.filter(|step| matches!(step, Step::Wait { .. }))
 }
 
-/// Whether this step of the current operation is a wait that blocks nothing. A learner does block, because there is
-/// never a second one.
-pub(super) fn gives_way(context: Context<'_>, step: &Step) -> bool {
-    let observed = context.observed;
-    let has_learner = observed.configuration.as_ref().is_some_and(|configuration| configuration.learner().is_some());
-    let operation = observed.record.record().and_then(|record| record.operation.as_ref());
-    matches!(step, Step::Wait { .. }) && !has_learner && operation.is_some_and(|operation| hangs(context, operation))
-}
-
-/// Whether an operation waits for something that may never happen.
-pub(super) fn hangs(context: Context<'_>, operation: &Operation) -> bool {
-    let Context { desired, observed, now, .. } = context;
-    let ordinal = operation.ordinal;
-    let is_long_ago = |since: Timestamp| now.duration_since(since) >= STUCK_AFTER;
-    match &operation.work {
-        // The join is aborted immediately.
-        Work::Join { .. } if ordinal >= desired.replicas => false,
-        Work::Join { .. } => match observed.pods.get(&ordinal) {
-            Some(pod) => {
-                let is_blocked = pod.unschedulable || !pod.trouble.is_empty();
-                is_blocked && state(observed, ordinal).is_none() && pod.readiness_since.is_some_and(is_long_ago)
-            }
-            None => observed.refused_pods.get(&ordinal).is_some_and(|refused| is_long_ago(refused.since)),
-        },
-        Work::Retire { .. } if remove::stays_for_others(context, ordinal) => true,
-        Work::Retire { .. } => {
-            let goes = observed.pods.get(&ordinal).is_some_and(|pod| pod.deleting)
-                || observed.claims().any(|(_, of, volume)| of == ordinal && volume.deleting);
-            goes && is_long_ago(operation.started_at)
-        }
-        Work::Remove { .. } | Work::Update { .. } | Work::Recover { .. } => false,
-    }
-}
-
-/// Postpones the current operation if it is stuck, so that another one can run. It resumes afterwards.
-pub(super) fn postpone(context: Context<'_>, record: &mut Record) {
-    let hanging = record.operation.take_if(|operation| hangs(context, operation));
-    record.postponed.extend(hanging);
-}
-
 #[cfg(test)]
 mod tests {
+    use jiff::{SignedDuration, Timestamp};
+
     use super::*;
     use crate::desired::Desired;
     use crate::observed::{Observed, OrderSeen, PodSeen, RecordSeen, RefusedPod, Task, VolumeSeen};
     use crate::plan::{Action, fixture, plan, statefulset_replicas};
-    use crate::record::RemovalReason;
+    use crate::record::{Record, RemovalReason, Work};
 
     fn at(seconds: i64) -> Timestamp {
         Timestamp::UNIX_EPOCH + SignedDuration::from_secs(seconds)

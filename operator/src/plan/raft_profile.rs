@@ -6,7 +6,8 @@ use std::collections::VecDeque;
 use jiff::{SignedDuration, Timestamp};
 
 use crate::crd::RaftProfile;
-use crate::desired::{Desired, Timers};
+use crate::crd::raft::Timers;
+use crate::desired::Desired;
 use crate::record::Tuning;
 
 /// Length of the sampling window.

@@ -7,8 +7,9 @@ use crate::crd::VolumePolicy;
 use crate::observed::RecordSeen;
 use crate::record::{Rebalance, Record, RemovalReason, Work};
 
-use super::replace::{VOTERS_MIN, dispensable};
-use super::update::is_whole;
+use super::guard::VOTERS_MIN;
+use super::health::is_whole;
+use super::tolerance::dispensable;
 use super::{Context, Step, operation};
 
 /// With this many nodes, a cluster of any size can be placed so that it survives the loss of one.

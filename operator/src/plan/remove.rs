@@ -5,20 +5,20 @@ use jiff::SignedDuration;
 
 use crate::crd::VolumePolicy;
 use crate::desired::claim::Claim;
-use crate::observed::{Configuration, Observed, RecordSeen, VolumeSeen};
+use crate::observed::{Configuration, RecordSeen, VolumeSeen};
 use crate::record::{Disk, Record, RemovalReason, Work};
 
-use super::facts::{state, staying};
-use super::guard::{self, Guard, Refusal, Votes, guard, is_removed};
-use super::replace::{self, Needed};
-use super::{Action, Context, Facts, MembershipChange, Step};
-use super::{depart, operation, pending, scale, terminating};
+use super::facts::state;
+use super::guard::{self, Guard, guard};
+use super::stuck::{self, stays_for_others};
+use super::tolerance::{self, Needed, refusal};
+use super::{Action, Context, MembershipChange, Step, depart, operation, replace, scale, terminating};
 
 /// Time for a working kubelet to kill a pod after its grace period and to report that.
 const KILL_MAX: SignedDuration = SignedDuration::from_secs(10);
 
 pub(super) fn next(context: Context<'_>) -> Option<Step> {
-    go_on(context).filter(|step| !pending::gives_way(context, step))
+    go_on(context).filter(|step| !stuck::gives_way(context, step))
 }
 
 /// The next step of the current operation if it is a removal, even if other work takes precedence.
@@ -61,7 +61,7 @@ fn remove(
             return cancel(context, "its node is back, or spec.repair.lostNodeSeconds is no longer set");
         }
         let refusal = refusal(observed, facts, ordinal);
-        let is_needed = || matches!(replace::dispensable(context, ordinal), Err(Needed::Because(_)));
+        let is_needed = || matches!(tolerance::dispensable(context, ordinal), Err(Needed::Because(_)));
         if matches!(reason, RemovalReason::Asked | RemovalReason::NodeLost) && (refusal.is_some() || is_needed()) {
             return cancel(context, "the removal would now cost the quorum or the fault tolerance");
         }
@@ -88,25 +88,6 @@ fn remove(
         RemovalReason::Recovered => "the cluster was recovered without it",
     };
     Step::act(Action::ChangeMembership { expected_index: configuration.index, change }, why)
-}
-
-/// Why removing this voter now would cost the quorum or the fault tolerance, if it would.
-pub(super) fn refusal(observed: &Observed, facts: &Facts, ordinal: u32) -> Option<Refusal> {
-    facts.voters.get(&ordinal)?;
-    let others = staying(observed, facts).filter(|other| *other != ordinal).count();
-    let before = Votes { voters: facts.voters.len(), healthy: others + usize::from(facts.healthy.contains(&ordinal)) };
-    let after = Votes { voters: before.voters - 1, healthy: others };
-    guard::votes(before, after).err().filter(|_| !is_removed(Guard::Votes))
-}
-
-/// Whether a removed member's pod must stay until the higher ordinals are gone. A StatefulSet keeps all lower ordinals,
-/// and would recreate the pod on an empty volume. This does not apply while there is a learner, which would have to
-/// wait for this operation (`pending::gives_way`).
-pub(super) fn stays_for_others(context: Context<'_>, ordinal: u32) -> bool {
-    let Context { desired, observed, .. } = context;
-    let has_learner = observed.configuration.as_ref().is_none_or(|configuration| configuration.learner().is_some());
-    let is_unwanted = ordinal >= desired.replicas;
-    is_unwanted && !has_learner && ordinal + 1 < super::statefulset_replicas(desired, observed)
 }
 
 /// Deletes the pod that keeps the terminating PVCs of this ordinal in use. The ordinal must have no member.

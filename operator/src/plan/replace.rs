@@ -6,43 +6,9 @@
 use crate::observed::RecordSeen;
 use crate::record::{Operation, RemovalReason, Work};
 
-use super::facts::is_full;
 use super::guard::{Guard, is_removed};
-use super::update::{is_ready, is_whole};
-use super::{Context, Step};
-use super::{lost_nodes, operation, terminating};
-
-/// The smallest cluster that has a quorum without one of its voters.
-pub(super) const VOTERS_MIN: u32 = 3;
-
-/// Why the cluster cannot do without a voter.
-pub(super) enum Needed {
-    /// The member with this ordinal is ready, but lags or did not respond. That may be transient.
-    Until(u32),
-    Because(String),
-}
-
-/// Whether the cluster can do without a voter and its data. Removing an unhealthy voter costs no vote, so it needs only a quorum of other voters
-/// that are up to date. A healthy voter needs all others to be.
-pub(super) fn dispensable(context: Context<'_>, ordinal: u32) -> Result<(), Needed> {
-    let Context { desired, observed, facts, .. } = context;
-    let (voters, is_healthy) = (facts.voters.len(), facts.healthy.contains(&ordinal));
-    if voters < VOTERS_MIN as usize {
-        return Err(Needed::Because(format!("a cluster of size {voters} cannot spare a voter")));
-    }
-    let is_safe_copy = is_ready(context, ordinal) && !terminating::includes(observed, ordinal);
-    if let Some(why) = terminating::hindrance(context).filter(|_| is_safe_copy) {
-        return Err(Needed::Because(why));
-    }
-    let tolerated = if is_healthy { 0 } else { voters - 1 - facts.quorum() };
-    let others = facts.voters.keys().copied().filter(|other| *other != ordinal);
-    let (up, down): (Vec<u32>, Vec<u32>) = others.partition(|one| is_ready(context, *one) && !is_full(observed, *one));
-    if let Some(other) = down.get(tolerated) {
-        return Err(Needed::Because(format!("{} is not ready, or its disk is full", desired.pod(*other))));
-    }
-    let mut lagging = up.into_iter().filter(|other| !is_whole(context, *other));
-    lagging.nth(tolerated - down.len()).map_or(Ok(()), |other| Err(Needed::Until(other)))
-}
+use super::tolerance::{Needed, dispensable};
+use super::{Context, Stall, Step, lost_nodes, operation, stuck, terminating};
 
 pub(super) fn next(context: Context<'_>) -> Option<Step> {
     let RecordSeen::Present { record, resource_version } = &context.observed.record else { return None };
@@ -88,4 +54,30 @@ pub(super) fn candidate(context: Context<'_>) -> Option<(u32, RemovalReason)> {
         let silent = facts.voters.keys().find(|ordinal| !facts.healthy.contains(ordinal))?;
         is_removed(Guard::Evidence).then_some((*silent, RemovalReason::DiskLost))
     })
+}
+
+/// Leaves space in the condition for the command of another stall.
+const CAUSE_CHARS_MAX: usize = 160;
+
+/// The warning about terminating PVCs with a remedy, when the operator cannot continue.
+pub(super) fn blocked(context: Context<'_>) -> Option<Stall> {
+    let Context { desired, observed, facts, .. } = context;
+    let Stall { reason, message } = terminating::warning(desired, observed)?;
+    let operation = observed.record.record()?.operation.as_ref();
+    let remedy = if desired.paused {
+        format!("Resume it: `kubectl annotate -n {} qc {} quorate.io/paused-`", desired.namespace, desired.name)
+    } else {
+        let awaited: Vec<u32> = match operation.filter(|_| observed.configuration.is_some()) {
+            Some(operation) => vec![stuck::hangs(context, operation).then_some(operation.ordinal)?],
+            None if candidate(context).is_some() => return None,
+            None => facts.voters.keys().copied().filter(|ordinal| !facts.healthy.contains(ordinal)).collect(),
+        };
+        let first = observed.pods.get(awaited.first()?).filter(|pod| !pod.trouble.is_empty());
+        let cause = first.map(|pod| format!(" ({:.CAUSE_CHARS_MAX$})", pod.trouble)).unwrap_or_default();
+        format!(
+            "It is waiting for {}{cause}. To keep the data in any case, set persistentVolumeReclaimPolicy to Retain on the PersistentVolumes",
+            awaited.iter().map(|ordinal| desired.pod(*ordinal)).collect::<Vec<_>>().join(", ")
+        )
+    };
+    Some(Stall { reason, message: format!("{message}. {remedy}") })
 }

@@ -150,11 +150,9 @@ mod tests {
 
     use super::*;
     use crate::backup::fixture::asks;
-    use crate::backup::{JobSeen, JobState};
     use crate::desired::Desired;
-    use crate::observed::Observed;
+    use crate::observed::{JobSeen, JobState, Observed};
     use crate::plan::{fixture, plan};
-    use crate::render::job;
 
     /// The resize of this reconcile: the PVC, the size and the reason.
     fn asked(desired: &Desired, observed: &Observed) -> Option<(Claim, String, String)> {
@@ -175,7 +173,7 @@ mod tests {
             uid: "job".to_owned(),
             owner_uid: desired.uid.clone(),
             deleting: false,
-            made_of: job::restore_made_of(&desired),
+            made_of: crate::desired::restore::restore_made_of(&desired),
             state: JobState::Failed { said: Some(said), why: String::new() },
         };
         let volumes = [(0, VolumeSeen { marked: None, ..fixture::volume(0) })].into();
@@ -262,7 +260,7 @@ mod tests {
                 observed
                     .pods
                     .iter()
-                    .filter(|(ordinal, pod)| crate::plan::update::may_go(context, **ordinal, pod).is_ok())
+                    .filter(|(ordinal, pod)| crate::plan::tolerance::may_go(context, **ordinal, pod).is_ok())
                     .map(|(ordinal, _)| *ordinal)
                     .collect::<Vec<_>>()
             };

@@ -7,11 +7,10 @@
 //! earlier cluster appear during the restore, such as adopted copies, they take precedence (`lost_record`, `copies`),
 //! and the Job is deleted before a pod is created.
 
-use crate::backup::{JobState, Restored, failure};
 use crate::crd::id;
-use crate::observed::{MemberPhase, RecordSeen};
+use crate::desired::restore;
+use crate::observed::{JobState, MemberPhase, RecordSeen, Restored, failure};
 use crate::record::{Phase, Record, RecordedMember};
-use crate::render::job;
 
 use super::facts::state;
 use super::{Action, Context, Step, bootstrap};
@@ -27,19 +26,19 @@ pub(super) fn next(context: Context<'_>) -> Option<Step> {
     if !matches!(observed.record, RecordSeen::Absent) {
         return abort(context);
     }
-    if job::source(desired).is_none() {
+    if restore::source(desired).is_none() {
         let message =
             "spec.bootstrap has no destination, and there is no spec.backup to take one from: set one of them";
         return Some(Step::stall("RestoreFailed", message));
     }
-    let name = job::restore_name(desired);
+    let name = restore::restore_name(desired);
     let Some(seen) = &observed.restoration else {
         return Some(Step::act(Action::Restore, "spec.bootstrap requests a restore"));
     };
     if seen.deleting || seen.owner_uid != desired.uid {
         return Some(Step::wait("AwaitRestore", format!("an earlier Job {name} is being deleted")));
     }
-    let is_outdated = seen.made_of != job::restore_made_of(desired);
+    let is_outdated = seen.made_of != restore::restore_made_of(desired);
     match &seen.state {
         JobState::Complete { .. } => None,
         _ if is_outdated => {
@@ -66,7 +65,7 @@ pub(super) fn next(context: Context<'_>) -> Option<Step> {
 
 /// Aborts the restore because a cluster already exists. No pod may start on a volume while the Job writes to it.
 fn abort(context: Context<'_>) -> Option<Step> {
-    let (seen, name) = (context.observed.restoration.as_ref()?, job::restore_name(context.desired));
+    let (seen, name) = (context.observed.restoration.as_ref()?, restore::restore_name(context.desired));
     match seen.state {
         _ if seen.deleting => Some(Step::wait("AwaitRestore", format!("Job {name} is being deleted"))),
         JobState::Running { .. } => {
@@ -106,29 +105,16 @@ pub(super) fn why(context: Context<'_>) -> String {
     }
 }
 
-/// Stalls if the first pod waits on an empty disk although the spec requests a restore.
-pub(super) fn forbids_founding(context: Context<'_>) -> Option<Step> {
-    let desired = context.desired;
-    desired.bootstrap.as_ref()?;
-    let (pod, claims) = (desired.pod(FIRST), desired.claims(FIRST).join(" "));
-    let message = format!(
-        "{pod} has an empty volume, but spec.bootstrap requests a restore. Delete this QuorateCluster, run \
-         `kubectl delete pvc {claims}`, and create it again; or remove spec.bootstrap to start empty"
-    );
-    Some(Step::stall("NotRestored", message))
-}
-
 #[cfg(test)]
 mod tests {
     use jiff::Timestamp;
     use serde_json::json;
 
     use super::*;
-    use crate::backup::{JobSeen, fixture::asks};
+    use crate::backup::fixture::asks;
     use crate::desired::Desired;
-    use crate::observed::{MemberState, Observed, VolumeSeen};
+    use crate::observed::{Child, Drift, JobSeen, MemberState, Observed, VolumeSeen};
     use crate::plan::{fixture, plan};
-    use crate::render::{Child, Drift};
 
     fn desired() -> Desired {
         let mut desired = fixture::desired(3);
@@ -142,7 +128,7 @@ mod tests {
     }
 
     fn with_job(desired: &Desired, state: JobState) -> Observed {
-        let (uid, owner_uid, made_of) = ("job".to_owned(), desired.uid.clone(), job::restore_made_of(desired));
+        let (uid, owner_uid, made_of) = ("job".to_owned(), desired.uid.clone(), restore::restore_made_of(desired));
         let restoration = Some(JobSeen { uid, owner_uid, deleting: false, made_of, state });
         Observed { restoration, ..fixture::nothing() }
     }

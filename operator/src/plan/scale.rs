@@ -3,9 +3,9 @@
 use crate::observed::RecordSeen;
 use crate::record::{Operation, Record, RemovalReason, Work};
 
-use super::facts::has_its_claims;
+use super::facts::{has_its_claims, vacancies};
 use super::operation::{self, begin};
-use super::{Context, Step, pending, rebalance, remove, replace, request, terminating, update};
+use super::{Context, Step, health, open_requests, rebalance, replace, stuck, terminating, tolerance, update};
 
 pub(super) fn next(context: Context<'_>) -> Option<Step> {
     let RecordSeen::Present { record, resource_version } = &context.observed.record else { return None };
@@ -16,9 +16,9 @@ pub(super) fn next(context: Context<'_>) -> Option<Step> {
     let wanted = wanted.or_else(|| missing(context, record));
     let is_busy = record.operation.is_some() || update::is_under_way(context);
     let mut record = record.clone();
-    pending::postpone(context, &mut record);
+    stuck::postpone(context, &mut record);
     let operation = match postponed(&mut record, wanted.as_ref()) {
-        Some(postponed) if is_busy && pending::hangs(context, &postponed) => return None,
+        Some(postponed) if is_busy && stuck::hangs(context, &postponed) => return None,
         Some(postponed) => operation::resume(context, &postponed),
         None => wanted?,
     };
@@ -65,12 +65,13 @@ pub(super) fn leaves_next(context: Context<'_>) -> Option<u32> {
     let Context { desired, observed, facts, .. } = context;
     let mut unwanted = facts.voters.keys().rev().copied().filter(|ordinal| *ordinal >= desired.replicas);
     let highest = unwanted.next()?;
-    let may_go = |ordinal: u32| remove::refusal(observed, facts, ordinal).is_none();
+    let may_go = |ordinal: u32| tolerance::refusal(observed, facts, ordinal).is_none();
     if may_go(highest) {
         return Some(highest);
     }
-    let away = unwanted.find(|ordinal| !update::is_ready(context, *ordinal) && may_go(*ordinal));
-    let is_repairing = request::open_replacements(observed).next().is_some() || vacancies(context).next().is_some();
+    let away = unwanted.find(|ordinal| !health::is_ready(context, *ordinal) && may_go(*ordinal));
+    let is_repairing =
+        open_requests::open_replacements(observed).next().is_some() || vacancies(context).next().is_some();
     away.or_else(|| (!is_repairing).then_some(highest))
 }
 
@@ -79,11 +80,6 @@ pub(super) fn leaves_next(context: Context<'_>) -> Option<u32> {
 /// a PVC is terminating.
 pub(super) fn are_needed(context: Context<'_>) -> bool {
     context.facts.voters.len() <= context.desired.replicas as usize || terminating::any(context.observed)
-}
-
-/// Ordinals below `spec.replicas` that have no voter.
-pub(super) fn vacancies(context: Context<'_>) -> impl Iterator<Item = u32> {
-    (0..context.desired.replicas).filter(move |ordinal| !context.facts.voters.contains_key(ordinal))
 }
 
 /// Starts a join for the lowest ordinal without a voter. After a recovery, ordinals that still have old disks come

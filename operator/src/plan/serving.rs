@@ -9,7 +9,7 @@ use crate::observed::{MemberPhase, MemberState, Observed, PodSeen, RecordSeen};
 use crate::record::{Phase, Record, Work};
 
 use super::identity::is_copy;
-use super::update::{Hindrance, may_go};
+use super::tolerance::{Hindrance, may_go};
 use super::{Action, Context, Facts, Step, request, sleeps};
 
 /// The reason for the actions of `unheard`.

@@ -1,11 +1,10 @@
-//! The StatefulSet's replicas and the disruption budget's `minAvailable`. Both derive from the membership, never from
-//! the spec alone.
+//! The StatefulSet's replicas and scheduling rules, which derive from the membership, never from the spec alone.
 
 use crate::desired::Desired;
-use crate::observed::{MemberPhase, Observed};
-use crate::record::Work;
+use crate::observed::Observed;
+use crate::record::{RecordedMember, Work};
 
-use super::{CLOSED_BUDGET, disruption, facts, guard, sleeps, terminating};
+use super::sleeps;
 
 /// Replicas of the StatefulSet: one more than the highest ordinal in the configuration, the record and the operations,
 /// or 0 during hibernation. A paused cluster keeps its current replicas.
@@ -34,28 +33,18 @@ pub fn statefulset_replicas(desired: &Desired, observed: &Observed) -> u32 {
         .map_or(1, |highest| highest + 1)
 }
 
-/// The budget's `minAvailable`: the quorum now, or after the upcoming promotion. It exceeds the number of pods while
-/// all evictions are blocked. `None` means no budget, because a single member could otherwise never be evicted.
-pub fn budget(desired: &Desired, observed: &Observed) -> Option<u32> {
-    let record = observed.record.record()?;
-    if terminating::any(observed) {
-        return Some(CLOSED_BUDGET);
-    }
-    let voters = match &observed.configuration {
-        Some(configuration) => configuration.voters().count(),
-        None => record.members.iter().filter(|member| member.voter).count(),
+/// Whether the spec's inter-pod scheduling rules are relaxed. A member's volume may be bound to a node, and the member
+/// must then run there. Relaxing starts when a member that has its volumes is unschedulable, and ends when all such
+/// members are scheduled. It lasts while the pod is recreated and the scheduler has not yet evaluated it.
+pub fn is_lenient(observed: &Observed) -> bool {
+    let Some(record) = observed.record.record() else { return false };
+    let is_already = observed.statefulset.as_ref().is_some_and(|set| set.lenient);
+    let is_bound = |member: &&RecordedMember| {
+        let mut claims = member.disk.claims().map(|(claim, uid)| (observed.claim(claim, member.ordinal), uid));
+        claims.all(|(volume, uid)| volume.is_some_and(|volume| volume.uid == uid && !volume.deleting))
     };
-    let promotion =
-        observed.configuration.as_ref().and_then(|configuration| configuration.learner()).is_some_and(|learner| {
-            desired
-                .ordinal(&learner.name)
-                .and_then(|ordinal| facts::state(observed, ordinal))
-                .is_some_and(|state| state.phase == MemberPhase::Running && state.member_id == Some(learner.id))
-        });
-    let voters = voters + usize::from(promotion);
-    match voters {
-        0 | 1 => None,
-        _ if disruption::is_under_way(desired, observed) => Some(CLOSED_BUDGET),
-        _ => u32::try_from(guard::quorum(voters)).ok(),
-    }
+    record.members.iter().filter(is_bound).any(|member| match observed.pods.get(&member.ordinal) {
+        Some(pod) => pod.node.is_none() && (is_already || pod.unschedulable),
+        None => is_already,
+    })
 }

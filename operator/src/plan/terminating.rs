@@ -5,13 +5,9 @@ use crate::desired::Desired;
 use crate::observed::Observed;
 use crate::record::Disk;
 
-use super::guard::{Guard, is_removed};
-use super::replace::{self, VOTERS_MIN};
-use super::update::is_ready;
-use super::{Context, Stall, pending, scale};
-
-/// Leaves space in the condition for the command of another stall.
-const CAUSE_CHARS_MAX: usize = 160;
+use super::guard::{Guard, VOTERS_MIN, is_removed};
+use super::health::is_ready;
+use super::{Context, Stall, facts};
 
 /// Whether a PVC of this disk is terminating.
 pub(super) fn has_claim(observed: &Observed, ordinal: u32, disk: &Disk) -> bool {
@@ -50,7 +46,7 @@ pub(super) fn scaled_out(desired: &Desired, observed: &Observed) -> Option<Desir
 /// The voters to replace now. A ready voter stays until the previous replacement has joined.
 pub(super) fn due(context: Context<'_>) -> impl Iterator<Item = u32> {
     let voters = members(context.observed).filter(move |ordinal| context.facts.voters.contains_key(ordinal));
-    voters.filter(move |ordinal| !is_ready(context, *ordinal) || scale::vacancies(context).next().is_none())
+    voters.filter(move |ordinal| !is_ready(context, *ordinal) || facts::vacancies(context).next().is_none())
 }
 
 /// The warning for the status, while a PVC is terminating.
@@ -64,27 +60,4 @@ pub(crate) fn warning(desired: &Desired, observed: &Observed) -> Option<Stall> {
             pods.join(", ")
         ),
     })
-}
-
-/// The same warning with a remedy, when the operator cannot continue.
-pub(super) fn blocked(context: Context<'_>) -> Option<Stall> {
-    let Context { desired, observed, facts, .. } = context;
-    let Stall { reason, message } = warning(desired, observed)?;
-    let operation = observed.record.record()?.operation.as_ref();
-    let remedy = if desired.paused {
-        format!("Resume it: `kubectl annotate -n {} qc {} quorate.io/paused-`", desired.namespace, desired.name)
-    } else {
-        let awaited: Vec<u32> = match operation.filter(|_| observed.configuration.is_some()) {
-            Some(operation) => vec![pending::hangs(context, operation).then_some(operation.ordinal)?],
-            None if replace::candidate(context).is_some() => return None,
-            None => facts.voters.keys().copied().filter(|ordinal| !facts.healthy.contains(ordinal)).collect(),
-        };
-        let first = observed.pods.get(awaited.first()?).filter(|pod| !pod.trouble.is_empty());
-        let cause = first.map(|pod| format!(" ({:.CAUSE_CHARS_MAX$})", pod.trouble)).unwrap_or_default();
-        format!(
-            "It is waiting for {}{cause}. To keep the data in any case, set persistentVolumeReclaimPolicy to Retain on the PersistentVolumes",
-            awaited.iter().map(|ordinal| desired.pod(*ordinal)).collect::<Vec<_>>().join(", ")
-        )
-    };
-    Some(Stall { reason, message: format!("{message}. {remedy}") })
 }

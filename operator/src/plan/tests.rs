@@ -2,15 +2,14 @@
 
 use jiff::Timestamp;
 
+use crate::desired::Desired;
 use crate::desired::claim::Claim;
-use crate::observed::{MemberPhase, MemberSeen, MemberState, Observed, RecordSeen, VolumeSeen};
+use crate::observed::{Child, Drift, MemberPhase, MemberSeen, MemberState, Observed, RecordSeen, VolumeSeen};
 use crate::record::{Disk, Operation, RemovalReason, Work};
-use crate::render::{Child, Drift};
 use crate::tls::{LeafKind, SecretKind};
 
 use super::fixture::{self, answered, awaiting, desired, running};
 use super::{Action, MembershipChange, Step, plan};
-use crate::desired::Desired;
 
 fn step(desired: &Desired, observed: &Observed) -> Step {
     plan(desired, observed, Timestamp::UNIX_EPOCH, 7).step
@@ -227,7 +226,7 @@ fn disk_of_a_removed_member_is_set_aside_for_the_owner_that_it_had() {
 fn learner_has_the_voters_timers_before_it_votes() {
     let desired = desired(3);
     let mut observed = running(&desired, 3);
-    let slow = crate::desired::Timers { heartbeat_milliseconds: 500, election_milliseconds: 5_000 };
+    let slow = crate::crd::raft::Timers { heartbeat_milliseconds: 500, election_milliseconds: 5_000 };
     for ordinal in 0..2 {
         let state = fixture::state(&desired, ordinal, 3);
         observed.members.insert(ordinal, answered(MemberState { timers: slow, ..state }));
@@ -510,7 +509,7 @@ fn reverted_spec_cancels_a_pending_removal() {
 fn raised_election_timeout_reaches_all_before_heartbeats_change() {
     let mut desired = desired(3);
     let mut observed = running(&desired, 3);
-    desired.timers = crate::desired::Timers { heartbeat_milliseconds: 500, election_milliseconds: 5_000 };
+    desired.timers = crate::crd::raft::Timers { heartbeat_milliseconds: 500, election_milliseconds: 5_000 };
     let mut pushed = Vec::new();
     for _ in 0..20 {
         match step(&desired, &observed) {

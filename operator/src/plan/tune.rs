@@ -2,7 +2,8 @@
 //! elections: first the election timeouts rise on all members, then the heartbeats change, then the election timeouts
 //! fall.
 
-use crate::desired::{Desired, Timers};
+use crate::crd::raft::Timers;
+use crate::desired::Desired;
 use crate::observed::{MemberPhase, MemberState, RecordSeen};
 use crate::record::{self, Record, Tuning};
 

@@ -2,15 +2,14 @@
 //! administrator decides.
 
 use jiff::SignedDuration;
-use serde_json::json;
 
 use crate::crd::GROUP;
 use crate::observed::MemberPhase;
 use crate::record::Work;
 
 use super::facts::state;
-use super::replace::dispensable;
-use super::{Context, Stall, remove, request, terminating};
+use super::tolerance::dispensable;
+use super::{Context, Stall, open_requests, remove, terminating};
 
 /// Kubernetes waits as long for an unreachable node before it evicts the pods. A reboot takes less.
 const UNAVAILABLE_MAX: SignedDuration = SignedDuration::from_mins(5);
@@ -56,7 +55,7 @@ fn voters(context: Context<'_>) -> Option<String> {
         matches!(work(ordinal), Some(Work::Remove { .. }))
             || facts.lost_disks.contains(&ordinal)
             || terminating::includes(observed, ordinal)
-            || request::open_replacements(observed).any(|id| id == facts.voters[&ordinal])
+            || open_requests::open_replacements(observed).any(|id| id == facts.voters[&ordinal])
     };
     let down = facts.voters.keys().copied().filter(|one| is_unavailable(context, *one) && !is_handled(*one));
     let down: Vec<u32> = down.filter(|ordinal| dispensable(context, *ordinal).is_ok()).collect();

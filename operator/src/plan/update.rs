@@ -2,18 +2,15 @@
 //! leadership is transferred before it restarts. The next member waits until it votes again, has caught up, and has
 //! served for the soak period.
 
-use jiff::SignedDuration;
-
 use crate::crd::UpdateStrategy;
-use crate::observed::{MemberPhase, PodSeen, RecordSeen};
+use crate::observed::RecordSeen;
 use crate::record::{Operation, Record, Work};
 
-use super::facts::{answered, defragmenting, has_caught_up, is_full, state};
-use super::guard::{Guard, is_removed};
-use super::{Action, Context, Step, backup_first, depart, operation, pending, resize, template, terminating};
+use super::facts::{answered, defragmenting, is_full, state};
+use super::health::{self, await_member, has_soaked, is_ready, is_whole};
+use super::tolerance::{Hindrance, may_go};
+use super::{Action, Context, Step, backup_first, depart, operation, stuck, template};
 
-/// How long a drained member waits for another member's transient problem before it returns to service.
-pub(super) const AWAY_MAX: SignedDuration = SignedDuration::from_mins(1);
 /// Reasons of waits that end only when an administrator lets the update continue.
 const UPDATE_PAUSED: &str = "UpdatePaused";
 const CANARY: &str = "Canary";
@@ -26,7 +23,7 @@ pub(super) fn next(context: Context<'_>) -> Option<Step> {
     let update = Update { context, record, resource_version, wanted };
     match &record.operation {
         Some(operation @ Operation { work: Work::Update { edition }, .. }) => Some(update.go_on(operation, *edition)),
-        Some(operation) if !pending::hangs(context, operation) => None,
+        Some(operation) if !stuck::hangs(context, operation) => None,
         _ => update.begin(),
     }
 }
@@ -128,7 +125,7 @@ impl Update<'_> {
         let operation = operation::begin(context, ordinal, Work::Update { edition: wanted });
         let what = "a member is being updated";
         Some(self.write(what, "its pod template differs from the spec", |record| {
-            pending::postpone(context, record);
+            stuck::postpone(context, record);
             record.operation = Some(operation);
         }))
     }
@@ -193,103 +190,10 @@ impl Update<'_> {
     }
 }
 
-fn await_member(context: Context<'_>, ordinal: u32) -> Step {
-    let Context { desired, observed, .. } = context;
-    let pod = desired.pod(ordinal);
-    let why = match (observed.pods.get(&ordinal), state(observed, ordinal)) {
-        (Some(pod), _) if !pod.trouble.is_empty() => pod.trouble.clone(),
-        (Some(_), Some(state)) if state.disk_full => {
-            "its disk is full: raise spec.storage.size, or free up space on it".to_owned()
-        }
-        (Some(_), Some(state)) if state.phase == MemberPhase::Fenced => {
-            "it is fenced until its QuorateOperation is deleted".to_owned()
-        }
-        (Some(_), Some(state)) if state.lag_entries > 0 => format!("it is {}", state.behind()),
-        (Some(_), Some(_)) => "it is not ready yet".to_owned(),
-        (Some(pod), None) => {
-            let said = "it is starting, or does not respond".to_owned();
-            pod.node.iter().fold(said, |said, node| format!("{said}; its node is {node}"))
-        }
-        (None, _) => match observed.refused_pods.get(&ordinal) {
-            Some(refused) => refused.why.clone(),
-            None => "its pod does not exist".to_owned(),
-        },
-    };
-    Step::wait("AwaitMember", format!("no other member is updated until {pod} serves: {why}"))
-}
-
 fn await_soak(context: Context<'_>, ordinal: u32) -> Step {
     let (pod, seconds) = (context.desired.pod(ordinal), context.desired.soak.as_secs());
     let message = format!("{pod} is updated; the update continues once it has served for {seconds} s");
     Step::wait("AwaitSoak", message)
-}
-
-/// Whether a pod has been ready for the soak period. Some failures take time to appear: a pod that is short of memory
-/// is not killed immediately.
-pub(super) fn has_soaked(context: Context<'_>, ordinal: u32) -> bool {
-    let Context { desired, observed, now, .. } = context;
-    let since = observed.pods.get(&ordinal).filter(|pod| pod.ready).and_then(|pod| pod.readiness_since);
-    since.is_some_and(|since| now.duration_since(since) >= desired.soak)
-}
-
-/// Whether a voter's pod is ready and not terminating.
-pub(super) fn is_ready(context: Context<'_>, ordinal: u32) -> bool {
-    context.observed.pods.get(&ordinal).is_some_and(|pod| pod.ready && !pod.deleting)
-}
-
-/// Whether a voter is ready, reports itself healthy, and has caught up with the leader.
-pub(super) fn is_whole(context: Context<'_>, ordinal: u32) -> bool {
-    let Context { observed, facts, .. } = context;
-    let state = state(observed, ordinal).filter(|_| is_ready(context, ordinal) && facts.healthy.contains(&ordinal));
-    facts.voters.get(&ordinal).zip(state).is_some_and(|(id, state)| has_caught_up(observed, *id, state))
-}
-
-/// Why a pod may not be deleted right now.
-pub(super) enum Hindrance {
-    /// A transient obstacle, such as a leader change or one missed response.
-    Passing(Box<Step>),
-    /// An obstacle of unknown duration.
-    Lasting(String),
-}
-
-/// Whether a pod may be deleted so that it is recreated. A serving pod may be deleted only while all other members
-/// serve. A pod that is not running may be deleted unless the quorum depends on members that the operator cannot reach.
-/// A full disk counts as a missing member: writes need a majority with free space, and a member that starts on a full
-/// disk waits for space.
-pub(super) fn may_go(context: Context<'_>, ordinal: u32, pod: &PodSeen) -> Result<(), Hindrance> {
-    let Context { desired, observed, facts, .. } = context;
-    let holds_data = pod.node.is_some() && terminating::includes(observed, ordinal);
-    if !holds_data && (template::trouble(observed, ordinal).is_some() || pod.node.is_none()) {
-        // If the configuration is readable, the other members have a quorum and will respond shortly. Ending the
-        // replacement on every missed response would restart it in an endless loop.
-        if observed.configuration.is_none() || facts.healthy.len() >= facts.quorum() {
-            return Ok(());
-        }
-        let message = format!("{} is recreated once more of the other members respond", desired.pod(ordinal));
-        return Err(Hindrance::Passing(Box::new(Step::wait("AwaitMember", message))));
-    }
-    if let Some(why) = terminating::hindrance(context) {
-        return Err(Hindrance::Lasting(why));
-    }
-    if facts.voters.len() == 2 && facts.voters.contains_key(&ordinal) {
-        return Err(Hindrance::Lasting("a cluster of two voters needs both for a quorum".to_owned()));
-    }
-    // Some drivers expand a volume only when its pod restarts.
-    let gains_space = |voter: u32| voter == ordinal && resize::is_expanding(context, ordinal);
-    if let Some(full) = facts.voters.keys().find(|voter| is_full(observed, **voter) && !gains_space(**voter)) {
-        return Err(Hindrance::Lasting(format!("the disk of {} is full", desired.pod(*full))));
-    }
-    let others = || facts.voters.keys().filter(move |other| **other != ordinal && !is_removed(Guard::OneAtATime));
-    if let Some(other) = others().find(|other| !is_ready(context, **other)) {
-        return Err(Hindrance::Lasting(format!("{} is not ready", desired.pod(*other))));
-    }
-    let Some(other) = others().find(|other| !is_whole(context, **other)) else { return Ok(()) };
-    let operation = observed.record.record().and_then(|record| record.operation.as_ref());
-    let is_away = operation.filter(|operation| operation.ordinal == ordinal);
-    if is_away.is_some_and(|operation| context.now.duration_since(operation.started_at) >= AWAY_MAX) {
-        return Err(Hindrance::Lasting(format!("{} does not respond, or is lagging", desired.pod(*other))));
-    }
-    Err(Hindrance::Passing(Box::new(await_member(context, *other))))
 }
 
 /// Whether an update blocks membership changes, because its pod is about to be deleted, is missing, or is starting.
@@ -301,18 +205,19 @@ pub(super) fn is_between(context: Context<'_>, record: &Record) -> bool {
     let goes = record.editions.turn.is_some_and(|turn| turn.ordinal == *ordinal);
     let pod = context.observed.pods.get(ordinal);
     let comes_back = || pod.is_none_or(|pod| pod.deleting || pod.edition == *edition);
-    (goes || comes_back()) && !is_late && template::trouble(context.observed, *ordinal).is_none()
+    (goes || comes_back()) && !is_late && health::trouble(context.observed, *ordinal).is_none()
 }
 
 #[cfg(test)]
 mod tests {
-    use jiff::Timestamp;
+    use jiff::{SignedDuration, Timestamp};
 
     use super::*;
     use crate::desired::Desired;
-    use crate::observed::{MemberSeen, Observed};
-    use crate::plan::fixture::state_of;
-    use crate::plan::{fixture, in_force, plan};
+    use crate::observed::{MemberSeen, Observed, PodSeen};
+    use crate::plan::fixture::{self, state_of};
+    use crate::plan::tolerance::AWAY_MAX;
+    use crate::plan::{in_force, plan};
 
     /// Applies the plan's actions until it is idle, and returns what happened to the members.
     fn run_to_idle(desired: &Desired, observed: &mut Observed) -> Vec<String> {

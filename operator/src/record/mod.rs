@@ -10,8 +10,9 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use crate::crd::id::Id;
+use crate::crd::raft::Timers;
 use crate::desired::claim::Claim;
-use crate::desired::{Limits, TEMPLATE_EPOCH, Template, Timers};
+use crate::desired::{Limits, TEMPLATE_EPOCH, Template};
 
 pub use operation::{Operation, RemovalReason, Work};
 pub use template_revision::{Edition, Editions, Finalized, Turn};

@@ -8,14 +8,13 @@ mod lenient;
 mod service;
 mod statefulset;
 
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::crd::{GROUP, LABEL_CLUSTER};
 use crate::desired::claim::Claim;
 use crate::desired::{Desired, Template, is_same_quantity, quantity_bytes};
-use crate::observed::{Observed, VolumeSeen};
+use crate::observed::{Child, Drift, Observed, VolumeSeen};
 use crate::plan;
-use crate::tls::SecretKind;
 
 pub use compare::holds;
 pub use statefulset::{METRICS_PORT, claims_of, edition, is_lenient, made_of, patch as statefulset_patch};
@@ -29,49 +28,7 @@ pub const LABEL_TRACKING: &str = "app.kubernetes.io/instance";
 /// On Secrets without an owner reference: the UID of the `QuorateCluster` that they were created for.
 pub const ANNOTATION_OWNER_UID: &str = "quorate.io/owner-uid";
 
-/// A child of a cluster.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Child {
-    Secret(SecretKind),
-    PeersService,
-    ClientService,
-    Budget,
-    StatefulSet,
-}
-
-/// A child that differs from the desired state.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Drift {
-    pub child: Child,
-    /// What differs, for the log.
-    pub reason: String,
-    /// If the child exists but has another owner: why it is left alone, and the remedy.
-    pub conflict: Option<String>,
-}
-
 impl Child {
-    /// Children with a document, in the order in which they are applied: dependencies first.
-    pub const DOCUMENTS: [Self; 4] = [Self::PeersService, Self::ClientService, Self::Budget, Self::StatefulSet];
-
-    /// Name of the object.
-    pub fn name(&self, desired: &Desired) -> String {
-        match self {
-            Self::Secret(kind) => kind.name(desired),
-            Self::PeersService => desired.peers_service(),
-            Self::ClientService | Self::Budget | Self::StatefulSet => desired.name.clone(),
-        }
-    }
-
-    /// API group and version, kind, and plural.
-    pub fn kind(&self) -> (&'static str, &'static str, &'static str) {
-        match self {
-            Self::Secret(_) => ("v1", "Secret", "secrets"),
-            Self::PeersService | Self::ClientService => ("v1", "Service", "services"),
-            Self::Budget => ("policy/v1", "PodDisruptionBudget", "poddisruptionbudgets"),
-            Self::StatefulSet => ("apps/v1", "StatefulSet", "statefulsets"),
-        }
-    }
-
     /// The document; `None` if the child should not exist, or is a Secret, whose contents come from `tls`.
     pub fn document(&self, desired: &Desired, observed: &Observed) -> Option<Value> {
         match self {

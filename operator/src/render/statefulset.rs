@@ -9,13 +9,13 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
-use serde_json::{Map, Value, json};
-use sha2::{Digest as _, Sha256};
+use serde_json::{Map, Value};
+use sha2::Digest as _;
 
 use crate::crd::LABEL_CLUSTER;
 use crate::crd::pods::{PodsSpec, QuantityText};
 use crate::desired::claim::Claim;
-use crate::desired::{Desired, Template, scheme};
+use crate::desired::{Desired, Template, hash, scheme};
 use crate::tls::{LeafKind, SecretKind};
 
 use super::{LABEL_SERVING, labels, metadata};
@@ -203,11 +203,6 @@ pub(super) fn overridden(mut defaults: Value, own: &BTreeMap<String, String>) ->
 pub(super) fn empty_dirs(spec: &Value) -> String {
     let volumes = spec["volumes"].as_array().into_iter().flatten().filter(|volume| volume["emptyDir"].is_object());
     volumes.filter_map(|volume| volume["name"].as_str()).collect::<Vec<_>>().join(",")
-}
-
-/// A short hash for annotations.
-pub(super) fn hash(document: &Value) -> String {
-    hex::encode(&Sha256::digest(document.to_string())[..8])
 }
 
 pub(super) fn pull_secrets(template: &Template) -> Option<Value> {

@@ -7,12 +7,11 @@ use crate::backup;
 use crate::crd::{QuorateClusterStatus, whole_seconds};
 use crate::desired::Desired;
 use crate::kubernetes::protection::CLUSTERS;
-use crate::observed::{Bundles, MemberPhase, PodSeen};
+use crate::observed::{Bundles, Child, Drift, MemberPhase, PodSeen};
 use crate::plan::{
     MaintenanceState, Step, awaited_feature_level, is_at_rest, maintenance_state, misnamed, shortages, sleeps,
 };
 use crate::record::Work;
-use crate::render::{Child, Drift};
 use crate::tls::{LeafKind, SecretKind};
 
 use super::problems::{self, decisions};

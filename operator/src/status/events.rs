@@ -5,20 +5,11 @@ use crate::crd::operation::OperationPhase;
 use crate::desired::Desired;
 use crate::observed::RecordSeen;
 use crate::plan::{Action, MembershipChange};
+use crate::reason::NewEvent;
 use crate::record::{Operation, Phase, Record};
 use crate::tls::{LeafKind, Plane, SecretKind};
 
 use super::type_;
-
-/// An event to be recorded.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct NewEvent {
-    pub warning: bool,
-    pub reason: &'static str,
-    /// A short key for what the event is about.
-    pub subject: String,
-    pub note: String,
-}
 
 fn normal(reason: &'static str, subject: impl Into<String>, note: String) -> Option<NewEvent> {
     Some(NewEvent { warning: false, reason, subject: subject.into(), note })

@@ -2,7 +2,6 @@
 //! removed, and the status keeps the reason until it succeeds. If each retry cleared the condition first, the status
 //! would briefly look healthy, and each status change would trigger the next retry immediately.
 
-use crate::act;
 use crate::crd::{QuorateCluster, QuorateClusterStatus};
 use crate::plan::{Stall, Step};
 
@@ -10,17 +9,17 @@ use super::conditions::stalled_unseen;
 use super::type_;
 
 /// Rejected by the API server or an admission controller.
-const REFUSED: &str = "Refused";
+pub(crate) const REFUSED: &str = "Refused";
 /// Rejected by a member of an older release.
-const NOT_SUPPORTED: &str = "NotSupported";
+pub(crate) const NOT_SUPPORTED: &str = "NotSupported";
 /// Accepted by the API server, but modified by a webhook or another controller.
-const OVERRULED: &str = "Overruled";
-const NO_ANSWER: &str = "NoAnswer";
+pub(crate) const OVERRULED: &str = "Overruled";
+pub(crate) const NO_ANSWER: &str = "NoAnswer";
 /// Any other error that persists.
-const FAILING: &str = "Failing";
+pub(crate) const FAILING: &str = "Failing";
 const REASONS: [&str; 5] = [REFUSED, NOT_SUPPORTED, OVERRULED, NO_ANSWER, FAILING];
 /// Consecutive failures after which any error is shown, because it is not transient.
-const TRIES_MIN: u32 = 3;
+pub(crate) const TRIES_MIN: u32 = 3;
 
 /// An action that keeps failing its preconditions, although it is replanned each time.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,33 +27,6 @@ pub struct Lasting {
     /// Name of the action.
     pub action: &'static str,
     pub said: String,
-}
-
-/// The user-facing text of an error.
-pub fn said(error: &act::Error) -> String {
-    match error {
-        act::Error::Kubernetes(kube::Error::Api(status)) => status.message.clone(),
-        error => error.to_string(),
-    }
-}
-
-/// The stall for an action's failure, if it needs an administrator. `tries` counts the earlier failures.
-pub fn stall(action: &'static str, error: &act::Error, tries: u32) -> Option<Stall> {
-    let reason = match error {
-        error if error.is_refused() => REFUSED,
-        error if error.is_unsupported() => NOT_SUPPORTED,
-        act::Error::Overruled { .. } => OVERRULED,
-        error if error.is_unanswered() => NO_ANSWER,
-        _ if tries >= TRIES_MIN => FAILING,
-        _ => return None,
-    };
-    let said = match error {
-        error if error.is_unanswered() => {
-            format!("{error}: check for a hanging admission webhook, and see the API server's log")
-        }
-        error => said(error),
-    };
-    Some(Stall { reason, message: format!("{action}: {said}") })
 }
 
 /// Combines all rejections of a reconcile into one stall, so that an administrator sees them together.
@@ -93,13 +65,15 @@ pub fn standing(previous: Option<&QuorateClusterStatus>, generation: i64, step: 
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::desired::claim::Claim;
-    use crate::observed::Observed;
-    use crate::plan::{Action, Answer, Lane, fixture, plan};
-    use crate::render::Child;
-    use crate::status::{View, view};
     use jiff::Timestamp;
+
+    use super::*;
+    use crate::act;
+    use crate::act::rejection::stall;
+    use crate::desired::claim::Claim;
+    use crate::observed::{Child, Observed};
+    use crate::plan::{Action, Answer, Lane, fixture, plan};
+    use crate::status::{View, view};
 
     fn status(generation: i64, step: &Step, previous: Option<&QuorateClusterStatus>) -> QuorateClusterStatus {
         let mut desired = fixture::desired(1);

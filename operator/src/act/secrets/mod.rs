@@ -10,9 +10,10 @@ use serde_json::{Value, json};
 use crate::crd::whole_seconds;
 use crate::desired::Desired;
 use crate::observe::{LEAF_CERTIFICATE, PRIVATE_KEY, REPLACED_AT, Secrets, TOKEN, TRUST};
+use crate::observed::Child;
 use crate::plan::Action;
 use crate::record::Phase;
-use crate::render::{ANNOTATION_OWNER_UID, Child, labels, owner_reference};
+use crate::render::{ANNOTATION_OWNER_UID, labels, owner_reference};
 use crate::tls::{self, Held, Pair, Plane, SecretKind};
 
 use super::{Context, Error};

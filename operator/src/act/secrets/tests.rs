@@ -17,8 +17,8 @@ use rustls::server::WebPkiClientVerifier;
 use super::*;
 use crate::member_client::Access;
 use crate::observe::Credentials;
+use crate::observed::Drift;
 use crate::plan::fixture;
-use crate::render::Drift;
 use crate::tls::LeafKind;
 
 /// Most reconciles needed to repair the Secrets: one for each, plus one for each that depends on another.

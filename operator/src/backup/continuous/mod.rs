@@ -3,61 +3,22 @@
 //!
 //! Continuous backup starts after the first full backup, which fails if another cluster owns the destination.
 
-use jiff::{SignedDuration, Timestamp};
-use serde::Deserialize;
+use jiff::SignedDuration;
 use serde_json::Value;
 
 use crate::crd::QuorateClusterStatus;
 use crate::crd::destination::DestinationSpec;
 use crate::crd::status::ContinuousBackupStatus;
 use crate::desired::Desired;
-use crate::observed::Observed;
+use crate::observed::{Failure, Observed, Shipped};
 use crate::render::{self, job};
 
-use super::Inventory;
 use super::{Act, Backups, Cluster};
-use crate::observed::report::Failure;
 
 /// The normal lag: changes are batched before they are written.
 const NORMAL_LAG: SignedDuration = SignedDuration::from_secs(10);
 /// A higher lag is reported as a failure. Elections, rolling updates and a slow bucket cause less.
 const BEHIND_MAX: SignedDuration = SignedDuration::from_secs(60);
-
-/// The observed state of continuous backup.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct ContinuousSeen {
-    /// The address of the pod's status endpoint.
-    pub address: Option<String>,
-    /// Whether the pod passes its readiness probe, which checks the lag.
-    pub is_ready: bool,
-    /// The destination that the pod writes to.
-    pub destination: Option<String>,
-    /// When the pod was last queried.
-    pub asked_at: Timestamp,
-    /// The pod's response; `None` if it did not respond.
-    pub report: Option<Shipped>,
-    /// Why no pod is running, if known.
-    pub trouble: Option<Failure>,
-    /// Upper bound on the age of the oldest change that is not backed up. The controller tracks it while the pod does
-    /// not respond.
-    pub behind: SignedDuration,
-}
-
-/// The response of the status endpoint of `quoratectl backup follow`.
-#[derive(Deserialize, Clone, Debug, Default, PartialEq, Eq)]
-#[serde(rename_all = "camelCase")]
-pub struct Shipped {
-    pub behind_revisions: i64,
-    /// `None` until it has caught up for the first time.
-    pub behind_seconds: Option<i64>,
-    /// Why it is not making progress; empty while it is.
-    #[serde(default)]
-    pub reason: String,
-    #[serde(default)]
-    pub message: String,
-    /// `None` until it has listed the destination, and from earlier releases.
-    pub inventory: Option<Inventory>,
-}
 
 /// Plans the creation, update or deletion of the continuous backup Deployment.
 pub(super) fn next(cluster: &Cluster<'_>, seen: &Backups) -> Option<(Act, String)> {

@@ -5,33 +5,27 @@
 //! A cluster runs one backup at a time.
 
 use jiff::{SignedDuration, Timestamp};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 
 use crate::crd::backup::{BackupPhase, QuorateBackupStatus};
 use crate::crd::destination::DestinationSpec;
 use crate::crd::whole_seconds;
+use crate::desired::restore;
+use crate::observed::report::{self, Made, Verified};
+use crate::observed::{BackupSeen, Failure, JobSeen, JobState};
 use crate::render::job;
 
-use super::{Act, BackupSeen, Backups, Cluster, JobSeen, JobState, inventory, origin, retention};
-use crate::observed::report::{self, Failure, Made, Verified};
+use super::status::{NOT_VERIFIED, POD_BLOCKED, STUCK, since, tell};
+use super::{Act, Backups, Cluster, inventory, origin, retention};
 
 /// A backup that is not complete after this time fails, regardless of retries.
 const BACKUP_TIMEOUT: SignedDuration = SignedDuration::from_hours(24);
 const COPYING: &str = "copying the data from a member";
 const QUORUM: &str = "no member is available to read from: the backup starts when the cluster has a quorum";
 const HIBERNATED: &str = "the cluster is hibernated: the backup starts when it resumes";
-/// Prefix of the message while the pod cannot run. It is matched in stored statuses, so it must not change.
-const STUCK: &str = "its pod does not run: ";
-/// The condition of a backup while its pod cannot run.
-const POD_BLOCKED: &str = "PodBlocked";
 /// After this time a blocked backup is reported, and yields to a waiting one. An autoscaler adds a node sooner.
 const BLOCKED_MAX: SignedDuration = SignedDuration::from_mins(10);
 pub(super) const NOT_RUNNING: &str = "NotRunning";
-pub(super) const NOT_VERIFIED: &str = "NotVerified";
 pub(super) const DESTINATION_CHANGED: &str = "DestinationChanged";
-/// Longest message in a status.
-const MESSAGE_CHARS_MAX: usize = 1_024;
-
 /// The next action for the running backup, or else for the oldest waiting one.
 pub(super) fn next(cluster: Option<&Cluster<'_>>, seen: &Backups, now: Timestamp) -> Option<(Act, String)> {
     let open = || seen.made.iter().filter(|backup| !backup.status.phase.is_over());
@@ -63,10 +57,6 @@ pub(super) fn is_blocked(backup: &BackupSeen, now: Timestamp) -> bool {
     since(backup, POD_BLOCKED).is_some_and(|since| now.duration_since(since) >= BLOCKED_MAX)
 }
 
-fn since(backup: &BackupSeen, condition: &str) -> Option<Timestamp> {
-    backup.status.conditions.iter().find(|one| one.type_ == condition).map(|one| one.last_transition_time.0)
-}
-
 fn without_cluster(backup: &BackupSeen, now: Timestamp) -> Option<(Act, String)> {
     let (name, reason) = (&backup.spec.cluster, "NoSuchCluster");
     let message = format!("there is no QuorateCluster {name} in this namespace");
@@ -82,36 +72,6 @@ fn waits(backup: &BackupSeen, reason: &str, message: String, now: Timestamp) -> 
 
 fn fails(backup: &BackupSeen, failure: &Failure, now: Timestamp) -> Option<(Act, String)> {
     tell(backup, BackupPhase::Failed, &failure.reason, failure.message.clone(), now, |_| {})
-}
-
-/// Plans a status write, unless the status is unchanged.
-pub(super) fn tell(
-    backup: &BackupSeen,
-    phase: BackupPhase,
-    reason: &str,
-    message: String,
-    now: Timestamp,
-    change: impl FnOnce(&mut QuorateBackupStatus),
-) -> Option<(Act, String)> {
-    let now = whole_seconds(now);
-    let message: String = message.chars().take(MESSAGE_CHARS_MAX).collect();
-    let mut status =
-        QuorateBackupStatus { phase, reason: reason.to_owned(), message: message.clone(), ..backup.status.clone() };
-    change(&mut status);
-    if phase.is_over() {
-        status.finished_at.get_or_insert(now.clone());
-    }
-    let kind = if phase.is_over() { Some(phase.as_str()) } else { message.starts_with(STUCK).then_some(POD_BLOCKED) };
-    let condition = kind.map(|kind| Condition {
-        type_: kind.to_owned(),
-        status: "True".to_owned(),
-        reason: reason.to_owned(),
-        message: message.clone(),
-        observed_generation: None,
-        last_transition_time: since(backup, kind).map_or(now, whole_seconds),
-    });
-    status.conditions = condition.into_iter().collect();
-    (status != backup.status).then(|| (Act::WriteStatus { backup: backup.key(), status: Box::new(status) }, message))
 }
 
 struct Run<'a> {
@@ -199,7 +159,7 @@ impl Run<'_> {
     /// restored from, and its own from before a quorum recovery.
     fn is_new_to(&self, place: &str) -> bool {
         let desired = self.cluster.desired;
-        let is_origin = job::source(desired).is_some_and(|source| source.place() == place);
+        let is_origin = restore::source(desired).is_some_and(|source| source.place() == place);
         !is_origin && self.own_in(place).next().is_none()
     }
 

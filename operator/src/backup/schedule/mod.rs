@@ -5,13 +5,14 @@
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 
-use crate::crd::backup::{BackupPhase, QuorateBackupSpec};
+use crate::crd::backup::{BackupPhase, OF_CLUSTER, QuorateBackupSpec};
 use crate::crd::schedule::{QuorateBackupScheduleSpec, QuorateBackupScheduleStatus};
 use crate::crd::whole_seconds;
 use crate::desired::{Desired, InvalidTimes, Times};
+use crate::observed::{BackupSeen, Key, ScheduleSeen};
 
 use super::due::{due, last, overdue};
-use super::{Act, BackupSeen, Backups, Cluster, Key, OF_CLUSTER, ScheduleSeen, run};
+use super::{Act, Backups, Cluster, run};
 
 /// Initial backoff after the first backup to a destination fails. It doubles with each further failed backup that still
 /// exists.

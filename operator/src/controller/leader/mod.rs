@@ -17,7 +17,7 @@ use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use crate::act::parameters;
+use crate::kubernetes::parameters;
 use object::{Sighting, Verdict};
 pub use own_lease::OwnLease;
 

@@ -1,10 +1,10 @@
 //! The table of all concerns: which run concurrently, and which yield to which. A lane that waits or is stalled blocks
 //! another lane only where the table says so.
 
-use super::{Context, Step};
 use super::{
-    annotations, backup_first, bootstrap, children, finalize, identity, join, lost_nodes, maintain, pending, quorum,
-    rebalance, record, remove, replace, request, resize, restore, scale, serving, space, template, tune, update,
+    Context, Step, annotations, backup_first, bootstrap, children, finalize, identity, join, lost_nodes, maintain,
+    pending, quorum, rebalance, record, remove, replace, request, resize, restore, scale, serving, space, template,
+    tune, update,
 };
 
 /// A group of concerns that runs concurrently with the other groups.

@@ -2,14 +2,14 @@
 
 use jiff::Timestamp;
 
-use super::*;
 use crate::desired::Desired;
-use crate::observed::{MemberSeen, Observed, RecordSeen};
+use crate::observed::{Child, Drift, MemberSeen, Observed, RecordSeen};
 use crate::plan::fixture::{self, desired, running};
 use crate::plan::{Action, Decision, MembershipChange, plan};
 use crate::record::{RecordedMember, RemovalReason, Work};
-use crate::render::{Child, Drift};
 use crate::tls::{LeafKind, SecretKind};
+
+use super::*;
 
 /// The table as the architecture page prints it.
 fn printed() -> String {

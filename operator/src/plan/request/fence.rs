@@ -4,8 +4,9 @@
 
 use crate::observed::{MemberPhase, MemberState, OrderSeen, Task};
 
-use super::{Order, Progress, Refused, is_running};
+use super::{Order, Progress, Refused};
 use crate::plan::facts::{answered, state};
+use crate::plan::open_requests::is_running;
 use crate::plan::{Action, Context, Step};
 
 /// Status reason of a request whose member is fenced.

@@ -11,14 +11,14 @@ use jiff::SignedDuration;
 use crate::crd::UpdateStrategy;
 use crate::crd::id::Id;
 use crate::crd::operation::OperationPhase;
-use crate::desired::Desired;
-use crate::observed::{EndedDefragmentation, MemberState, Observed, OrderSeen, OrderStatus, PodSeen, RecordSeen, Task};
+use crate::observed::{EndedDefragmentation, MemberState, OrderSeen, OrderStatus, PodSeen, RecordSeen, Task};
 use crate::record::{Operation, Record, RemovalReason, Work};
 
 use super::facts::{defragmenting, is_full, state};
-use super::replace::{Needed, dispensable};
-use super::update::{AWAY_MAX, Hindrance, is_ready, is_whole, may_go};
-use super::{Action, Context, Step, awaited_feature_level, backup_first, depart, finalize, operation, pending};
+use super::health::{is_ready, is_whole};
+use super::open_requests::disrupts;
+use super::tolerance::{AWAY_MAX, Hindrance, Needed, dispensable, may_go};
+use super::{Action, Context, Step, awaited_feature_level, backup_first, depart, finalize, operation, stuck};
 
 /// Timeout for a leadership transfer or a compaction, which normally take moments.
 const QUICK_TASK_TIMEOUT: SignedDuration = SignedDuration::from_mins(5);
@@ -73,36 +73,10 @@ pub(super) fn ended(context: Context<'_>) -> Option<Step> {
     Some(Step::act(Action::DeleteOrder { name, uid, resource_version }, "its ttlSecondsAfterFinished has expired"))
 }
 
-/// Whether a request has started and not finished.
-fn is_running(seen: &OrderSeen) -> bool {
-    seen.status.as_ref().is_some_and(|status| status.phase == OperationPhase::Running)
-}
-
 /// Whether a voter with a ready pod did not respond. It may respond in the next reconcile.
 fn misses_an_answer(context: Context<'_>) -> bool {
     let is_silent = |ordinal: &u32| is_ready(context, *ordinal) && state(context.observed, *ordinal).is_none();
     context.facts.voters.keys().any(is_silent)
-}
-
-/// Members whose replacement is requested and not finished. A request fails within a minute if it cannot start.
-pub(super) fn open_replacements(observed: &Observed) -> impl Iterator<Item = Id> {
-    let is_over = |status: &OrderStatus| matches!(status.phase, OperationPhase::Complete | OperationPhase::Failed);
-    observed.orders.iter().filter_map(move |seen| match seen.task {
-        Task::Replace { id, .. } if !seen.status.as_ref().is_some_and(is_over) => Some(id),
-        _ => None,
-    })
-}
-
-/// Whether a running `QuorateOperation` restarts or fences this pod.
-pub(super) fn disrupts(desired: &Desired, observed: &Observed, ordinal: u32, pod: &PodSeen) -> bool {
-    observed.orders.iter().any(|seen| match &seen.task {
-        Task::Restart { member } | Task::Fence { member } => {
-            let before = seen.status.as_ref().and_then(|status| status.before.as_ref());
-            let is_to_go = matches!(seen.task, Task::Fence { .. }) || before == Some(&pod.uid);
-            is_running(seen) && is_to_go && desired.ordinal(member) == Some(ordinal)
-        }
-        _ => false,
-    })
 }
 
 /// Whether this pod is being drained for a requested restart or fence.
@@ -112,7 +86,7 @@ pub(super) fn sends_away(context: Context<'_>, ordinal: u32, pod: &PodSeen) -> b
         .observed
         .record
         .record()
-        .is_some_and(|record| record.operation.as_ref().is_none_or(|operation| pending::hangs(context, operation)));
+        .is_some_and(|record| record.operation.as_ref().is_none_or(|operation| stuck::hangs(context, operation)));
     is_free
         && disrupts(context.desired, context.observed, ordinal, pod)
         && !matches!(may_go(context, ordinal, pod), Err(Hindrance::Lasting(_)))
@@ -143,7 +117,7 @@ impl Order<'_> {
         }
         // Operations on joining and leaving members come first.
         let is_first = |operation: &&Operation| {
-            !self.is_beside() && !self.ends_update(operation) && !pending::hangs(self.context, operation)
+            !self.is_beside() && !self.ends_update(operation) && !stuck::hangs(self.context, operation)
         };
         if let Some(operation) = self.record.operation.as_ref().filter(is_first) {
             let pod = self.context.desired.pod(operation.ordinal);
@@ -350,7 +324,7 @@ impl Order<'_> {
     /// Records a new operation on a member.
     fn begin(&self, ordinal: u32, work: Work, what: &'static str) -> Action {
         let mut record = self.record.clone();
-        pending::postpone(self.context, &mut record);
+        stuck::postpone(self.context, &mut record);
         operation::write(&record, self.resource_version, Some(operation::begin(self.context, ordinal, work)), what)
     }
 

@@ -3,10 +3,11 @@
 
 use jiff::Timestamp;
 
-use super::{fence, is_running, misses_an_answer};
+use super::{fence, misses_an_answer};
 use crate::crd::operation::OperationPhase;
 use crate::desired::Desired;
 use crate::observed::{Observed, OrderSeen, OrderStatus};
+use crate::plan::open_requests::is_running;
 use crate::plan::{Action, Context, Decision, Step, sleeps};
 
 const PAUSED: &str = "Paused";

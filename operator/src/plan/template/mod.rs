@@ -8,14 +8,14 @@
 use jiff::SignedDuration;
 
 use crate::desired::{Desired, Template};
-use crate::observed::{MemberPhase, Observed, PodSeen, RecordSeen, RefusedPod};
+use crate::observed::{Child, MemberPhase, Observed, PodSeen, RecordSeen, RefusedPod};
 use crate::record::{Record, Turn, Work};
-use crate::render::Child;
 
 use super::bootstrap::await_pod;
 use super::facts::state;
-use super::update::Hindrance;
-use super::{Action, Context, Step, backup_first, disruption, is_lenient, operation, terminating, update, version};
+use super::health::{self, trouble};
+use super::tolerance::{self, Hindrance};
+use super::{Action, Context, Step, backup_first, disruption, is_lenient, operation, terminating, version};
 
 /// Time for a pod to terminate and be recreated, excluding its grace period.
 const REPLACEMENT_TIMEOUT: SignedDuration = SignedDuration::from_mins(2);
@@ -250,7 +250,7 @@ fn go_on(context: Context<'_>, record: &Record, turn: &Turn) -> Result<Step, End
             _ => Ok(await_pod(context, turn.ordinal)),
         };
     };
-    match update::may_go(context, turn.ordinal, pod) {
+    match tolerance::may_go(context, turn.ordinal, pod) {
         Ok(()) => {}
         Err(Hindrance::Passing(_)) if is_late(context) => return Err(Ended::Late),
         Err(Hindrance::Passing(step)) => return Ok(*step),
@@ -288,16 +288,6 @@ fn counts_as_failure(record: &Record, edition: u32, refused: &RefusedPod) -> boo
 /// Whether a problem has lasted too long to be transient.
 fn is_lasting(context: Context<'_>, since: jiff::Timestamp) -> bool {
     context.now.duration_since(since) >= TRANSIENT_MAX
-}
-
-/// Why a pod is not running, unless it is ready or merely starting.
-pub(super) fn trouble(observed: &Observed, ordinal: u32) -> Option<String> {
-    let pod = observed.pods.get(&ordinal).filter(|pod| !pod.ready && !pod.deleting)?;
-    match state(observed, ordinal) {
-        Some(state) if state.phase == MemberPhase::Refused => Some(state.refusal.clone()),
-        Some(_) => None,
-        None => Some(pod.trouble.clone()).filter(|trouble| !trouble.is_empty()),
-    }
 }
 
 /// Why a pod is not running, if recreating it from `other` might help. No template helps a pod whose volume is still
@@ -393,7 +383,7 @@ fn failing_for_long(context: Context<'_>, record: &Record, wanted: u32) -> Optio
     let Context { observed, facts, .. } = context;
     let serves = |edition: u32| {
         let is_of_it = |ordinal: &u32| observed.pods.get(ordinal).is_some_and(|pod| pod.edition == edition);
-        facts.voters.keys().any(|ordinal| is_of_it(ordinal) && update::is_whole(context, *ordinal))
+        facts.voters.keys().any(|ordinal| is_of_it(ordinal) && health::is_whole(context, *ordinal))
     };
     let others = record.editions.others.iter().filter(|one| one.failure.is_none()).map(|one| one.number);
     let before = std::iter::once(record.editions.proven).chain(others).filter(|edition| *edition != wanted);
@@ -408,7 +398,7 @@ fn failing_for_long(context: Context<'_>, record: &Record, wanted: u32) -> Optio
         }
         let why = "it fails with the current spec, and other members serve with an earlier template";
         let rollback = Rollback { ordinal: *ordinal, edition, failed: wanted, trouble, why };
-        update::may_go(context, *ordinal, pod).is_ok().then_some(rollback)
+        tolerance::may_go(context, *ordinal, pod).is_ok().then_some(rollback)
     })
 }
 

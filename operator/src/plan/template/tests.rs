@@ -2,12 +2,12 @@
 
 use jiff::Timestamp;
 
-use super::*;
 use crate::crd::UpdateStrategy;
-use crate::observed::MemberSeen;
+use crate::observed::{Drift, MemberSeen};
 use crate::plan::fixture::{self, desired, running};
 use crate::plan::plan;
-use crate::render::Drift;
+
+use super::*;
 
 fn at(seconds: i64) -> Timestamp {
     Timestamp::UNIX_EPOCH + SignedDuration::from_secs(seconds)

@@ -4,9 +4,9 @@ use serde_json::{Value, json};
 
 use crate::crd::destination::{DestinationSpec, JobPodsSpec};
 use crate::crd::pods::{QuantityText, ResourcesSpec};
-use crate::desired::{Desired, Template, quantity_bytes, scheme};
+use crate::desired::{Desired, Template, hash, quantity_bytes, scheme};
 
-use super::super::statefulset::{ANNOTATION_TEMPLATE, hash};
+use super::super::statefulset::ANNOTATION_TEMPLATE;
 use super::super::{metadata, owner_reference};
 use super::{LABEL_JOB_OF, Run, as_client, colocation_affinity, pod, url};
 

@@ -5,9 +5,8 @@ pub mod continuous;
 
 use k8s_openapi::api::batch::v1::Job;
 use kube::ResourceExt as _;
-use serde_json::{Value, json};
+use serde_json::Value;
 
-use crate::backup::BackupSeen;
 use crate::crd::GROUP;
 use crate::crd::backup::QuorateBackupSpec;
 use crate::crd::bootstrap::{BackupSourceSpec, BootstrapSpec};
@@ -15,12 +14,14 @@ use crate::crd::destination::DestinationSpec;
 use crate::crd::pods::{QuantityText, ResourcesSpec};
 use crate::crd::verification::VerificationSpec;
 use crate::desired::claim::Claim;
-use crate::desired::{Desired, Template, quantity_bytes};
+use crate::desired::restore::{restore_made_of, restore_name};
+use crate::desired::{Desired, Template, hash, quantity_bytes};
+use crate::observed::BackupSeen;
 use crate::tls::{LeafKind, SecretKind};
 
 use super::statefulset::{
     ANNOTATION_EVICTABLE, ANNOTATION_MADE_OF, TLS_PATH, VOLUME_PATH, WAL_PATH, affinity, claim, container_security,
-    empty_dirs, hash, image, overridden, pod_security, pull_secrets,
+    empty_dirs, image, overridden, pod_security, pull_secrets,
 };
 use super::{labels, owner_reference};
 
@@ -89,11 +90,6 @@ pub fn create_name(backup: &str) -> String {
 /// Name of the Job that verifies it.
 pub fn verify_name(backup: &str) -> String {
     format!("{backup}-verify")
-}
-
-/// Name of the Job that restores a cluster.
-pub fn restore_name(desired: &Desired) -> String {
-    format!("{}-restore", desired.name)
 }
 
 /// The Job that backs up from the first of `sources` that responds. With `unless_taken`, it fails if the destination
@@ -218,19 +214,6 @@ fn of_backup<'a>(
         affinity: colocation_affinity(desired, destination),
         kept_seconds: KEPT_SECONDS,
     }
-}
-
-/// The destination that a new cluster is restored from: that of `spec.bootstrap`, or else of `spec.backup`.
-pub fn source(desired: &Desired) -> Option<&DestinationSpec> {
-    let BootstrapSpec { backup, etcd_snapshot } = desired.bootstrap.as_ref()?;
-    let own = backup.as_ref().and_then(|backup| backup.destination.as_ref());
-    let own = own.or_else(|| etcd_snapshot.as_ref()?.destination.as_ref());
-    own.or_else(|| Some(&desired.backup.as_ref()?.destination))
-}
-
-/// A hash of everything that determines what is restored and where the Job can run.
-pub fn restore_made_of(desired: &Desired) -> String {
-    hash(&json!([desired.bootstrap, source(desired), desired.template.fingerprint()]))
 }
 
 /// The Job that restores the first member. It has the member's scheduling constraints, because the volume may become

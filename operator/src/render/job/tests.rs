@@ -77,7 +77,7 @@ fn restored_member_is_the_one_that_the_record_will_name() {
         BackupSourceSpec { destination: Some(place.clone()), revision: Some(7), ..BackupSourceSpec::default() };
     let source = BackupSourceSpec { timeline: Some("00000000000000ab".into()), allow_incomplete: Some(true), ..source };
     desired.bootstrap = Some(BootstrapSpec { backup: Some(source), etcd_snapshot: None });
-    assert_eq!(super::source(&desired), Some(&place));
+    assert_eq!(crate::desired::restore::source(&desired), Some(&place));
     let job = restore(&desired, &place);
     let said = arguments(&job).join(" ");
     for expected in [

@@ -2,8 +2,8 @@
 
 use crate::crd::VolumePolicy;
 use crate::desired::claim::Claim;
+use crate::observed::Child;
 use crate::plan::Action;
-use crate::render::Child;
 use crate::tls::{LeafKind, SecretKind};
 
 use super::environment::uid;

@@ -1,7 +1,7 @@
 //! Transitions of the model that do not involve the operator: Kubernetes' own steps, faults, and user actions.
 
 use crate::crd::VolumePolicy;
-use crate::desired::Timers;
+use crate::crd::raft::Timers;
 use crate::desired::claim::Claim;
 
 use super::acts::ENDING;
@@ -45,7 +45,7 @@ impl World {
 
     /// The garbage collector deletes the children of a deleted object. CA Secrets have no owner reference.
     fn without_orphans(&self) -> Option<World> {
-        use crate::render::Child;
+        use crate::observed::Child;
         let mut world = self.clone();
         world
             .children

@@ -1,7 +1,8 @@
 //! The effect of actions on the members in the model, and the invariants that they must keep.
 
 use crate::crd::id::Id;
-use crate::desired::{Limits, Timers};
+use crate::crd::raft::Timers;
+use crate::desired::Limits;
 use crate::observed::{Configuration, ConfiguredMember, Task};
 use crate::plan::{Action, MembershipChange};
 

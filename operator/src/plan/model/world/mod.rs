@@ -15,15 +15,15 @@ use std::hash::{Hash, Hasher};
 
 use crate::crd::VolumePolicy;
 use crate::crd::id::Id;
+use crate::crd::raft::Timers;
 use crate::desired::claim::Claim;
-use crate::desired::{Desired, Limits, Timers};
-use crate::observed::{Configuration, ConfiguredMember, Observed, OrderSeen, Task};
+use crate::desired::{Desired, Limits};
+use crate::observed::{Child, Configuration, ConfiguredMember, Observed, OrderSeen, Task};
 use crate::plan::guard::quorum;
 use crate::plan::{Action, budget, fixture, in_force, is_lenient, statefulset_replicas};
 use crate::record::{Operation, Record};
-use crate::render::Child;
-
 use disruptions::BudgetStatus;
+
 pub use disruptions::Node;
 
 /// The server versions in this world: the initial one, one that fails, and one that works.

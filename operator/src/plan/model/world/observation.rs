@@ -5,11 +5,10 @@ use std::collections::BTreeMap;
 use crate::desired::Template;
 use crate::desired::claim::Claim;
 use crate::observed::{
-    AuthoritySeen, Configuration, ConfiguredMember, MemberPhase, MemberSeen, MemberState, Observed, PodSeen, Progress,
-    RecordSeen, StatefulSetSeen, VolumeMark, VolumeSeen,
+    AuthoritySeen, Child, Configuration, ConfiguredMember, Drift, MemberPhase, MemberSeen, MemberState, Observed,
+    PodSeen, Progress, RecordSeen, StatefulSetSeen, VolumeMark, VolumeSeen,
 };
 use crate::plan::{budget, fixture, statefulset_replicas};
-use crate::render::{Child, Drift};
 use crate::tls;
 
 use super::acts::ENDING;

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::desired::Maintenance;
-use crate::render::{Child, Drift};
+use crate::observed::{Child, Drift};
 
 #[test]
 fn paused_cluster_reports_that_maintenance_is_on_hold() {

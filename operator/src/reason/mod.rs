@@ -1,0 +1,5 @@
+//! The reasons of conditions and events.
+
+mod event;
+
+pub use event::NewEvent;
