@@ -1,4 +1,5 @@
-//! Checks the form of requests before anything is proposed or read. It uses only the request itself. The rules and their order are etcd's.
+//! Validates requests before anything is proposed or read, using only the request itself. The rules and their order are
+//! etcd's.
 
 mod overlap;
 

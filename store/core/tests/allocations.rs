@@ -1,5 +1,5 @@
-//! Counts the memory allocations of the core's most frequent functions. This shows when one becomes slower, without the noise of measured
-//! times. Whoever adds a copy or a box to one of them has to raise its number here, and to say why.
+//! Counts the allocations of the core's hottest functions, which reveals regressions without the noise of timing. If
+//! you add a copy or a box to one of them, raise its limit here and explain why.
 #![allow(clippy::unwrap_used)] // clippy's allow-unwrap-in-tests does not reach files in tests/
 
 use std::alloc::{GlobalAlloc, Layout, System};
@@ -45,22 +45,22 @@ fn count() {
     TAKEN.with(|taken| taken.set(taken.get() + 1));
 }
 
-// SAFETY: everything is handed on to the system's allocator as it comes.
+// SAFETY: every call is forwarded unchanged to the system allocator.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         count();
-        // SAFETY: what the caller promises.
+        // SAFETY: guaranteed by the caller.
         unsafe { System.alloc(layout) }
     }
 
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
-        // SAFETY: what the caller promises.
+        // SAFETY: guaranteed by the caller.
         unsafe { System.dealloc(block, layout) }
     }
 
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, bytes: usize) -> *mut u8 {
         count();
-        // SAFETY: what the caller promises.
+        // SAFETY: guaranteed by the caller.
         unsafe { System.realloc(block, layout, bytes) }
     }
 }
@@ -119,7 +119,7 @@ impl Store {
 }
 
 #[test]
-fn a_command_is_encoded_in_few_blocks() {
+fn a_command_is_encoded_with_few_allocations() {
     let command = put(1);
     let (taken, encoded) = blocks(|| command::encode(&command));
     assert!(encoded.len() > 256);
@@ -127,14 +127,14 @@ fn a_command_is_encoded_in_few_blocks() {
 }
 
 #[test]
-fn a_put_is_applied_in_few_blocks() {
+fn a_put_is_applied_with_few_allocations() {
     let mut store = Store::filled();
     let (taken, _) = store.apply(KEYS);
     assert!(taken <= PUT_BLOCKS_MAX * BATCH as usize, "{taken} blocks for {BATCH} puts");
 }
 
 #[test]
-fn an_event_is_encoded_in_few_blocks() {
+fn an_event_is_encoded_with_few_allocations() {
     let (_, events) = Store::filled().apply(KEYS);
     let (taken, published) = blocks(|| watch::encode(events));
     assert_eq!(published.len(), BATCH as usize);
@@ -142,7 +142,7 @@ fn an_event_is_encoded_in_few_blocks() {
 }
 
 #[test]
-fn a_previous_value_is_given_to_an_event_in_few_blocks() {
+fn a_previous_value_is_attached_to_an_event_with_few_allocations() {
     let (mut store, mut recent) = (Store::filled(), watch::Recent::new(usize::MAX));
     recent.follow(&watch::encode(store.apply(KEYS).1));
     let published = watch::encode(store.apply(2 * KEYS).1);
@@ -153,7 +153,7 @@ fn a_previous_value_is_given_to_an_event_in_few_blocks() {
 }
 
 #[test]
-fn a_lease_is_renewed_without_any_block() {
+fn a_lease_is_renewed_without_allocating() {
     let mut leases = Leases::default();
     (1..=64).for_each(|id| leases.grant(0, id, 60, 1));
     leases.promote(0, 1, 1000);
@@ -161,13 +161,13 @@ fn a_lease_is_renewed_without_any_block() {
         let is_renewed = |id| matches!(leases.renew(now_ms, now_ms, id), Renewal::Renewed { .. });
         assert!((1..=64).all(is_renewed));
     };
-    // The first renewals after a change of leader begin the list of the next expiries.
+    // The first renewals after a leader change allocate the list of next expiries.
     renew_all(10);
     assert_eq!(blocks(|| renew_all(20)).0, 0);
 }
 
 #[test]
-fn a_key_is_read_in_few_blocks() {
+fn a_key_is_read_with_few_allocations() {
     let store = Store::filled();
     let state = State::load(&store.rows).unwrap();
     let request = pb::RangeRequest { key: key(7), ..Default::default() };

@@ -62,7 +62,7 @@ fn reporting_entries_durable_before_the_sync_is_found() {
     found_as(
         Bug::SkipSync,
         &[
-            "has this member's word",
+            "has this member's acknowledgement",
             "applies an entry of term",
             "is lost",
             "does not start",
@@ -110,7 +110,7 @@ fn a_member_started_on_a_stale_disk_is_found() {
             "is lost",
             "both lead term",
             "does not start",
-            "has this member's word",
+            "has this member's acknowledgement",
             "beyond",
             "out of range",
         ],

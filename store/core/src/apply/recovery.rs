@@ -1,4 +1,4 @@
-//! What a recovery changes in the replicated state: the configuration and the timeline, but none of the data.
+//! Applies a quorum recovery to the replicated state. It changes the configuration and the timeline, but no data.
 
 use quorate_api::admin::timeline::Cause;
 
@@ -9,10 +9,10 @@ use crate::log::{Index, Term};
 use crate::membership::{self, Member};
 
 impl Turn<'_> {
-    /// Makes `survivor` the only member, as an entry at `index` would; it needs a turn of its own. The alarms of all lost members are
-    /// removed, too. Nobody would be left to disarm them, and they would stop all writes.
+    /// Makes `survivor` the only member, as an entry at `index` would. It needs a separate turn. Also removes the
+    /// alarms of all lost members, which could never be disarmed and would block all writes.
     pub fn recover(&mut self, index: Index, term: Term, survivor: Member) {
-        assert!(self.outcomes.is_empty() && self.change.is_none(), "a recovery has a turn of its own");
+        assert!(self.outcomes.is_empty() && self.change.is_none(), "a recovery must be applied in a separate turn");
         self.advance(index, term);
         self.end_timeline(Cause::Recovery);
         let id = survivor.id;

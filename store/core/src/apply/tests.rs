@@ -1,4 +1,5 @@
-//! Commands against a store in memory: each rule that etcd's clients see, and random histories against a naive model.
+//! Tests commands against an in-memory store: each rule that etcd's clients observe, and random histories against a
+//! naive model.
 
 mod changes;
 mod count_index;

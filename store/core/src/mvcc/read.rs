@@ -158,7 +158,7 @@ impl<'a> Picked<'a> {
     }
 
     /// Whether to visit another key, given the limit on visits.
-    fn goes_on(&self, visits_max: usize) -> bool {
+    fn wants_more(&self, visits_max: usize) -> bool {
         self.passed < visits_max && !self.is_cut
     }
 
@@ -286,7 +286,7 @@ fn fetch(
         if let Some(kv) = decode_value(row_key, Bytes::copy_from_slice(value))? {
             picked.pass(kv)?;
         }
-        Ok(picked.goes_on(keys_max))
+        Ok(picked.wants_more(keys_max))
     };
     match revision == state.revision {
         true => walk_newest(view, interval, visit),
@@ -305,7 +305,7 @@ fn fetch_without_values(
 ) -> Result<(), Error> {
     walk_bare(view, state, interval, revision, |key, kv| {
         picked.pass(KeyValue { key: Bytes::copy_from_slice(key), ..kv })?;
-        Ok(picked.goes_on(keys_max))
+        Ok(picked.wants_more(keys_max))
     })
 }
 

@@ -34,13 +34,13 @@ pub(super) struct Flush {
     bytes: usize,
     /// Age of the oldest of these changes; `None` without any.
     age_ms: Option<u64>,
-    under_way: Option<InProgress>,
+    in_progress: Option<InProgress>,
 }
 
 impl Flush {
     pub fn new(policy: FlushPolicy) -> Flush {
         let FlushPolicy { bytes_max, age_ms_max, tick_ms: _ } = policy;
-        Flush { bytes_max, age_ms_max, bytes: 0, age_ms: None, under_way: None }
+        Flush { bytes_max, age_ms_max, bytes: 0, age_ms: None, in_progress: None }
     }
 
     pub fn applied(&mut self, log_bytes: usize) {
@@ -61,23 +61,23 @@ impl Flush {
     /// A snapshot replaced the state, and is durable itself.
     pub fn replaced(&mut self) {
         (self.bytes, self.age_ms) = (0, None);
-        self.under_way = self.under_way.map(|_| InProgress::Replaced);
+        self.in_progress = self.in_progress.map(|_| InProgress::Replaced);
     }
 
     fn is_due(&self) -> bool {
         let is_old = self.age_ms.is_some_and(|age| age >= self.age_ms_max);
-        self.under_way.is_none() && (is_old || self.bytes >= self.bytes_max)
+        self.in_progress.is_none() && (is_old || self.bytes >= self.bytes_max)
     }
 
     fn begin(&mut self) {
-        assert_eq!(self.under_way, None, "one flush at a time");
+        assert_eq!(self.in_progress, None, "one flush at a time");
         (self.bytes, self.age_ms) = (0, None);
-        self.under_way = Some(InProgress::Current);
+        self.in_progress = Some(InProgress::Current);
     }
 
     /// Completes the pending flush. Returns whether it flushed the current database.
     fn end(&mut self) -> bool {
-        let ended = self.under_way.take();
+        let ended = self.in_progress.take();
         assert_ne!(ended, None, "a flush must be reported exactly once");
         ended == Some(InProgress::Current)
     }

@@ -37,12 +37,12 @@ pub(super) struct Rounds {
     requested: u64,
     confirmed: u64,
     /// Pending rounds, oldest first. Invariant: all have the same term and leader; contexts and tokens increase.
-    under_way: VecDeque<Round>,
+    pending: VecDeque<Round>,
 }
 
 impl Rounds {
     pub fn new(member: MemberId, boot: u64) -> Rounds {
-        Rounds { member, boot, counter: 0, requested: 0, confirmed: 0, under_way: VecDeque::new() }
+        Rounds { member, boot, counter: 0, requested: 0, confirmed: 0, pending: VecDeque::new() }
     }
 
     pub fn request(&mut self, token: u64) {
@@ -51,7 +51,7 @@ impl Rounds {
 
     /// Abandons the pending rounds. A new round will serve their reads.
     pub fn abandon(&mut self) {
-        self.under_way.clear();
+        self.pending.clear();
     }
 
     pub(super) fn next_context(&mut self) -> Vec<u8> {
@@ -63,9 +63,9 @@ impl Rounds {
 impl Node {
     pub(super) fn start_read_round(&mut self) {
         let (term, leader) = (self.replica.term(), self.replica.leader());
-        self.reads.under_way.retain(|round| round.term == term && round.leader == leader);
+        self.reads.pending.retain(|round| round.term == term && round.leader == leader);
         let late = |round: &Round| self.ticks >= round.began_at_tick + ROUND_TICKS_MAX;
-        if self.reads.under_way.back().is_some_and(|newest| !late(newest)) {
+        if self.reads.pending.back().is_some_and(|newest| !late(newest)) {
             return;
         }
         if self.reads.requested == self.reads.confirmed || leader == 0 {
@@ -76,10 +76,10 @@ impl Node {
             return;
         }
         let context = self.reads.next_context();
-        if self.reads.under_way.len() == ROUNDS_MAX {
-            self.reads.under_way.pop_front();
+        if self.reads.pending.len() == ROUNDS_MAX {
+            self.reads.pending.pop_front();
         }
-        self.reads.under_way.push_back(Round {
+        self.reads.pending.push_back(Round {
             context: context.clone(),
             token: self.reads.requested,
             began_at_tick: self.ticks,
@@ -92,9 +92,9 @@ impl Node {
     pub(super) fn take_reads(&mut self, reads: Vec<ReadReady>, effects: &mut Vec<Effect>) {
         let (term, leader) = (self.replica.term(), self.replica.leader());
         for ReadReady { context, index } in reads {
-            let Some(at) = self.reads.under_way.iter().position(|round| round.context == context) else { continue };
+            let Some(at) = self.reads.pending.iter().position(|round| round.context == context) else { continue };
             // Earlier rounds confirm nothing more than this one.
-            let Some(round) = self.reads.under_way.drain(..=at).next_back() else { continue };
+            let Some(round) = self.reads.pending.drain(..=at).next_back() else { continue };
             if round.term != term || round.leader != leader {
                 // This round was abandoned. The next turn starts a new one.
                 continue;

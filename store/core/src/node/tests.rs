@@ -31,7 +31,7 @@ const ELECTION_TICKS: usize = 10;
 const TICK_MS: u64 = 100;
 /// For members in random runs, which sometimes reach both limits.
 const OFTEN: FlushPolicy = FlushPolicy { bytes_max: 512, age_ms_max: 2_000, tick_ms: TICK_MS };
-/// For members that tests flush by hand.
+/// For members that tests flush manually.
 const NEVER: FlushPolicy = FlushPolicy { bytes_max: usize::MAX, age_ms_max: u64::MAX, tick_ms: TICK_MS };
 
 /// The random numbers of one seed.
@@ -120,7 +120,7 @@ struct World {
 
 struct Cluster {
     hosts: BTreeMap<MemberId, Host>,
-    /// Sender, receiver, what arrives.
+    /// Sender, receiver and the event to deliver.
     network: Vec<(MemberId, MemberId, Event)>,
     world: World,
     chance: Chance,
@@ -144,7 +144,7 @@ impl Host {
             applied,
             truncated: (0, 0),
             last_index,
-            // So little that entries for followers must be read from the log.
+            // Small enough that entries for followers must be read from the log.
             memory_bytes_max: 16,
             seed: seed ^ id ^ (self.disk.boot << 32),
             timing: Timing { election_ticks: ELECTION_TICKS, pre_vote: true },
@@ -183,7 +183,7 @@ impl Cluster {
         Cluster::with(seed, &[1], 3, OFTEN)
     }
 
-    /// Members 1 to `last`. The founders are voters, and the others are new.
+    /// Members 1 to `last`. The bootstrap members are voters, and the others are new.
     fn with(seed: u64, founders: &[MemberId], last: MemberId, flush: FlushPolicy) -> Cluster {
         let mut hosts = BTreeMap::new();
         for id in 1..=last {
@@ -274,13 +274,13 @@ impl Cluster {
                 self.world.flushes += 1;
                 self.flush(id);
                 let host = self.hosts.get_mut(&id).unwrap();
-                // The whole log is kept, for members that were stopped or cut off.
+                // The whole log is kept, for members that were stopped or partitioned.
                 host.events.push(Event::Flushed { applied: host.disk.flushed.0, keep_entries: u64::MAX });
             }
         }
     }
 
-    /// Flushes the applied state of a member. The database sometimes does this by itself.
+    /// Flushes a member's applied state. The database sometimes does this automatically.
     fn flush(&mut self, id: MemberId) {
         let host = self.hosts.get_mut(&id).unwrap();
         let Some(node) = &host.node else { return };
@@ -325,7 +325,7 @@ impl Cluster {
         }
     }
 
-    /// Delivers one message. With faults it may be any of those on the way, or the message may be lost.
+    /// Delivers one message. With faults it may be any message in flight, or may be lost.
     fn deliver(&mut self, faults: bool) {
         if self.network.is_empty() {
             return;

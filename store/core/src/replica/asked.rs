@@ -1,20 +1,22 @@
-//! Snapshots that a member requests because its database is damaged, although its log has no gap. Raft 0.7 supports such requests, but
-//! leaves three problems.
+//! Snapshots that a member requests because its database is corrupt, although its log has no gap. Raft 0.7 supports
+//! such requests, but leaves three problems.
 //!
-//! First: after the request the member accepts no entries, and the snapshot must reach the end of its log at that time, or acknowledged
-//! entries would be lost. Suppose the leader needs this very member to commit these entries, and its acknowledgement was lost. Then the
-//! leader can neither commit them nor build such a snapshot, and both wait for ever. So a request for more than the committed entries is
-//! given up after an election timeout, on both sides. Entries are sent and acknowledged again, and once they are committed the member
-//! repeats its request.
+//! First: after the request the member accepts no entries, and the snapshot must reach the end of its log at that time,
+//! or acknowledged entries would be lost. Suppose the leader needs this member to commit those entries, and its
+//! acknowledgement was lost. The leader can then neither commit them nor build such a snapshot, and both deadlock. A
+//! request beyond the committed entries is therefore abandoned on both sides after an election timeout. The entries are
+//! sent and acknowledged again, and once they are committed the member repeats its request.
 //!
-//! Second: the next leader may need this member to commit entries that this member knows to be committed. So a request ends with the term
-//! of its leader. The member accepts entries of the new leader first, and then repeats its request.
+//! Second: the next leader may need this member to commit entries that this member knows to be committed. A request
+//! therefore expires with its leader's term. The member first accepts the new leader's entries, and then repeats its
+//! request.
 //!
-//! Third: a snapshot may arrive late, for a request from before a restart, and end before entries that the member has acknowledged since.
-//! Raft would accept it while it waits for one, and drop these entries. So it is treated as a snapshot that nobody requested.
+//! Third: a snapshot for a request from before a restart may arrive late, and end before entries that the member has
+//! acknowledged since. Raft would accept it while it waits for a snapshot, and drop those entries. Such a snapshot is
+//! therefore treated as unrequested.
 //!
-//! Each request is answered by one snapshot. The member repeats its request with every answer to its leader until it has the snapshot, and a
-//! leader must not take the last of these for another request.
+//! Each request gets one snapshot. The member repeats its request in every response to its leader until it has the
+//! snapshot, and the leader must not mistake the last of these for a new request.
 
 use std::collections::BTreeMap;
 
@@ -24,35 +26,37 @@ use raft::{INVALID_INDEX, ProgressState, StateRole};
 use super::{Replica, Role};
 use crate::log::{Index, MemberId, Term};
 
-/// The state of such requests.
+/// The state of snapshot requests.
 #[derive(Debug, Default)]
 pub(super) struct Asked {
     /// The term of this member's last request.
     term: Term,
-    /// Number of successive ticks with a pending request for more than the committed entries, by this member or by a follower.
+    /// Number of consecutive ticks with a pending request beyond the committed entries, by this member or by a
+    /// follower.
     waiting_ticks: usize,
-    /// The end of the log at this member's last request that was given up.
+    /// The end of the log at this member's last abandoned request.
     lapsed: Index,
-    /// Followers that have received the snapshot that they requested, and have not acknowledged it: for so many ticks more, a request of theirs is
-    /// one from before that.
+    /// Followers that have received their requested snapshot but not yet acknowledged it, each with the number of ticks
+    /// for which its requests still count as stale.
     served: BTreeMap<MemberId, usize>,
 }
 
 impl Replica {
-    /// Requests a snapshot that reaches the end of this member's log. Until it arrives, no entry is accepted. May be called repeatedly; it
-    /// does nothing without a leader, before an entry of the leader's term has arrived, before the entries of a request that was given
-    /// up are committed, or while a snapshot is being installed: that one is new enough.
+    /// Requests a snapshot that reaches the end of this member's log. No entry is accepted until it arrives. May be
+    /// called repeatedly. It does nothing without a leader, before an entry of the leader's term has arrived, before
+    /// the entries of an abandoned request are committed, or while a snapshot is being installed, because that one is
+    /// new enough.
     pub fn request_snapshot(&mut self) {
         if self.is_installing() {
             return;
         }
-        // A new leader may have replaced the end of the log. Then all of the present log must be committed.
+        // A new leader may have replaced the end of the log. In that case the whole current log must be committed.
         if self.commit() >= self.asked.lapsed.min(self.last_index()) && self.node.request_snapshot().is_ok() {
             self.asked.term = self.term();
         }
     }
 
-    /// Notes that the snapshot for this follower has arrived, or failed. To be called before raft is told.
+    /// Records that the snapshot for this follower has arrived or failed. Call it before reporting that to raft.
     pub(super) fn note_arrival(&mut self, id: MemberId, installed: bool) {
         let is_requested = |progress: &raft::Progress| {
             progress.state == ProgressState::Snapshot && progress.pending_request_snapshot != INVALID_INDEX
@@ -62,7 +66,8 @@ impl Replica {
         }
     }
 
-    /// Hears a follower's answer to this leader. Returns false for a request that was already answered, which raft must not get.
+    /// Inspects a follower's response to this leader. Returns false for a request that was already served, which must
+    /// not reach raft.
     pub(super) fn hear_answer(&mut self, message: &Message) -> bool {
         if self.role() != Role::Leader || message.get_msg_type() != MessageType::MsgAppendResponse {
             return true;
@@ -71,7 +76,8 @@ impl Replica {
             return message.request_snapshot == INVALID_INDEX || !self.asked.served.contains_key(&message.from);
         }
         self.asked.served.remove(&message.from);
-        // The follower's acknowledgement may come before the report that the snapshot has arrived. Raft would go on with the same request.
+        // The follower's acknowledgement may precede the report that the snapshot has arrived. Raft would then serve
+        // the same request again.
         if let Some(progress) = self.node.raft.mut_prs().get_mut(message.from)
             && progress.state == ProgressState::Snapshot
             && message.index >= progress.pending_snapshot
@@ -81,7 +87,7 @@ impl Replica {
         true
     }
 
-    /// Gives up a request to the leader of an earlier term. To be called before a message is given to raft.
+    /// Abandons a request to the leader of an earlier term. Call it before passing a message to raft.
     pub(super) fn drop_former_request(&mut self, message: &Message) {
         use MessageType::{MsgAppend, MsgHeartbeat, MsgSnapshot};
         let is_leaders = matches!(message.get_msg_type(), MsgAppend | MsgHeartbeat | MsgSnapshot);
@@ -91,8 +97,8 @@ impl Replica {
         }
     }
 
-    /// Gives raft a heartbeat while a snapshot is requested. Raft would answer only with the request, which the leader accepts neither as a
-    /// confirmation of reads nor as a sign of life; so this also answers the heartbeat itself.
+    /// Responds to a heartbeat while a snapshot is requested. Raft would respond only with the request, which the
+    /// leader accepts neither as a read confirmation nor as a sign of liveness.
     pub(super) fn answer_heartbeat(&mut self, message: &Message) {
         let raft = &mut self.node.raft;
         let waits = raft.state == StateRole::Follower && raft.pending_request_snapshot != INVALID_INDEX;
@@ -105,8 +111,8 @@ impl Replica {
         self.node.raft.pending_request_snapshot = request;
     }
 
-    /// Gives raft a message. A snapshot that ends before this member's log is treated as one that nobody requested, so that it cannot
-    /// replace a log that agrees with it.
+    /// Passes a message to raft. A snapshot that ends before the end of this member's log is treated as unrequested, so
+    /// that it cannot replace a log that agrees with it.
     pub(super) fn step_asked(&mut self, message: Message) {
         let raft = &mut self.node.raft;
         let is_early = message.get_msg_type() == MessageType::MsgSnapshot
@@ -120,7 +126,8 @@ impl Replica {
         }
     }
 
-    /// Gives up requests that have waited for an election timeout for entries that cannot be committed. To be called at every tick.
+    /// Abandons requests that have waited an election timeout for entries that cannot be committed. Call it at every
+    /// tick.
     pub(super) fn lapse_requests(&mut self) {
         self.asked.served.retain(|_, ticks| {
             *ticks = ticks.saturating_sub(1);
@@ -146,8 +153,8 @@ impl Replica {
         if leads {
             for (_, progress) in raft.mut_prs().iter_mut().filter(|(_, one)| one.pending_request_snapshot > commit) {
                 progress.pending_request_snapshot = INVALID_INDEX;
-                // The follower did not accept what was sent meanwhile, so its progress is probed again. A snapshot that is being sent ends
-                // by its report.
+                // The follower accepted no entries during its request, so its progress is probed again. A snapshot in
+                // flight is completed by its report.
                 if progress.state != ProgressState::Snapshot {
                     progress.become_probe();
                 }

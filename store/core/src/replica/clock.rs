@@ -1,14 +1,15 @@
 //! The election clock, whose timeout can change while raft runs.
 //!
-//! Raft 0.7 has a fixed, private election timeout. Only the elapsed time and the drawn timeout can be set. So raft's timeout is a constant
-//! number of units here, and each tick adds as many units as one heartbeat interval is worth at that time. A change of the timers therefore
-//! touches no other state of raft: leadership, entries and reads go on.
+//! Raft 0.7 has a fixed, private election timeout; only the elapsed time and the randomized timeout can be set. Raft's
+//! timeout is therefore a constant number of units, and each tick adds the units that one heartbeat interval is
+//! currently worth. Changing the timers touches no other raft state, so leadership, replication and reads are
+//! unaffected.
 
 use super::Replica;
 
 /// Raft's election timeout in units. It is large, so that rounding up the value of a tick never shortens a timeout by a whole tick.
 pub(super) const TIMEOUT_UNITS: usize = 1 << 34;
-/// Most ticks in an election timeout. With twice as many, rounding could shorten a timeout by one tick.
+/// Maximum number of ticks in an election timeout. With twice as many, rounding could shorten a timeout by one tick.
 pub const ELECTION_TICKS_MAX: usize = 1 << 16;
 
 /// The units of one tick: `ticks` of them reach the timeout, `ticks - 1` do not.
@@ -24,7 +25,7 @@ pub(super) fn draw(ticks: usize, random: u64) -> usize {
 }
 
 impl Replica {
-    /// Sets the number of ticks in an election timeout. The elapsed part of the present timeout is kept, in proportion.
+    /// Sets the number of ticks in an election timeout. The elapsed fraction of the current timeout is preserved.
     ///
     /// # Panics
     /// With fewer than 2 ticks or more than `ELECTION_TICKS_MAX`.
@@ -44,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_timeout_takes_exactly_its_ticks_whatever_their_number() {
+    fn a_timeout_takes_exactly_its_number_of_ticks() {
         for ticks in [2, 3, 5, 7, 10, 11, 49, 500, 999, 10_000, ELECTION_TICKS_MAX] {
             let units = units_per_tick(ticks);
             assert!(ticks * units >= TIMEOUT_UNITS && (ticks - 1) * units < TIMEOUT_UNITS, "{ticks} ticks");

@@ -1,30 +1,32 @@
-//! Tells followers how far the log is committed.
+//! Broadcasts the commit index to followers.
 //!
-//! Raft 0.7 sends them a message for this alone whenever the commit index rises, and each of them answers it. Here this waits for the end of
-//! the leader's turn. If an entry is proposed by then, its message brings the commit index along.
+//! Raft 0.7 sends a separate message whenever the commit index rises, and each follower responds to it. This module
+//! defers the broadcast to the end of the leader's turn. If an entry is proposed by then, its append carries the commit
+//! index instead.
 
 use super::{Replica, Role};
 
 impl Replica {
-    /// Gives raft something that may raise the commit index.
+    /// Runs a raft step that may raise the commit index.
     pub(super) fn advance(&mut self, step: impl FnOnce(&mut Replica)) {
-        // A successor is told at once: after it was asked to campaign it takes nothing from this leader any more.
+        // Do not defer during a leadership transfer: once the target is told to campaign, it accepts nothing more from
+        // this leader.
         self.node.skip_bcast_commit(self.transferring_to().is_none());
         let before = self.commit();
         step(self);
-        // While a membership change is pending, raft tells them at once, too.
-        self.untold |= self.commit() > before && !self.node.raft.should_bcast_commit();
+        // Raft also broadcasts immediately while a membership change is pending.
+        self.commit_deferred |= self.commit() > before && !self.node.raft.should_bcast_commit();
     }
 
-    /// Tells them now, because the messages before this one did not say it.
+    /// Broadcasts the commit index now, because earlier messages withheld it.
     pub fn tell_commit_again(&mut self) {
-        self.untold = true;
+        self.commit_deferred = true;
         self.tell_commit();
     }
 
-    /// To be called before raft's messages are taken, and before leadership is handed over.
+    /// Sends a deferred broadcast. Call it before raft's messages are taken, and before a leadership transfer.
     pub(super) fn tell_commit(&mut self) {
-        if std::mem::take(&mut self.untold) && self.role() == Role::Leader {
+        if std::mem::take(&mut self.commit_deferred) && self.role() == Role::Leader {
             self.node.raft.bcast_append();
         }
     }

@@ -1,6 +1,6 @@
-//! Converts between our types and the generated types of the raft crate. The data of a membership entry are a ConfChangeV2 message, because
-//! raft reads them when the entry is proposed. We encode it ourselves, field by field, so that the old protobuf 2 crate never decodes bytes
-//! from outside.
+//! Converts between Quorate's types and the raft crate's generated types. A membership entry holds a ConfChangeV2
+//! message, because raft reads it when the entry is proposed. That message is encoded here with prost, so that the old
+//! protobuf 2 crate never decodes untrusted bytes.
 
 use bytes::Bytes;
 use raft::eraftpb;
@@ -18,7 +18,7 @@ struct Single {
     node_id: u64,
 }
 
-/// ConfChangeV2 of raft's protocol; our payload travels in its context.
+/// ConfChangeV2 of raft's protocol. Its context carries Quorate's payload.
 #[derive(Clone, PartialEq, prost::Message)]
 struct ChangeV2 {
     #[prost(int32, tag = "1")]
@@ -33,8 +33,9 @@ const ADD_VOTER: i32 = 0;
 const REMOVE: i32 = 1;
 const ADD_LEARNER: i32 = 2;
 
-/// ConfChangeTransition of raft's protocol: one change is simple and none leaves a joint configuration, or an explicit joint change,
-/// which whoever leads ends by another entry (raft 0.7 may lose its automatic one).
+/// ConfChangeTransition of raft's protocol. With `AUTO`, one change is a simple change and none leaves a joint
+/// configuration. `EXPLICIT` enters a joint configuration that the leader leaves with another entry (raft 0.7 may lose
+/// its automatic one).
 const AUTO: i32 = 0;
 const EXPLICIT: i32 = 2;
 
@@ -43,8 +44,8 @@ pub(super) struct Decoded {
     pub payload: Bytes,
 }
 
-/// Encodes a membership change. `is_learner` tells the present role of a member: a change of URLs adds the member again in that role, which
-/// changes nothing for raft.
+/// Encodes a membership change. `is_learner` gives a member's current role: a URL update adds the member again in that
+/// role, which is a no-op for raft.
 pub(super) fn encode_change(change: &Change, is_learner: impl Fn(u64) -> bool, payload: Bytes) -> Bytes {
     let single = |change: &Change| {
         let (change_type, node_id) = match change {
@@ -54,7 +55,7 @@ pub(super) fn encode_change(change: &Change, is_learner: impl Fn(u64) -> bool, p
             Change::Remove(id) => (REMOVE, *id),
             Change::UpdatePeerUrls { id, .. } if is_learner(*id) => (ADD_LEARNER, *id),
             Change::UpdatePeerUrls { id, .. } => (ADD_VOTER, *id),
-            Change::Joint(_) | Change::Leave => unreachable!("membership allows no joint change inside of one"),
+            Change::Joint(_) | Change::Leave => unreachable!("membership does not allow nested joint changes"),
         };
         Single { change_type, node_id }
     };
@@ -150,7 +151,7 @@ pub(super) fn snapshot_meta(snapshot: &eraftpb::Snapshot) -> SnapshotMeta {
     SnapshotMeta { index: meta.index, term: meta.term, conf_state: conf_state(meta.get_conf_state()) }
 }
 
-/// A snapshot as raft sees it: only its position. Its files are sent on a channel of their own.
+/// A snapshot as raft sees it: only its position. Its files are sent on a separate channel.
 pub(super) fn raft_snapshot(meta: &SnapshotMeta) -> eraftpb::Snapshot {
     let mut raft = eraftpb::Snapshot::default();
     let inner = raft.mut_metadata();

@@ -1,10 +1,12 @@
-//! A change that removes voters, from its commit until it is applied: which voters remain, which leave, and which know of the commit.
+//! Tracks a change that removes voters, from its commit until it is applied: which voters remain, which leave, and
+//! which know of the commit.
 //!
-//! A voter must not leave too early. If only the leaving voters know of the commit, the remaining ones still count them as voters
-//! and may never get a majority of the old configuration again: of two voters the remaining one waits for ever for the vote of the
-//! other. So a leader tells the leaving voters of the commit only when a majority of the remaining ones knows of it, and a leaving
-//! member (`node/apply.rs`) leaves only when it was told. Knowledge is durable: a member syncs the commit index before it answers
-//! that it knows (`node/persist.rs`).
+//! A voter must not leave too early. If only the leaving voters know of the commit, the remaining ones still count them
+//! as voters and may never reach a majority of the old configuration again; with two voters, the remaining one would
+//! wait indefinitely for the other's vote. A leader therefore announces the commit to the leaving voters only when a
+//! majority of the remaining ones knows of it, and a leaving member (`node/apply.rs`) leaves only after that
+//! announcement. This knowledge is durable: a member syncs the commit index before it acknowledges it
+//! (`node/persist.rs`).
 
 use raft::StateRole;
 use raft::eraftpb::{self, MessageType};
@@ -12,10 +14,10 @@ use raft::eraftpb::{self, MessageType};
 use super::{Replica, Role, convert};
 use crate::log::{Entry, EntryKind, Index, MemberId};
 
-/// See the module.
+/// A committed change that removes voters.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Departure {
-    /// The change.
+    /// The index of the change.
     pub index: Index,
     /// The voters after the change.
     pub staying: Vec<MemberId>,
@@ -24,8 +26,8 @@ pub struct Departure {
 }
 
 impl Replica {
-    /// Which voters a committed change removes, if it is the next to be applied. `None` if it removes none, or all of them (the state
-    /// machine refuses that).
+    /// The voters that a committed change removes, if it is the next to be applied. `None` if it removes none, or all
+    /// of them (which the state machine rejects).
     pub fn departure(&self, entry: &Entry) -> Option<Departure> {
         if entry.kind != EntryKind::Membership {
             return None;
@@ -61,25 +63,25 @@ impl Replica {
         self.role() == Role::Leader && count >= raft::majority(departure.staying.len())
     }
 
-    /// Whether this leader may tell the removed voters of the commit of the change at `index`.
+    /// Whether this leader may announce the commit of the change at `index` to the removed voters.
     pub fn tells(&self, index: Index) -> bool {
-        self.told >= index
+        self.announced >= index
     }
 
-    /// Tells all voters of the commit of the change at `index`, also the removed ones.
+    /// Announces the commit of the change at `index` to all voters, including the removed ones.
     pub fn tell(&mut self, index: Index) {
-        self.told = self.told.max(index);
+        self.announced = self.announced.max(index);
         self.node.raft.ping();
     }
 
-    /// The highest commit index in an append or heartbeat of a leader.
+    /// The highest commit index received in a leader's append or heartbeat.
     pub fn heard_commit(&self) -> Index {
         self.heard_commit
     }
 
-    /// Accepts the commit index in a refused vote even if the voter is in an earlier term; raft would drop that message. A removed voter
-    /// refuses to vote for a member with a shorter log than its own, and does not campaign itself. If nobody else knows of the commit, this
-    /// is the only way in which the others can learn it.
+    /// Accepts the commit index in a vote rejection even if the voter is in an earlier term; raft would drop that
+    /// message. A removed voter rejects a candidate with a shorter log, and does not campaign itself. If no other
+    /// member knows of the commit, this is the only way for the others to learn of it.
     pub(super) fn hear_refusal(&self, message: &mut eraftpb::Message) {
         if message.get_msg_type() == MessageType::MsgRequestPreVoteResponse && message.reject {
             message.term = message.term.max(self.term());
@@ -88,16 +90,17 @@ impl Replica {
 
     pub(super) fn hear_commit(&mut self, kind: MessageType, term: u64, commit: Index) {
         let tells = matches!(kind, MessageType::MsgAppend | MessageType::MsgHeartbeat);
-        // A message from an old leader is not accepted: entries that it did not commit itself may have been replaced.
+        // Ignore a former leader: entries that it did not commit itself may have been replaced.
         if tells && term >= self.term() {
             self.heard_commit = self.heard_commit.max(commit);
         }
     }
 
-    /// Makes a leader that has applied its own removal step down, and asks the remaining voter with the newest log to campaign at once.
+    /// Makes a leader that has applied its own removal step down, and tells the remaining voter with the longest log to
+    /// campaign immediately.
     ///
-    /// Raft 0.7 goes on leading after its own removal, and panics when the next sync or append answer makes it look for its own
-    /// progress.
+    /// Raft 0.7 keeps leading after its own removal, and panics when the next sync or append response makes it look up
+    /// its own progress.
     pub(super) fn depart(&mut self) {
         let raft = &mut self.node.raft;
         if raft.state != StateRole::Leader || raft.prs().get(raft.id).is_some() {
@@ -114,10 +117,10 @@ impl Replica {
         self.overwrite_election_timeout();
     }
 
-    /// Lowers the commit index in messages to removed voters while they may not know of the change.
+    /// Lowers the commit index in messages to removed voters until the change may be announced to them.
     pub(super) fn withhold(&self, messages: &mut [eraftpb::Message]) {
         let store = &self.node.raft.raft_log.store;
-        let Some(index) = store.first_change_above(self.told.max(self.node.raft.raft_log.applied)) else { return };
+        let Some(index) = store.first_change_above(self.announced.max(self.node.raft.raft_log.applied)) else { return };
         let Some(departure) = store.change_at(index).and_then(|entry| self.departure(&entry)) else { return };
         for message in messages {
             let tells = matches!(message.get_msg_type(), MessageType::MsgAppend | MessageType::MsgHeartbeat);

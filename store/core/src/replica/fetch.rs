@@ -1,8 +1,8 @@
-//! Old entries for followers. Only the very end of the log is sent from memory. Everything older is read by another thread
-//! (`Effect::ReadLog`), so that ticks, proposals and other followers never wait for it.
+//! Fetches old entries for followers. Only the very end of the log is sent from memory. Older entries are read by
+//! another thread (`Effect::ReadLog`), so that ticks, proposals and other followers never wait for the read.
 //!
-//! Raft asks for entries while it builds a message. If they are not in memory, they are requested once, raft sends nothing, and when they
-//! arrive they go to every follower that needs them next.
+//! Raft asks for entries while it builds a message. If they are not in memory, they are requested once and raft sends
+//! nothing. When they arrive, they are sent to every follower that needs them next.
 
 use std::collections::BTreeMap;
 
@@ -12,23 +12,24 @@ use super::store::LogReadError;
 use super::{Replica, Role};
 use crate::log::{Entry, Index, MemberId, Term};
 
-/// Ranges that may be pending. A follower needs one at a time; after a lost connection it may need another one.
+/// Maximum number of pending ranges. A follower needs one at a time, and possibly another after a lost connection.
 pub const LOG_READS_MAX: usize = 16;
-/// Bytes of one range; less than a message may have. Leader and follower handle a range without a pause, and other work waits meanwhile.
+/// Maximum bytes per range; less than the message limit, because leader and follower block other work while they
+/// process a range.
 const PIECE_BYTES_MAX: u64 = 128 << 10;
-/// Append messages in flight to a follower that is far behind. The queue to each peer is limited; what does not fit is dropped and would be
-/// read again.
+/// Maximum appends in flight to a follower that is far behind. The queue to each peer is bounded; appends that do not
+/// fit are dropped and would have to be read again.
 const MESSAGES_IN_FLIGHT_BEHIND: usize = 128;
 
 /// A range of the log that a leader needs for a follower.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LogRange {
-    /// The leader's term at the request. In another term the entries may have been replaced meanwhile.
+    /// The leader's term at the time of the request. In another term the entries may have been replaced.
     pub term: Term,
     pub low: Index,
-    /// One above the last.
+    /// Exclusive.
     pub high: Index,
-    /// As `LogReader::entries`.
+    /// Same as in `LogReader::entries`.
     pub bytes_max: u64,
 }
 
@@ -47,13 +48,13 @@ enum Piece {
     },
     Asked,
     Read(Vec<Entry>),
-    /// The log cannot return these entries. Most errors would make raft stop the member. One does not: that the log was cut. Raft then
-    /// sends a snapshot, which contains the entries, whatever is wrong with the log.
+    /// The log cannot return these entries. Most storage errors would make raft stop the member, but `Compacted` makes
+    /// it send a snapshot, which contains the entries whatever is wrong with the log.
     Lost,
 }
 
 impl Fetches {
-    /// The entries from `low` on, below `high`, if they have been read.
+    /// The entries `low..high`, if they have been read.
     ///
     /// # Errors
     /// They are not read yet, or the log has lost them.
@@ -63,7 +64,7 @@ impl Fetches {
             Some(Piece::Lost) => Err(StorageError::Compacted),
             Some(Piece::Wanted { .. } | Piece::Asked) => Err(StorageError::LogTemporarilyUnavailable),
             None => {
-                // Otherwise raft asks again when it hears of the follower next.
+                // At the limit, raft asks again when it next hears from the follower.
                 if self.pieces.len() < LOG_READS_MAX {
                     self.pieces.insert(low, Piece::Wanted { high, bytes_max: bytes_max.min(PIECE_BYTES_MAX) });
                 }
@@ -85,7 +86,7 @@ impl Fetches {
 }
 
 impl Replica {
-    /// Takes the ranges to read from the log. Each must be answered by `log_read`, once.
+    /// Takes the ranges to read from the log. Each must be completed by exactly one call of `log_read`.
     pub fn take_wanted_log_reads(&mut self) -> Vec<LogRange> {
         let term = self.term();
         self.node.mut_store().fetches_mut().take_wanted(term)

@@ -1,17 +1,20 @@
-//! Finds out that this member's log lacks entries that it has acknowledged. There are two causes. The disk may have damaged the last synced
-//! group of the log; if nothing was written behind it, that looks like a write that a crash interrupted (`wal_format`). Or an old copy of
-//! the data directory was restored. The member cannot know this itself. A leader that received the acknowledgement knows it, and reports a
-//! commit index beyond the end of this log.
+//! Detects that this member's log lacks entries that it has acknowledged. There are two causes. The disk may have
+//! corrupted the last synced group of the log; if nothing was written after it, that looks like a torn write
+//! (`wal_format`). Or an old copy of the data directory was restored. The member cannot detect this alone, but a leader
+//! that received the acknowledgement reports a commit index beyond the end of this log.
 //!
-//! Raft 0.7 would panic then. With an old copy that has other entries at these positions it would even take those for committed. This
-//! module ends the process with an error instead. Until then the member may have voted for a candidate that lacks these entries, too; only
-//! the disks of the other members protect them (`docs/correctness.md`).
+//! Raft 0.7 would then panic. With an old copy that has different entries at these indexes, it would even treat those
+//! as committed. This module makes the process exit with an error instead. Before that, the member may have voted for a
+//! candidate that also lacks these entries; only the other members' disks protect them (`docs/correctness.md`).
 //!
-//! If most members lack them, because all of these were put back to old copies, they elect a leader that has other entries there. Raft 0.7 looks
-//! at no entry below the commit index of a member that still has them, and answers that it has everything up to there. The leader would
-//! count that as acknowledged, and clients would read here what nobody else knows. So such a member ends, too, and says how its data can be used.
-//! It finds out in two ways. It compares the terms of the entries that the leader sends. And with every answer it tells how far it has committed:
-//! if that is beyond the end of the leader's log, the leader does not count on it, and says so in the next heartbeat. An older version ignores that.
+//! If a majority lacks the entries because it was rolled back to old copies, it elects a leader that has different
+//! entries at those indexes. On a member that still has them, raft 0.7 checks no entry below the commit index and
+//! acknowledges everything up to there. The leader would count that acknowledgement, and clients would read data here
+//! that no other member has. Such a member therefore exits too, with instructions for using its data.
+//!
+//! It detects this in two ways. It compares the terms of the entries that the leader sends. It also includes its commit
+//! index in every response: if that is beyond the end of the leader's log, the leader ignores the response and reports
+//! this in the next heartbeat. Older versions ignore that report.
 
 use std::collections::BTreeMap;
 
@@ -21,14 +24,15 @@ use super::{Replica, Role};
 use crate::log::{Index, MemberId, Term};
 use crate::wal_format::REBUILD;
 
-/// See the module.
+/// A loss of acknowledged entries, which is fatal to this member.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Loss {
     /// This member lacks entries.
     #[error(
-        "the log has what this member acknowledged up to entry {last} at most, but member {leader:x}, which leads, has this member's word for \
-         entry {acknowledged}: the disk lost what was synced, an old copy of the directory was put back, or another process runs on a copy of it and has to end; \
-         else {REBUILD}"
+        "the log retains acknowledged entries up to {last} at most, but leader {leader:x} has this member's \
+         acknowledgement of entry {acknowledged}: the disk lost synced data, an old copy of the data directory \
+         was restored, or another process runs on a copy of it. Stop that process if there is one; otherwise \
+         {REBUILD}"
     )]
     Own {
         leader: MemberId,
@@ -38,33 +42,37 @@ pub enum Loss {
     },
     /// The leader lacks entries that this member knows to be committed.
     #[error(
-        "member {leader:x}, which leads, lacks entry {index} (term {term} or earlier), which this member knows to be committed: most members lost \
-         what they had acknowledged, or were put back to old copies of their directories. This one has everything up to entry {committed}, so keep \
-         a copy of its directory. To go on with its data, stop the others and start it with --force-new-cluster; to go on with theirs, {REBUILD}"
+        "leader {leader:x} lacks entry {index} (term {term} or earlier), which this member knows to be \
+         committed: a majority of the members lost acknowledged entries, or was rolled back to old copies of \
+         their data directories. This member has all entries up to {committed}, so keep a copy of its data \
+         directory. To continue with its data, stop the others and start it with --force-new-cluster; to continue \
+         with theirs, {REBUILD}"
     )]
     Others {
         leader: MemberId,
-        /// A committed entry that the leader does not have, or has differently.
+        /// A committed entry that is missing or different in the leader's log.
         index: Index,
-        /// Its term here. If it was cut from this log, the term of an entry behind it, which is the same or a later one.
+        /// Its term in this log. If it was truncated, the term of a later entry, which is the same or higher.
         term: Term,
         committed: Index,
     },
 }
 
-/// What a leader and its followers have said of their logs in a term.
+/// What a leader and its followers have reported about their logs in one term.
 #[derive(Debug, Default)]
-pub(super) struct Word {
+pub(super) struct LogReports {
     term: Term,
-    /// What this member has acknowledged to the leader, as that one's heartbeats show.
+    /// The highest index that this member has acknowledged to the leader, according to the leader's heartbeats.
     acknowledged: Index,
-    /// Followers that have committed more than this leader has, and the last entry of this log when they said so.
+    /// Followers whose commit index is beyond this leader's log, each with this log's last index at the time of the
+    /// report.
     ahead: BTreeMap<MemberId, Index>,
 }
 
 impl Replica {
-    /// Checks whether a message shows a loss. A heartbeat never contains a commit index beyond what this member has acknowledged to its
-    /// leader. And no leader of this term or a later one has made this member drop or replace such an entry.
+    /// Checks whether a message proves a loss. A heartbeat never carries a commit index beyond what this member has
+    /// acknowledged to its leader, and no leader of this or a later term can have made this member drop or replace such
+    /// an entry.
     pub(super) fn loss(&mut self, message: &Message) -> Option<Loss> {
         if message.term < self.term() {
             return None;
@@ -73,23 +81,24 @@ impl Replica {
         if forgotten.is_some() {
             return forgotten;
         }
-        if self.word.term != message.term {
-            self.word = Word { term: message.term, ..Word::default() };
+        if self.log_reports.term != message.term {
+            self.log_reports = LogReports { term: message.term, ..LogReports::default() };
         }
         let last = match message.get_msg_type() {
             MessageType::MsgHeartbeat => {
-                self.word.acknowledged = self.word.acknowledged.max(message.commit);
+                self.log_reports.acknowledged = self.log_reports.acknowledged.max(message.commit);
                 self.last_index()
             }
             MessageType::MsgAppend if self.differs_at(message.index, message.log_term) => message.index - 1,
             _ => return None,
         };
-        let acknowledged = self.word.acknowledged;
+        let acknowledged = self.log_reports.acknowledged;
         (acknowledged > last).then_some(Loss::Own { leader: message.from, acknowledged, last })
     }
 
-    /// Whether the leader lacks an entry that is committed here. It always has all of them, unless members forgot some. Logs that agree in one
-    /// entry agree in all before it, so only the last one is compared that may be committed here.
+    /// Checks whether the leader lacks an entry that is committed here, which is possible only if members lost entries.
+    /// Logs that agree on one entry agree on all earlier ones, so only the last entry that may be committed here is
+    /// compared.
     fn forgotten(&self, message: &Message) -> Option<Loss> {
         let committed = self.commit();
         // The term is that of the leader's entry; `None` if it has none there.
@@ -105,30 +114,31 @@ impl Replica {
                 let snapshot = message.get_snapshot().get_metadata();
                 (snapshot.index, Some(snapshot.term))
             }
-            // See `tell_ahead`. Meanwhile this member may have been put back to an old copy itself.
+            // See `tell_ahead`. This member may itself have been rolled back to an old copy since its report.
             MessageType::MsgHeartbeat if message.reject && message.reject_hint < committed => {
                 (message.reject_hint + 1, None)
             }
             _ => return None,
         };
         let (known, term) = self.known_from(index)?;
-        // Terms never fall within a log. So an entry that was cut here had no later term than the one that is known behind it. 0 stands for a
-        // term that the leader does not know any more.
+        // Terms never decrease within a log, so an entry that was truncated here had no higher term than the next known
+        // one. 0 means that the leader no longer knows the term.
         let differs = |theirs: Term| theirs > term || (known == index && theirs != term && theirs > 0);
         theirs.is_none_or(differs).then_some(Loss::Others { leader: message.from, index, term, committed })
     }
 
-    /// The first committed entry from `index` on whose term is known, and that term. The term of the last entry that was cut is kept. Raft
-    /// learns of a cut a moment later, and cannot read the terms of what is gone; then it is the last committed entry.
+    /// The first committed entry from `index` onwards whose term is known, with that term. The term of the last
+    /// truncated entry is retained. Raft learns of a truncation slightly later and cannot read the deleted terms until
+    /// then; in that case this is the last committed entry.
     fn known_from(&self, index: Index) -> Option<(Index, Term)> {
         let cut = self.node.raft.raft_log.first_index() - 1;
         let known = |at: Index| self.term_at(at).filter(|term| *term > 0).map(|term| (at, term));
         known(index.max(cut)).or_else(|| known(self.commit()))
     }
 
-    /// Whether a follower of this leader answers that it has more committed entries than this leader has entries. That proves a loss, because
-    /// who is elected has all that were committed before, and its log never becomes shorter while it leads. Raft must not get such an answer:
-    /// it would count the follower for entries that this one never gets.
+    /// Whether a follower's response reports a commit index beyond the end of this leader's log. That proves a loss,
+    /// because an elected leader has all previously committed entries, and its log never shrinks while it leads. Such a
+    /// response must not reach raft, which would count the follower for entries that it never receives.
     pub(super) fn is_ahead(&mut self, message: &Message) -> bool {
         let kind = message.get_msg_type();
         let answers = matches!(kind, MessageType::MsgAppendResponse | MessageType::MsgHeartbeatResponse);
@@ -138,25 +148,26 @@ impl Replica {
         let has = if message.reject { message.commit } else { message.commit.max(message.index) };
         let last = self.last_index();
         if has > last && self.node.raft.prs().get(message.from).is_some() {
-            self.word.ahead.insert(message.from, last);
+            self.log_reports.ahead.insert(message.from, last);
         }
         has > last
     }
 
-    /// Tells such followers by the next heartbeat where this log ended, in a field that raft uses in other messages only. No heartbeat of a
-    /// cluster that forgot nothing has it.
+    /// Reports the end of this log to such followers in the next heartbeat, in a field that raft uses only in other
+    /// messages. The field is never set in a cluster without a loss.
     pub(super) fn tell_ahead(&mut self, messages: &mut [Message]) {
-        if self.word.ahead.is_empty() || self.word.term != self.term() {
+        if self.log_reports.ahead.is_empty() || self.log_reports.term != self.term() {
             return;
         }
         for message in messages.iter_mut().filter(|message| message.get_msg_type() == MessageType::MsgHeartbeat) {
-            if let Some(last) = self.word.ahead.remove(&message.to) {
+            if let Some(last) = self.log_reports.ahead.remove(&message.to) {
                 (message.reject, message.reject_hint) = (true, last);
             }
         }
     }
 
-    /// Whether the log has an entry of another term at this index. Committed entries are not checked, because they may be cut already.
+    /// Whether the log has an entry of another term at this index. Committed entries are not checked, because they may
+    /// already be truncated.
     fn differs_at(&self, index: Index, term: Term) -> bool {
         index > self.commit() && index <= self.last_index() && self.term_at(index).is_some_and(|own| own != term)
     }
@@ -165,9 +176,9 @@ impl Replica {
         self.node.raft.raft_log.term(index).ok()
     }
 
-    /// Ignores the commit index of a heartbeat until the last entry of this log is one of the leader's term, which proves that both logs
-    /// agree. The leader relies on acknowledgements that an old copy of the log would not contain. Every leader begins with an entry of its
-    /// own, and that brings the same commit index.
+    /// Ignores a heartbeat's commit index until the last entry of this log has the leader's term, which proves that
+    /// both logs agree. The leader relies on acknowledgements that an old copy of the log would not contain. Every
+    /// leader starts its term with a new entry, whose append carries the same commit index.
     pub(super) fn distrust(&self, message: &mut Message) {
         let is_heartbeat = message.get_msg_type() == MessageType::MsgHeartbeat;
         if is_heartbeat && self.term_at(self.last_index()) != Some(message.term) {

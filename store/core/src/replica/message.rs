@@ -1,4 +1,5 @@
-//! A raft message between members, with an encoding of our own: the old protobuf 2 crate never decodes bytes from the network.
+//! Raft messages between members, in a custom encoding, so that the old protobuf 2 crate never decodes bytes from the
+//! network.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use raft::eraftpb::{self, MessageType};
@@ -6,9 +7,10 @@ use raft::eraftpb::{self, MessageType};
 use super::convert;
 use crate::log::{ConfState, Entry, EntryKind, Index, MemberId, SnapshotMeta, Term};
 
-/// Entries in one message that a receiver accepts; one message is at most a mebibyte of data, or one large entry.
+/// Maximum number of entries that a receiver accepts in one message. A message has at most 1 MiB of data, or one large
+/// entry.
 const ENTRIES_MAX: u32 = 1 << 20;
-/// Members in a snapshot's configuration that a receiver accepts.
+/// Maximum number of members that a receiver accepts in a snapshot's configuration.
 const MEMBERS_MAX: u32 = 1 << 10;
 
 /// A message to or from another member.
@@ -18,7 +20,7 @@ pub struct Message(eraftpb::Message);
 /// The bytes are not a valid message; the connection is closed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
-    #[error("raft message ends {missing} bytes early")]
+    #[error("raft message is truncated: {missing} bytes are missing")]
     Truncated { missing: usize },
     #[error("raft message of kind {kind} is unknown")]
     Kind { kind: u8 },
@@ -66,36 +68,37 @@ impl Message {
         self.0.term
     }
 
-    /// Whether it can carry entries of a leader.
+    /// Whether it is an append that carries entries.
     pub fn has_entries(&self) -> bool {
         self.0.get_msg_type() == MessageType::MsgAppend && !self.0.entries.is_empty()
     }
 
-    /// Whether the follower promises nothing by this message, so that it need not wait for the disk: an answer to a heartbeat, or a request
-    /// for a read index.
+    /// Whether this follower message makes no promise, so that it need not wait for the disk: a heartbeat response or a
+    /// ReadIndex request.
     pub fn promises_nothing(&self) -> bool {
         matches!(self.0.get_msg_type(), MessageType::MsgHeartbeatResponse | MessageType::MsgReadIndex)
     }
 
-    /// Whether the follower can use a leader's message also without the newest commit index: entries, a heartbeat, or the request to campaign.
+    /// Whether this leader message is useful without the newest commit index: an append, a heartbeat, or a request to
+    /// campaign.
     pub fn goes_without_commit(&self) -> bool {
         matches!(self.0.get_msg_type(), MessageType::MsgAppend | MessageType::MsgHeartbeat | MessageType::MsgTimeoutNow)
     }
 
-    /// Whether it says that the entry at `index` is committed.
+    /// Whether it reports the entry at `index` as committed.
     pub fn tells_commit_of(&self, index: Index) -> bool {
         self.0.commit >= index
     }
 
-    /// The same message, which does not say that the entries from `index` on are committed.
+    /// The same message with its commit index capped below `index`.
     #[must_use]
     pub fn without_commit_from(mut self, index: Index) -> Message {
         self.0.commit = self.0.commit.min(index.saturating_sub(1));
         self
     }
 
-    /// Changes a follower's answer to a heartbeat, which normally makes the leader send missing entries, into one that only shows that the
-    /// follower is alive.
+    /// Changes a heartbeat response, which normally makes the leader send missing entries, into a message that only
+    /// shows that the follower is alive.
     pub fn ask_for_nothing(&mut self) {
         if self.0.get_msg_type() == MessageType::MsgHeartbeatResponse {
             let eraftpb::Message { from, to, term, .. } = self.0;
@@ -115,7 +118,7 @@ impl Message {
         self.0.entries.len()
     }
 
-    /// The position of a snapshot message. Its files are sent before it, on a channel of their own.
+    /// The position of a snapshot message. The snapshot's files are sent before it, on a separate channel.
     pub fn snapshot(&self) -> Option<SnapshotMeta> {
         (self.0.get_msg_type() == MessageType::MsgSnapshot).then(|| convert::snapshot_meta(self.0.get_snapshot()))
     }
@@ -154,7 +157,7 @@ impl Message {
     }
 
     /// # Errors
-    /// The bytes are no message of this version.
+    /// The bytes are not a valid message for this version.
     pub fn decode(mut data: Bytes) -> Result<Message, DecodeError> {
         let data = &mut data;
         let wire = take(data, 1)?.get_u8();
@@ -248,7 +251,7 @@ fn take_snapshot(data: &mut Bytes) -> Result<SnapshotMeta, DecodeError> {
         if ids.is_sorted_by(|a, b| a < b) {
             Ok(ids)
         } else {
-            Err(DecodeError::Malformed(format!("members {ids:x?} of a snapshot do not ascend")))
+            Err(DecodeError::Malformed(format!("members {ids:x?} of a snapshot are not in ascending order")))
         }
     };
     let (voters, learners, outgoing, learners_next) = (ids()?, ids()?, ids()?, ids()?);
@@ -298,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn a_configuration_out_of_order_is_refused() {
+    fn an_unsorted_configuration_is_rejected() {
         let mut data = BytesMut::new();
         snapshot().encode(&mut data);
         let one_then_two = [0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 2];
@@ -308,14 +311,14 @@ mod tests {
     }
 
     #[test]
-    fn every_cut_of_a_message_is_refused() {
+    fn every_truncation_of_a_message_is_rejected() {
         for message in [append(), snapshot()] {
             let mut data = BytesMut::new();
             message.encode(&mut data);
             let data = data.freeze();
             for length in 0..data.len() {
                 let error = Message::decode(data.slice(..length));
-                assert!(error.is_err(), "the first {length} of {} bytes were taken for a message", data.len());
+                assert!(error.is_err(), "the first {length} of {} bytes were accepted as a message", data.len());
             }
         }
     }

@@ -31,18 +31,20 @@ use crate::log::{ConfState, Entry, EntryKind, HardState, Index, MemberId, Snapsh
 use crate::membership::{Change, best_successor};
 use store::LogStore;
 
-/// Bytes of applied entries that stay in memory by default. Followers are sent only the last of them from there (`store.rs`); older ones
-/// are read from the WAL, so more memory would be of no use.
+/// Default bytes of applied entries to keep in memory. Only the newest are sent to followers from memory (`store.rs`);
+/// older ones are read from the WAL, so more memory would not help.
 pub const MEMORY_BYTES_MAX: usize = 4 << 20;
-/// Largest append message; raft's default of 0 would mean one entry a message.
+/// Largest append message; raft's default of 0 would mean one entry per message.
 const MESSAGE_BYTES_MAX: u64 = 1 << 20;
 /// Append messages in flight to one follower that is not far behind.
 const MESSAGES_IN_FLIGHT_MAX: usize = 512;
-/// Bytes of committed entries that are handed over in one turn. It also limits what this thread reads from the log at once.
+/// Maximum bytes of committed entries returned in one turn. It also limits how much this thread reads from the log at a
+/// time.
 const COMMITTED_BYTES_MAX: u64 = 16 << 20;
-/// Bytes of proposed entries that are not committed. Above this limit raft refuses proposals, and they stay in the queue.
+/// Maximum bytes of uncommitted entries. Above this limit raft rejects proposals, and they stay in the queue.
 const UNCOMMITTED_BYTES_MAX: u64 = 128 << 20;
-/// A campaign reads all entries between the applied and the committed index at once. With more than this many, no campaign starts.
+/// A campaign reads all entries between the applied and the commit index in one step, so none starts with more than
+/// this many.
 const CAMPAIGN_GAP_ENTRIES_MAX: u64 = 5_000;
 
 /// Raft's clock is the tick: one heartbeat interval.
@@ -53,7 +55,7 @@ pub struct Timing {
     pub pre_vote: bool,
 }
 
-/// How much a leader sends to a follower before it has an answer.
+/// How much a leader sends to a follower before it waits for a response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Window {
     /// Largest append message; one entry may be larger.
@@ -95,12 +97,12 @@ pub enum Role {
     Leader,
 }
 
-/// Why a proposal was not handed to raft; it may be proposed again.
+/// Why raft did not accept a proposal. It may be proposed again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Dropped {
-    #[error("not the leader, or leadership is being handed over")]
+    #[error("not the leader, or leadership is being transferred")]
     NotLeader,
-    #[error("{UNCOMMITTED_BYTES_MAX} bytes wait to be committed")]
+    #[error("{UNCOMMITTED_BYTES_MAX} bytes are waiting to be committed")]
     OverLimit,
     #[error("another membership change is in flight")]
     ChangeInFlight,
@@ -140,25 +142,25 @@ pub struct ReadReady {
 
 pub struct Replica {
     node: RawNode<LogStore>,
-    /// State of the random generator (xorshift) for election timeouts. Raft draws its own from the thread's generator, which could not be
-    /// replayed.
+    /// State of the random generator (xorshift) for election timeouts. Raft uses the thread's generator, which cannot
+    /// be replayed.
     rng: u64,
     timing: Timing,
     window: Window,
-    /// The commit index at the start. Raft's clock stands still until it is applied, because raft's configuration is the one at the applied
-    /// index.
+    /// The commit index at startup. Raft's clock is paused until it is applied, because raft uses the configuration at
+    /// the applied index.
     replay_until: Index,
-    /// Committed entries are not applied any more, because the database is damaged.
+    /// Committed entries are no longer applied, because the database is corrupt.
     halted: bool,
-    /// The voters that are removed by changes up to this index may know of them (`departure`).
-    told: Index,
+    /// Changes up to this index may be announced to the voters that they remove (`departure`).
+    announced: Index,
     heard_commit: Index,
-    /// The followers have not been told of the commit index (`commits`).
-    untold: bool,
+    /// The commit index has not yet been broadcast to the followers (`commits`).
+    commit_deferred: bool,
     asked: asked::Asked,
     /// See `set_installing`.
     installing: bool,
-    word: loss::Word,
+    log_reports: loss::LogReports,
 }
 
 impl Replica {
@@ -180,9 +182,9 @@ impl Replica {
             max_inflight_msgs: window.messages_max,
             check_quorum: true,
             pre_vote: timing.pre_vote,
-            // Raft 0.7 merges entries into a waiting message without entries whatever its index is: after a rejection a follower
-            // would get entries 39.. under index 43 and acknowledge entries that it does not have. Batches are made by `node`
-            // anyway.
+            // Raft 0.7 merges entries into a pending empty append regardless of its index: after a rejection, a
+            // follower would get entries 39.. under index 43 and acknowledge entries that it does not have. `node`
+            // batches entries anyway.
             batch_append: false,
             max_uncommitted_size: UNCOMMITTED_BYTES_MAX,
             max_committed_size_per_ready: COMMITTED_BYTES_MAX,
@@ -198,16 +200,16 @@ impl Replica {
             window,
             replay_until: hard_state.commit,
             halted: false,
-            told: 0,
+            announced: 0,
             heard_commit: 0,
-            untold: false,
+            commit_deferred: false,
             asked: asked::Asked::default(),
             installing: false,
-            word: loss::Word::default(),
+            log_reports: loss::LogReports::default(),
         };
         replica.draw_election_timeout();
-        // As in etcd, a starting member does not wait for a whole timeout before it campaigns, but for the random part of it and one tick:
-        // a live leader is heard within one heartbeat.
+        // As in etcd, a starting member waits only for the random part of the timeout plus one tick before it
+        // campaigns, because a live leader sends a heartbeat within that time.
         replica.node.raft.election_elapsed = clock::TIMEOUT_UNITS - clock::units_per_tick(timing.election_ticks);
         replica
     }
@@ -247,17 +249,17 @@ impl Replica {
         self.node.raft.raft_log.last_index()
     }
 
-    /// Term of the last entry; 0 of an empty log.
+    /// Term of the last entry; 0 for an empty log.
     pub fn last_term(&self) -> Term {
         self.node.raft.raft_log.term(self.last_index()).unwrap_or(0)
     }
 
-    /// Whether this member leads and has committed an entry of its own term: only then it knows what is committed.
+    /// Whether this member leads and has committed an entry of its own term. Only then does it know the commit index.
     pub fn leads_with_commit(&self) -> bool {
         self.role() == Role::Leader && self.node.raft.commit_to_current_term()
     }
 
-    /// Whether this member is the only voter. A learner beside the only voter is not.
+    /// Whether this member is the only voter. False on a learner in a cluster with one voter.
     pub fn is_sole_voter(&self) -> bool {
         let raft = &self.node.raft;
         raft.prs().is_singleton() && raft.promotable()
@@ -294,8 +296,8 @@ impl Replica {
         self.node.raft.prs().iter().map(of).collect()
     }
 
-    /// The first entry that a follower may still need from this leader, of the followers for which `answers` is true. One above the last
-    /// entry if none needs any. A follower that is being sent a snapshot will need what comes after it.
+    /// The first entry that any follower for which `answers` is true may still need from this leader; one above the
+    /// last entry if none needs any. A follower that is receiving a snapshot will need the entries after it.
     pub fn log_wanted_from(&self, answers: impl Fn(MemberId) -> bool) -> Index {
         let after = self.last_index() + 1;
         if self.role() != Role::Leader {
@@ -305,8 +307,8 @@ impl Replica {
         others.map(|(_, progress)| progress.matched.max(progress.pending_snapshot) + 1).min().unwrap_or(after)
     }
 
-    /// The voter to which this leader should hand leadership: the one with the newest log of those that were heard lately and remain
-    /// voters. `tried` is the one that did not keep or take it before; it is chosen only if there is no other.
+    /// The target for a leadership transfer: the recently active, remaining voter with the longest log. `tried` is the
+    /// target of an earlier failed transfer, and is chosen only if there is no other.
     pub fn successor(&self, tried: Option<MemberId>) -> Option<MemberId> {
         let voters = self.node.raft.prs().conf().to_conf_state().voters;
         best_successor(&self.progress(), self.id(), |id| voters.contains(&id), |id| Some(id) == tried)
@@ -324,7 +326,7 @@ impl Replica {
             }
             let log = &self.node.raft.raft_log;
             if self.is_sole_voter() && log.persisted < log.last_index() {
-                // Raft 0.7 asserts that the log is durable when a leader begins. The sync is pending.
+                // Raft 0.7 asserts that the log is durable when a member becomes leader, and the sync is still pending.
                 return;
             }
             if self.is_sole_voter() {
@@ -338,10 +340,10 @@ impl Replica {
         self.overwrite_election_timeout();
     }
 
-    /// Whether this member may campaign. During a replay it may not, because it does not know the newest committed configuration yet. A
-    /// member with a damaged database never ends its replay. It may campaign all the same, because beside dead members it may hold the only
-    /// copy of an acknowledged entry. Raft allows that only if no membership change is among the committed entries that are not applied;
-    /// their number is limited (`node/space.rs`).
+    /// Whether this member may campaign. It may not during replay, because it does not yet know the newest committed
+    /// configuration. A member with a corrupt database never finishes its replay, but may campaign anyway, because it
+    /// may hold the only copy of an acknowledged entry among the live members. Raft allows that only if the committed
+    /// but unapplied entries contain no membership change; their number is limited (`node/space.rs`).
     fn may_campaign(&self) -> bool {
         if self.is_installing() {
             return false;
@@ -350,13 +352,13 @@ impl Replica {
         self.halted || (applied >= self.replay_until && self.commit() - applied <= CAMPAIGN_GAP_ENTRIES_MAX)
     }
 
-    /// Sets whether applying has stopped because the database is damaged.
+    /// Sets whether apply has halted because the database is corrupt.
     pub fn set_halted(&mut self, halted: bool) {
         self.halted = halted;
     }
 
-    /// Whether a snapshot was accepted and has not replaced the database yet. Raft's log and configuration are already those of the
-    /// snapshot. Meanwhile this member must not lead.
+    /// Whether a snapshot was accepted but has not yet replaced the database. Raft's log and configuration are already
+    /// those of the snapshot. This member must not lead during that time.
     pub fn is_installing(&self) -> bool {
         self.installing || self.node.raft.raft_log.unstable_snapshot().is_some()
     }
@@ -366,11 +368,12 @@ impl Replica {
         self.installing = installing;
     }
 
-    /// Gives raft a message of a peer. Raft drops messages that it cannot use (from an unknown peer, or of an old term).
+    /// Passes a peer's message to raft. Raft drops messages that it cannot use (from an unknown peer, or of an old
+    /// term).
     ///
     /// # Errors
-    /// The message shows that this log lacks entries that it had acknowledged, or that its leader's lacks committed ones. Raft does not get the
-    /// message, and this member must end.
+    /// The message proves that this log lacks entries that it acknowledged, or that the leader's log lacks committed
+    /// entries. Raft does not get the message, and this member must exit.
     pub fn step(&mut self, message: Message) -> Result<(), Loss> {
         let mut message = message.into_raft();
         if let Some(loss) = self.loss(&message) {
@@ -400,7 +403,7 @@ impl Replica {
     /// Proposes the data of one normal entry.
     ///
     /// # Errors
-    /// Nothing was handed to raft.
+    /// Raft did not accept the proposal.
     pub fn propose(&mut self, data: bytes::Bytes) -> Result<(), Dropped> {
         self.propose_entry(EntryType::EntryNormal, data)
     }
@@ -408,7 +411,8 @@ impl Replica {
     /// Proposes a membership change. `payload` is a part of the entry.
     ///
     /// # Errors
-    /// Nothing was given to raft, or another change is pending (raft would replace this one by an empty entry).
+    /// Raft did not accept the proposal, or another change is pending (raft would replace this one with an empty
+    /// entry).
     pub fn propose_change(&mut self, change: &Change, payload: bytes::Bytes) -> Result<(), Dropped> {
         // In a joint configuration, only the change that ends it is allowed, and that one is allowed nowhere else. Raft would replace such
         // an entry by an empty one.
@@ -432,29 +436,30 @@ impl Replica {
         message.from = self.id();
         message.set_entries(vec![entry].into());
         self.node.raft.step(message).map_err(|_| Dropped::OverLimit)?;
-        // The messages with this entry tell it.
-        self.untold = false;
+        // The appends for this entry carry the commit index.
+        self.commit_deferred = false;
         Ok(())
     }
 
-    /// Requests an index at which a linearizable read can be answered. `context` must never have been used before, because a reused one can
-    /// give a stale read. Without a leader, or if the leader has not committed an entry in its term, the request is lost.
+    /// Requests an index at which a linearizable read can be served. `context` must be unique, because reusing one can
+    /// cause a stale read. The request is lost without a leader, or if the leader has not committed an entry in its
+    /// term.
     pub fn read_index(&mut self, context: Vec<u8>) {
         self.node.read_index(context);
     }
 
-    /// Hands leadership over; raft gives up after one election timeout.
+    /// Transfers leadership. Raft aborts the transfer after one election timeout.
     pub fn transfer_leader(&mut self, to: MemberId) {
         self.tell_commit();
         self.node.transfer_leader(to);
     }
 
-    /// Notes that a message to this member was lost. Its progress is probed again.
+    /// Reports that a message to this peer was lost. Its progress is probed again.
     pub fn report_unreachable(&mut self, id: MemberId) {
         self.node.report_unreachable(id);
     }
 
-    /// Notes that this member has installed a snapshot, or failed to. Until this call no entries are sent to it.
+    /// Reports whether this peer installed a snapshot. No entries are sent to it before this call.
     pub fn report_snapshot(&mut self, id: MemberId, installed: bool) {
         self.note_arrival(id, installed);
         let status = if installed { raft::SnapshotStatus::Finish } else { raft::SnapshotStatus::Failure };
@@ -466,7 +471,7 @@ impl Replica {
         self.node.raft.raft_log.store.snapshot_wanted()
     }
 
-    /// Notes that a snapshot at this position was built and can be sent.
+    /// Records that a snapshot at this position was built and can be sent.
     pub fn snapshot_built(&mut self, meta: SnapshotMeta) {
         self.node.mut_store().set_snapshot(meta);
     }
@@ -475,7 +480,7 @@ impl Replica {
         self.node.raft.raft_log.store.has_snapshot()
     }
 
-    /// Whether a snapshot was sent to a follower that has not answered yet.
+    /// Whether a snapshot was sent to a follower that has not yet responded.
     pub fn sends_snapshot(&self) -> bool {
         let is_sent = |progress: &raft::Progress| progress.state == raft::ProgressState::Snapshot;
         self.role() == Role::Leader && self.node.raft.prs().iter().any(|(_, progress)| is_sent(progress))
@@ -486,7 +491,8 @@ impl Replica {
         self.node.mut_store().drop_snapshot();
     }
 
-    /// Notes that the log below `first` was cut. The term of the entry before `first` is kept, because raft compares it.
+    /// Records that the log was truncated below `first`. The term of the entry before `first` is kept, because raft
+    /// compares it.
     pub fn log_cut(&mut self, first: Index) {
         self.node.mut_store().cut(first);
     }
@@ -504,7 +510,7 @@ impl Replica {
 
     /// Applies a membership change to raft. Returns the new configuration.
     pub fn apply_change(&mut self, entry: &Entry) -> ConfState {
-        assert_eq!(entry.kind, EntryKind::Membership, "entry {} is no membership change", entry.index);
+        assert_eq!(entry.kind, EntryKind::Membership, "entry {} is not a membership change", entry.index);
         let change = convert::decode_change(&entry.data).expect("the state machine decoded and accepted it before");
         let state =
             self.node.apply_conf_change(&change.raft).expect("membership allows only changes that raft can make");
@@ -526,7 +532,10 @@ impl Replica {
         self.withhold(&mut messages_after);
         self.tell_ahead(&mut messages);
         let is_own = |message: &raft::eraftpb::Message| message.from == self.id();
-        debug_assert!(messages.iter().chain(&messages_after).all(is_own), "a member speaks in its own name");
+        debug_assert!(
+            messages.iter().chain(&messages_after).all(is_own),
+            "a member must send messages only under its own id"
+        );
         let (messages, messages_after) = (convert::messages(messages), convert::messages(messages_after));
         let hard_state = ready.hs().map(convert::hard_state);
         let stored = self.node.raft.raft_log.store.hard_state();
@@ -557,8 +566,8 @@ impl Replica {
         Output { messages, persist, committed, reads }
     }
 
-    /// Replaces the election timeout that raft has drawn. Raft draws one whenever it resets its election clock, from a generator that
-    /// cannot be replayed; ours gives the same for the same seed.
+    /// Replaces raft's randomized election timeout. Raft picks one whenever it resets its election clock, from a
+    /// generator that cannot be replayed; this one is deterministic for a given seed.
     fn overwrite_election_timeout(&mut self) {
         if self.node.raft.election_elapsed == 0 {
             self.draw_election_timeout();
@@ -573,9 +582,9 @@ impl Replica {
     }
 }
 
-/// Whether only a leader answers such a message. Raft 0.7 lets a follower forward it to its leader in the name of the sender. Peers close a
-/// connection on which a member speaks in another's name, and lose all other messages on it. A member that has asked a former leader asks
-/// again.
+/// Whether only a leader handles this kind of message. Raft 0.7 makes a follower forward it to the leader under the
+/// original sender's id. Peers close a connection that carries another member's id, and lose all other messages on it.
+/// A member that asked a former leader retries.
 fn is_for_leader(kind: MessageType) -> bool {
     matches!(kind, MessageType::MsgReadIndex | MessageType::MsgTransferLeader)
 }
@@ -583,7 +592,7 @@ fn is_for_leader(kind: MessageType) -> bool {
 /// The payload of a membership entry, as it was given to `propose_change`. It is for the state machine.
 ///
 /// # Errors
-/// The entry is not one.
+/// The entry is not a valid membership entry.
 pub fn change_payload(data: &bytes::Bytes) -> Result<bytes::Bytes, DecodeError> {
     Ok(convert::decode_change(data)?.payload)
 }

@@ -11,13 +11,13 @@ use super::convert;
 use super::fetch::Fetches;
 use crate::log::{ConfState, Entry, EntryKind, HardState, Index, SnapshotMeta, Term};
 
-/// Up to so many bytes at the end of the log are sent to a follower at once, in one step of the leader. Clients wait during such a step:
-/// with 8 MiB of small entries every put would be delayed by 40 ms.
+/// Up to this many bytes at the end of the log are sent to a follower directly from memory, in one step of the leader.
+/// Clients wait during that step: with 8 MiB of small entries, every put would be delayed by 40 ms.
 const AT_ONCE_BYTES_MAX: u64 = 512 << 10;
 /// At start the log's uncommitted tail is read in pieces of this size.
 const TAIL_BYTES: u64 = 16 << 20;
 
-/// The log could not be read. The member stops, because raft needs its log.
+/// The log could not be read. The member exits, because raft needs its log.
 #[derive(Debug, Clone, thiserror::Error)]
 #[error("log entries {low}..{high}: {reason}")]
 pub struct LogReadError {
@@ -56,13 +56,13 @@ pub(super) struct LogStore {
     fetches: RefCell<Fetches>,
     snapshot: Option<SnapshotMeta>,
     snapshot_wanted: Cell<bool>,
-    /// Indexes of the membership changes that are not applied; at the start, of those that are not committed.
+    /// Indexes of the unapplied membership changes; at startup, of the uncommitted ones.
     changes: BTreeSet<Index>,
 }
 
 impl LogStore {
     /// # Panics
-    /// When the uncommitted tail of the log cannot be read; raft could not go on either.
+    /// If the uncommitted tail of the log cannot be read; raft could not continue either.
     pub fn new(
         hard_state: HardState,
         conf_state: ConfState,
@@ -74,7 +74,9 @@ impl LogStore {
     ) -> LogStore {
         let changes = changes_in(&*reader, hard_state.commit + 1, last_index + 1);
         LogStore {
-            changes: changes.unwrap_or_else(|error| panic!("the log was read when it was opened: {error}")),
+            changes: changes.unwrap_or_else(|error| {
+                panic!("cannot read the log, although it was verified when it was opened: {error}")
+            }),
             hard_state,
             conf_state,
             truncated,
@@ -95,7 +97,7 @@ impl LogStore {
     }
 
     pub fn set_hard_state(&mut self, hard_state: HardState) {
-        assert!(hard_state.term >= self.hard_state.term, "the term never falls");
+        assert!(hard_state.term >= self.hard_state.term, "the term must not decrease");
         self.hard_state = hard_state;
     }
 
@@ -134,11 +136,17 @@ impl LogStore {
         self.snapshot = None;
     }
 
-    /// Appends entries. If the first one already exists, it and all later ones are replaced, because the log of a new leader counts.
+    /// Appends entries. If the first one already exists, it and all later ones are replaced, because the new leader's
+    /// log takes precedence.
     pub fn append(&mut self, entries: &[Entry]) {
         let Some(first) = entries.first() else { return };
         assert!(first.index <= self.last_index + 1, "entry {} leaves a gap after {}", first.index, self.last_index);
-        assert!(first.index > self.truncated.0, "entry {} is below the cut {}", first.index, self.truncated.0);
+        assert!(
+            first.index > self.truncated.0,
+            "entry {} is not above the truncation point {}",
+            first.index,
+            self.truncated.0
+        );
         self.changes.split_off(&first.index);
         while self.memory.back().is_some_and(|entry| entry.index >= first.index) {
             let dropped = self.memory.pop_back().expect("it has a back");
@@ -174,9 +182,10 @@ impl LogStore {
         if first <= self.truncated.0 + 1 {
             return;
         }
-        assert!(first <= self.last_index + 1, "cut {first} is beyond the log's end {}", self.last_index);
+        assert!(first <= self.last_index + 1, "truncation at {first} is beyond the log's end {}", self.last_index);
         let before = first - 1;
-        // The log keeps the term of the entry before its first one. If it was cut further meanwhile, another report will follow.
+        // The log keeps the term of the entry before its first one. If it has since been truncated further, another
+        // report will follow.
         let Ok(term) = self.term_of(before) else { return };
         self.truncated = (before, term);
         while self.memory.front().is_some_and(|entry| entry.index < first) {
@@ -201,9 +210,9 @@ impl LogStore {
         self.fetches.get_mut()
     }
 
-    /// The first entry that is sent to a follower at once; one above the last entry if there is none. Older entries are read from the log
-    /// even if they are in memory. Each entry costs a follower work however it is sent, and followers that are far behind must not use up
-    /// the machine.
+    /// The first entry that is sent to a follower directly from memory; one above the last entry if there is none.
+    /// Older entries are read from the log even if they are in memory. Each entry costs a follower work however it is
+    /// sent, and followers that are far behind must not saturate the machine.
     pub fn sent_at_once_from(&self) -> Index {
         let (entries, bytes) = (self.memory.len() as u64, self.memory_bytes as u64);
         let recent = if bytes > AT_ONCE_BYTES_MAX { entries * AT_ONCE_BYTES_MAX / bytes } else { entries };
@@ -232,7 +241,7 @@ impl LogStore {
         }
         match self.memory_at(index) {
             Some(entry) => Ok(entry.term),
-            // The log was cut, and raft will be told. Any other error would end the member.
+            // The log was truncated, which will be reported to raft. Any other error would be fatal.
             None => self.reader.term(index).map_err(|_| StorageError::Compacted),
         }
     }
@@ -319,8 +328,9 @@ impl Storage for LogStore {
 
     fn snapshot(&self, request_index: u64, to: u64) -> raft::Result<eraftpb::Snapshot> {
         match &self.snapshot {
-            // The snapshot must reach the first entry of the log, or the follower could not continue from it. It must also name the
-            // follower: raft ignores a snapshot without the member itself, and would send it again for ever.
+            // The snapshot must reach the first entry of the log, or the follower could not continue from it. Its
+            // configuration must also contain the follower: raft ignores a snapshot that does not, and would resend it
+            // indefinitely.
             Some(meta) if meta.index >= request_index.max(self.truncated.0) && meta.conf_state.names(to) => {
                 Ok(convert::raft_snapshot(meta))
             }

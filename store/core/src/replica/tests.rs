@@ -1,4 +1,4 @@
-//! Tests of known defects of the raft crate. Each test builds its case by hand, without a random seed.
+//! Tests of known defects of the raft crate. Each test builds its case manually, without a random seed.
 
 mod asked;
 mod loss;
@@ -111,7 +111,7 @@ fn lead(mut replica: Replica) -> Replica {
     replica
 }
 
-/// The leader has applied its own removal at index 4. Its disk still writes entry 5, which the other member has.
+/// The leader has applied its own removal at index 4. Its disk is still writing entry 5, which the other member has.
 fn removed_leader() -> (Replica, u64) {
     let mut replica = leader();
     let proposed = removal(1);
@@ -130,27 +130,27 @@ fn removed_leader() -> (Replica, u64) {
 }
 
 #[test]
-fn a_removed_leader_survives_the_sync_of_what_it_proposed_after_its_removal() {
+fn a_removed_leader_survives_the_sync_of_an_entry_proposed_after_its_removal() {
     let (mut replica, after) = removed_leader();
     replica.persisted(after);
     drain(&mut replica);
 }
 
 #[test]
-fn a_removed_leader_survives_an_answer_to_what_it_sent_before_its_removal() {
+fn a_removed_leader_survives_a_response_to_an_append_sent_before_its_removal() {
     let (mut replica, _) = removed_leader();
     acknowledge(&mut replica, 5);
     drain(&mut replica);
 }
 
 #[test]
-fn a_removed_leader_asks_its_successor_to_campaign_at_once() {
+fn a_removed_leader_asks_its_successor_to_campaign_immediately() {
     let (mut replica, _) = removed_leader();
     let kinds: Vec<_> = sent(&mut replica).iter().map(|message| (message.to, message.get_msg_type())).collect();
     assert!(kinds.contains(&(2, MessageType::MsgTimeoutNow)), "{kinds:?}");
 }
 
-/// Member 2's removal is committed and applied, and the disk of member 1 still works on a later entry.
+/// Member 2's removal is committed and applied, and member 1's disk is still writing a later entry.
 #[test]
 fn a_member_that_became_the_only_voter_campaigns_when_its_log_is_durable() {
     let mut replica = start(1);
@@ -182,7 +182,7 @@ fn a_member_that_became_the_only_voter_campaigns_when_its_log_is_durable() {
 }
 
 #[test]
-fn a_replaying_member_gives_up_a_leader_that_is_gone() {
+fn a_replaying_member_stops_following_a_lost_leader() {
     let mut replica = start(1);
     let mut heartbeat = message(MessageType::MsgHeartbeat, 2, 2);
     heartbeat.commit = 2;
@@ -204,7 +204,7 @@ fn a_replaying_member_gives_up_a_leader_that_is_gone() {
 }
 
 #[test]
-fn a_snapshot_from_before_a_member_joined_is_not_sent_to_it_and_a_new_one_is_asked_for() {
+fn a_snapshot_from_before_a_member_joined_is_not_sent_to_it_and_a_new_one_is_requested() {
     let mut replica = leader();
     let conf_state = ConfState { voters: vec![1, 2], ..Default::default() };
     replica.snapshot_built(SnapshotMeta { index: 3, term: replica.term(), conf_state });
@@ -250,7 +250,7 @@ fn sent_to_third(replica: &mut Replica) -> Vec<Index> {
 }
 
 #[test]
-fn entries_that_are_not_in_memory_are_asked_for_once_and_sent_when_they_were_read() {
+fn entries_that_are_not_in_memory_are_requested_once_and_sent_when_read() {
     let (mut replica, range) = leader_with_one_behind();
     assert_eq!(range, LogRange { term: 2, low: 3, high: 5, bytes_max: 128 << 10 });
     assert_eq!(wanted_by_third(&mut replica), []);
@@ -260,7 +260,7 @@ fn entries_that_are_not_in_memory_are_asked_for_once_and_sent_when_they_were_rea
 }
 
 #[test]
-fn entries_that_were_read_for_another_term_are_not_sent_but_asked_for_again() {
+fn entries_read_for_another_term_are_not_sent_but_requested_again() {
     let (mut replica, range) = leader_with_one_behind();
     replica.log_read(LogRange { term: 1, ..range }, Ok(entries_3_and_4()));
     assert!(sent_to_third(&mut replica).is_empty());
@@ -277,7 +277,7 @@ fn a_follower_is_sent_a_snapshot_when_the_log_cannot_be_read() {
 }
 
 #[test]
-fn who_was_tried_before_succeeds_only_when_there_is_no_other() {
+fn a_previous_transfer_target_is_chosen_only_when_there_is_no_other() {
     let mut replica = lead(start_in(1, &[1, 2, 3], MEMORY_BYTES_MAX));
     assert_eq!(replica.successor(None), Some(2), "nothing was heard of the third");
     assert_eq!(replica.successor(Some(2)), Some(2));
@@ -299,7 +299,7 @@ fn asking() -> Replica {
     replica
 }
 
-/// Member 2 sends the entry after `index`, whose term is `log_term`; returns whether it was taken.
+/// Member 2 sends the entry after `index`, whose term is `log_term`. Returns whether it was accepted.
 fn append_to_first(replica: &mut Replica, index: Index, log_term: Term) -> bool {
     append_in_term(replica, 2, index, log_term)
 }
@@ -323,7 +323,7 @@ fn heartbeat_to_first(replica: &mut Replica, commit: Index, context: &'static [u
 }
 
 #[test]
-fn a_request_for_a_snapshot_of_what_is_not_committed_lapses_and_entries_are_taken_again() {
+fn a_snapshot_request_for_uncommitted_entries_expires_and_entries_are_accepted_again() {
     let mut replica = asking();
     assert!(!append_to_first(&mut replica, 3, 2), "it waits for the snapshot");
     for _ in 0..10 {
@@ -337,7 +337,7 @@ fn a_request_for_a_snapshot_of_what_is_not_committed_lapses_and_entries_are_take
     assert!(!append_to_first(&mut replica, 4, 2), "it waits for another snapshot");
 }
 
-/// Member 2 sends a snapshot; returns whether it was taken.
+/// Member 2 sends a snapshot. Returns whether it was accepted.
 fn snapshot_to_first(replica: &mut Replica, index: Index, term: Term) -> bool {
     let conf_state = ConfState { voters: vec![1, 2], ..Default::default() };
     let mut snapshot = message(MessageType::MsgSnapshot, 2, 2);
@@ -353,7 +353,7 @@ fn snapshot_to_first(replica: &mut Replica, index: Index, term: Term) -> bool {
 }
 
 #[test]
-fn a_snapshot_that_ends_before_the_log_takes_nothing_away_that_was_acknowledged() {
+fn a_snapshot_that_ends_before_the_log_drops_no_acknowledged_entries() {
     let mut replica = asking();
     assert!(!snapshot_to_first(&mut replica, 2, 1), "entry 3 would be lost");
     assert_eq!(replica.last_index(), 3);
@@ -363,7 +363,7 @@ fn a_snapshot_that_ends_before_the_log_takes_nothing_away_that_was_acknowledged(
 }
 
 #[test]
-fn a_request_for_a_snapshot_of_what_is_committed_does_not_lapse() {
+fn a_snapshot_request_for_committed_entries_does_not_expire() {
     let mut replica = asking();
     for _ in 0..100 {
         heartbeat_to_first(&mut replica, 3, b"");
@@ -373,7 +373,7 @@ fn a_request_for_a_snapshot_of_what_is_committed_does_not_lapse() {
 }
 
 #[test]
-fn a_new_leader_that_has_not_committed_what_a_snapshot_was_asked_for_is_not_kept_from_it() {
+fn a_pending_snapshot_request_does_not_keep_a_new_leader_from_committing() {
     for hears_vote_first in [false, true] {
         let mut replica = asking();
         heartbeat_to_first(&mut replica, 3, b"");
@@ -392,7 +392,7 @@ fn a_new_leader_that_has_not_committed_what_a_snapshot_was_asked_for_is_not_kept
 }
 
 #[test]
-fn a_voter_of_an_earlier_term_tells_of_a_commit_by_refusing_its_vote() {
+fn a_voter_of_an_earlier_term_reports_a_commit_in_its_vote_rejection() {
     let mut replica = start(1);
     append_to_first(&mut replica, 2, 1);
     step(&mut replica, message(MessageType::MsgHeartbeat, 2, 3));
@@ -420,7 +420,7 @@ fn a_member_that_waits_for_a_snapshot_confirms_its_leader_to_readers() {
 }
 
 #[test]
-fn a_leader_sends_entries_again_when_what_a_snapshot_was_asked_for_is_not_committed() {
+fn a_leader_resends_entries_when_a_snapshot_request_covers_uncommitted_ones() {
     let mut replica = leader();
     replica.propose(bytes::Bytes::from_static(b"four")).unwrap();
     let (number, _) = drain(&mut replica);
@@ -439,7 +439,7 @@ fn a_leader_sends_entries_again_when_what_a_snapshot_was_asked_for_is_not_commit
 }
 
 #[test]
-fn a_commit_is_told_with_the_next_entry_and_alone_only_if_there_is_none() {
+fn a_commit_is_sent_with_the_next_entry_and_separately_only_if_there_is_none() {
     let mut replica = leader();
     let mut told = |next: Option<bytes::Bytes>| {
         replica.propose(bytes::Bytes::from_static(b"one")).unwrap();
@@ -458,7 +458,7 @@ fn a_commit_is_told_with_the_next_entry_and_alone_only_if_there_is_none() {
 }
 
 #[test]
-fn a_successor_is_told_of_the_commit_before_it_is_asked_to_campaign() {
+fn a_successor_learns_of_the_commit_before_it_is_asked_to_campaign() {
     for has_to_catch_up in [false, true] {
         let mut replica = leader();
         replica.propose(bytes::Bytes::from_static(b"four")).unwrap();
@@ -477,7 +477,7 @@ fn a_successor_is_told_of_the_commit_before_it_is_asked_to_campaign() {
 }
 
 #[test]
-fn what_a_peer_asks_its_leader_is_not_passed_on_in_its_name() {
+fn a_follower_does_not_forward_leader_requests_under_the_senders_id() {
     let mut replica = start_in(1, &[1, 2, 3], MEMORY_BYTES_MAX);
     assert!(append_to_first(&mut replica, 2, 1), "it follows member 2");
     for kind in [MessageType::MsgReadIndex, MessageType::MsgTransferLeader] {
@@ -489,7 +489,7 @@ fn what_a_peer_asks_its_leader_is_not_passed_on_in_its_name() {
     }
 }
 
-/// A log that was cut up to entry 2. Raft has not been told yet.
+/// A log that was truncated up to entry 2, before raft is notified.
 struct CutReader;
 
 impl LogReader for CutReader {
@@ -506,21 +506,21 @@ impl LogReader for CutReader {
 }
 
 #[test]
-fn entries_that_were_cut_a_moment_ago_are_answered_by_a_snapshot_and_not_by_the_end_of_the_member() {
+fn a_request_for_just_truncated_entries_gets_a_snapshot_instead_of_a_crash() {
     let hard_state = HardState { term: 1, vote: 0, commit: 5 };
     let mut store = LogStore::new(hard_state, ConfState::default(), (0, 0), 5, 0, 5, Box::new(CutReader));
     let term = |store: &LogStore, index| raft::Storage::term(store, index);
     let is_cut = |term| matches!(term, Err(raft::Error::Store(raft::StorageError::Compacted)));
     assert!(is_cut(term(&store, 2)));
     assert_eq!(term(&store, 3).unwrap(), 1);
-    // The report of an earlier cut comes late, and that of the last cut after it.
+    // The report of an earlier truncation arrives late, followed by that of the last one.
     store.cut(2);
     store.cut(4);
     assert_eq!(raft::Storage::first_index(&store).unwrap(), 4);
 }
 
 #[test]
-fn a_starting_member_campaigns_early_unless_it_is_to_wait_for_a_whole_timeout() {
+fn a_starting_member_campaigns_early_unless_configured_to_wait_a_whole_timeout() {
     let ticks = |mut replica: Replica| {
         let campaigns = |_: &i32| {
             replica.tick();

@@ -1,6 +1,7 @@
-//! Checks that a branch of a transaction does not put a key twice, and does not put a key that it deletes. These are exactly etcd's rules,
-//! with their gaps. Deletes may overlap each other. The ends of deletes are taken literally, so a delete of all keys from one on is not
-//! noticed. A nested delete is compared only with puts of later operations in the same branch, and with those of outer transactions.
+//! Checks that a transaction branch does not put a key twice or put a key that it deletes. These are exactly etcd's
+//! rules, including their gaps. Deletes may overlap each other. Range ends are taken literally, so an open-ended delete
+//! is not noticed. A nested delete is compared only with puts of later operations in the same branch, and with those of
+//! outer transactions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -118,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn intervals_hold_exactly_what_was_put_in() {
+    fn intervals_contain_exactly_the_inserted_keys() {
         let mut intervals = Intervals::default();
         for (start, end) in [("b", "d"), ("f", "g"), ("h", "i"), ("d", "e"), ("a", "b\0")] {
             intervals.insert(start.into(), end.into());

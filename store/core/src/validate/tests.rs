@@ -1,4 +1,4 @@
-//! Shapes that etcd refuses, and those that slip through its checks and ours.
+//! Tests the requests that etcd rejects, and those that slip through both its checks and Quorate's.
 
 use super::*;
 
@@ -23,7 +23,7 @@ fn op_txn(success: Vec<pb::RequestOp>, failure: Vec<pb::RequestOp>) -> pb::Reque
 }
 
 #[test]
-fn requests_without_a_key_or_that_contradict_themselves_are_refused() {
+fn requests_without_a_key_or_with_contradictory_fields_are_rejected() {
     let key = || bytes::Bytes::from_static(b"k");
     let with = |sort_order, sort_target| pb::RangeRequest { key: key(), sort_order, sort_target, ..Default::default() };
     assert_eq!(range(&pb::RangeRequest::default()), Err(Error::EmptyKey));
@@ -41,11 +41,11 @@ fn requests_without_a_key_or_that_contradict_themselves_are_refused() {
 }
 
 #[test]
-fn operations_are_counted_by_the_longest_list_and_nested_ones_get_what_is_left() {
+fn operations_are_counted_by_the_longest_list_and_nested_ones_get_the_remainder() {
     let puts = |keys: &[&'static str]| keys.iter().map(|key| op_put(key)).collect::<Vec<_>>();
     assert_eq!(txn(&branch(puts(&["a", "b"])), 2), Ok(()));
     assert_eq!(txn(&branch(puts(&["a", "b", "c"])), 2), Err(Error::TooManyOps));
-    // Each sibling has the whole rest for itself.
+    // Each sibling gets the whole remainder.
     let siblings = branch(vec![op_txn(puts(&["a"]), vec![]), op_txn(puts(&["b"]), vec![])]);
     assert_eq!(txn(&siblings, 3), Ok(()));
     assert_eq!(txn(&siblings, 2), Err(Error::TooManyOps));
@@ -56,7 +56,7 @@ fn operations_are_counted_by_the_longest_list_and_nested_ones_get_what_is_left()
 }
 
 #[test]
-fn a_key_is_put_once_and_not_deleted_beside_it() {
+fn a_key_may_be_put_only_once_and_not_also_deleted() {
     let (ok, duplicate) = (Ok(()), Err(Error::DuplicateKey));
     for (name, ops, expected) in [
         ("two puts", vec![op_put("a"), op_put("a")], &duplicate),
@@ -90,7 +90,7 @@ fn a_key_is_put_once_and_not_deleted_beside_it() {
 }
 
 #[test]
-fn success_and_failure_are_apart() {
+fn the_success_and_failure_branches_are_checked_separately() {
     let request = pb::TxnRequest { compare: vec![], success: vec![op_put("a")], failure: vec![op_put("a")] };
     assert_eq!(txn(&request, 16), Ok(()));
 }

@@ -1,4 +1,5 @@
-//! A group is what is written and synced at once; it is complete or it does not count. The last one may be followed by a commit hint.
+//! A group is the atomic unit of one write and sync; an incomplete group is discarded. The last one may be followed by
+//! a commit hint.
 //!
 //! Group record: persisted commit u64, offset of the end of the previous group u64, size of the whole group in bytes u64, number of entries
 //! u32, flags u32 (1 = hard state, 2 = marker), then term, vote and commit (u64 each) and the marker, if the flags are set. The head of the
@@ -48,7 +49,8 @@ fn entry_bytes(data: usize) -> usize {
     padded(RECORD_HEAD_BYTES + ENTRY_FIXED_BYTES + data)
 }
 
-/// Appends the group to `out`, and the places of its entries to `locations`. Returns the tail of the log after the group is durable.
+/// Appends the group to `out`, and the locations of its entries to `locations`. Returns the log's tail once the group
+/// is durable.
 ///
 /// # Panics
 /// When the number does not continue the tail's, or the entries do not ascend by one.
@@ -79,7 +81,7 @@ pub fn encode_group(tail: &Tail, group: &Group<'_>, out: &mut Vec<u8>, locations
         locations.push(Location { seq: next.seq, offset: next.offset, bytes, term: entry.term });
         next = record::encode(&next, group.number, Kind::Entry, out, |payload| encode_entry(entry, payload));
     }
-    assert_eq!(out.len() - start, total, "a group has the length that its head says");
+    assert_eq!(out.len() - start, total, "the group's length must match its header");
     next
 }
 
@@ -161,14 +163,14 @@ pub(super) fn decode_group(record: &Record<'_>, tail: &Tail) -> Result<GroupHead
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EntryRecord {
     pub entry: Entry,
-    /// Bytes on disk, padding included; the next record of the group starts behind them.
+    /// Bytes on disk, padding included; the group's next record starts after them.
     pub bytes: usize,
 }
 
 /// Reads and verifies the entry record at the start of `bytes` without copying its data.
 ///
 /// # Errors
-/// What is wrong with it; `Fault::Segment` when the file has been recycled since.
+/// The record is invalid; `Fault::Segment` if the file has since been recycled.
 pub fn decode_entry(bytes: &Bytes, segment: u64) -> Result<EntryRecord, Fault> {
     let record = record::decode(bytes, segment)?;
     let (index, term, kind) = decode_entry_head(&record)?;

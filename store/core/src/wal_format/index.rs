@@ -1,14 +1,15 @@
-//! Which entries the log holds, and where. The scan at a start builds this map, the writer extends it, and readers use it.
+//! The in-memory index from log entries to their locations in the WAL. The startup scan builds it, the writer extends
+//! it, and readers use it.
 
 use std::collections::VecDeque;
 
 use crate::log::{Index, Term};
 
-/// So much memory is kept when a log becomes short: 8 MiB, for as many places as a segment of the smallest entries has. So a log whose segments are cut
-/// as fast as they fill never moves its places, for which readers would have to wait.
-const PLACES_KEPT: usize = 1 << 20;
+/// Capacity that is retained when the log shrinks: 8 MiB, enough for a segment of the smallest entries. A log that is
+/// truncated as fast as it fills therefore never reallocates, which would block readers.
+const EXTENTS_KEPT: usize = 1 << 20;
 
-/// Where an entry's record stands.
+/// The location of an entry's record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Location {
     /// The segment's number.
@@ -20,9 +21,9 @@ pub struct Location {
     pub term: Term,
 }
 
-/// An entry came that is neither in the log nor the next one.
+/// An entry is neither in the log nor the next one to append.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("entry {index} does not follow {last}, the last of the log")]
+#[error("entry {index} does not follow {last}, the last entry of the log")]
 pub struct Gap {
     pub index: Index,
     pub last: Index,
@@ -30,26 +31,26 @@ pub struct Gap {
 
 /// The entries `first..=last`. Invariant: `first >= 1`; the log is empty when `last == first - 1`.
 ///
-/// A leader may keep tens of millions of entries for a follower that is behind. So what neighbouring entries have in common is stored once, and 8
-/// bytes are left for each entry.
+/// A leader may keep tens of millions of entries for a lagging follower. Fields that consecutive entries share are
+/// therefore stored once, which leaves 8 bytes per entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogIndex {
     first: Index,
     previous_term: Term,
-    /// Of each entry, in order.
-    places: VecDeque<Place>,
+    /// One for each entry, in order.
+    extents: VecDeque<Extent>,
     /// Invariant: the first run begins at `first`, neighbouring runs differ, and an empty log has none.
     runs: VecDeque<Run>,
 }
 
-/// Where an entry's record stands in its segment.
+/// The position of an entry's record in its segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Place {
+struct Extent {
     offset: u32,
     bytes: u32,
 }
 
-/// Entries one after the other in the same segment, of the same term.
+/// Consecutive entries in the same segment with the same term.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Run {
     first: Index,
@@ -61,7 +62,7 @@ impl LogIndex {
     /// An empty log whose next entry is `first`; `previous_term` is the term of the entry before it (0 = none).
     pub fn new(first: Index, previous_term: Term) -> LogIndex {
         assert!(first >= 1, "raft's first index is 1");
-        LogIndex { first, previous_term, places: VecDeque::new(), runs: VecDeque::new() }
+        LogIndex { first, previous_term, extents: VecDeque::new(), runs: VecDeque::new() }
     }
 
     pub fn first(&self) -> Index {
@@ -70,7 +71,7 @@ impl LogIndex {
 
     /// `first - 1` when the log is empty.
     pub fn last(&self) -> Index {
-        self.first + self.places.len() as u64 - 1
+        self.first + self.extents.len() as u64 - 1
     }
 
     /// Term of an entry, also of the one before the first; `None` outside.
@@ -83,15 +84,15 @@ impl LogIndex {
 
     pub fn location(&self, index: Index) -> Option<Location> {
         let position = index.checked_sub(self.first)?;
-        let Place { offset, bytes } = *self.places.get(usize::try_from(position).ok()?)?;
+        let Extent { offset, bytes } = *self.extents.get(usize::try_from(position).ok()?)?;
         let after = self.runs.partition_point(|run| run.first <= index);
         let Run { seq, term, .. } = *self.runs.get(after.checked_sub(1)?)?;
         Some(Location { seq, offset: u64::from(offset), bytes, term })
     }
 
-    /// Adds the entry, replacing it and everything behind it if the log already has it. An entry below the first (met by the
-    /// scan at a start only, where an old suffix was rewritten before the log was cut) restarts the log there, the term before it
-    /// unknown (0). Returns how many entries were replaced.
+    /// Adds the entry. If the log already has it, replaces it and all later entries. An entry below the first restarts
+    /// the log there, with an unknown previous term (0); this happens only in the startup scan, if an old suffix was
+    /// rewritten before the log was truncated. Returns the number of replaced entries.
     ///
     /// # Errors
     /// When entries are missing between the last one and `index`.
@@ -100,14 +101,14 @@ impl LogIndex {
             return Err(Gap { index, last: self.last() });
         }
         if index < self.first {
-            let replaced = self.places.len();
+            let replaced = self.extents.len();
             *self = LogIndex::new(index, 0);
             self.push(location);
             return Ok(replaced);
         }
         let kept = usize::try_from(index - self.first).expect("it is at most the number of entries in memory");
-        let replaced = self.places.len() - kept;
-        self.places.truncate(kept);
+        let replaced = self.extents.len() - kept;
+        self.extents.truncate(kept);
         while self.runs.back().is_some_and(|run| run.first >= index) {
             self.runs.pop_back();
         }
@@ -122,7 +123,7 @@ impl LogIndex {
         }
         // A segment is larger than 64 MiB only for a single group, whose last entry is the large one.
         let offset = u32::try_from(offset).expect("records begin within the first 4 GiB of a segment");
-        self.places.push_back(Place { offset, bytes });
+        self.extents.push_back(Extent { offset, bytes });
     }
 
     /// A snapshot replaces everything: the log is empty and continues after `index`.
@@ -130,31 +131,31 @@ impl LogIndex {
         *self = LogIndex::new(index + 1, term);
     }
 
-    /// Forgets the entries below `first`. A `first` that is not above the present one changes nothing.
+    /// Drops the entries below `first`. Does nothing unless `first` is above the current first entry.
     ///
     /// # Panics
     /// When `first` lies beyond the end of the log.
     pub fn cut(&mut self, first: Index) {
-        assert!(first <= self.last() + 1, "cut at {first} but the log ends at {}", self.last());
+        assert!(first <= self.last() + 1, "truncation at {first}, but the log ends at {}", self.last());
         if first <= self.first {
             return;
         }
         self.previous_term = self.term(first - 1).expect("it is in the log");
         let gone = usize::try_from(first - self.first).expect("it is at most the number of entries in memory");
-        self.places.drain(..gone);
+        self.extents.drain(..gone);
         self.first = first;
         while self.runs.get(1).is_some_and(|next| next.first <= first) {
             self.runs.pop_front();
         }
-        if self.places.is_empty() {
+        if self.extents.is_empty() {
             self.runs.clear();
         } else if let Some(run) = self.runs.front_mut() {
             run.first = first;
         }
-        // When a follower has caught up, little is left of a long log.
-        let kept = PLACES_KEPT.max(2 * self.places.len());
-        if self.places.capacity() / 2 > kept {
-            self.places.shrink_to(kept);
+        // Release memory when a long log is truncated after a follower has caught up.
+        let kept = EXTENTS_KEPT.max(2 * self.extents.len());
+        if self.extents.capacity() / 2 > kept {
+            self.extents.shrink_to(kept);
         }
     }
 }
@@ -196,7 +197,7 @@ mod tests {
                         previous_term = term;
                         kept.clear();
                     }
-                    // As the scan of a log whose first entries were cut, and replaced before that.
+                    // As in the scan of a log whose first entries were replaced and then truncated.
                     31..=35 if first > 1 => {
                         first -= 1;
                         prop_assert_eq!(index.put(first, location), Ok(kept.len()));
@@ -220,20 +221,20 @@ mod tests {
     }
 
     #[test]
-    fn entries_of_one_segment_and_term_have_one_run_and_the_cut_of_a_long_log_gives_memory_back() {
+    fn entries_of_one_segment_and_term_share_a_run_and_truncating_a_long_log_frees_memory() {
         let mut index = LogIndex::new(1, 0);
-        let last = 3 * PLACES_KEPT as u64;
+        let last = 3 * EXTENTS_KEPT as u64;
         for entry in 1..=last {
             let location = Location { seq: 1 + entry / 1_000_000, offset: entry, bytes: 64, term: 1 };
             index.put(entry, location).unwrap();
         }
-        assert_eq!((size_of::<Place>(), index.runs.len()), (8, 4));
+        assert_eq!((size_of::<Extent>(), index.runs.len()), (8, 4));
         index.cut(last - 10);
-        let capacity = index.places.capacity();
-        assert!((PLACES_KEPT..2 * PLACES_KEPT).contains(&capacity), "{capacity}");
+        let capacity = index.extents.capacity();
+        assert!((EXTENTS_KEPT..2 * EXTENTS_KEPT).contains(&capacity), "{capacity}");
         let found = [last - 11, last - 10, last].map(|entry| index.location(entry).map(|location| location.offset));
-        assert_eq!(found, [None, Some(last - 10), Some(last)], "those that are left were moved");
+        assert_eq!(found, [None, Some(last - 10), Some(last)], "the remaining entries were moved");
         index.cut(last + 1);
-        assert_eq!(index.places.capacity(), capacity, "a log that is often cut moves nothing in memory");
+        assert_eq!(index.extents.capacity(), capacity, "a frequently truncated log does not reallocate");
     }
 }

@@ -1,10 +1,10 @@
-//! The marker of a snapshot. As soon as it is synced, the snapshot counts and is installed, also after a crash (`docs/design/wal.md`,
-//! "Snapshots").
+//! The snapshot marker. Once it is synced, the snapshot is in effect and will be installed, even after a crash
+//! (`docs/design/wal.md`, "Snapshots").
 
 use super::record::{number_at, u32_at, u64_at};
 use crate::log::{ConfState, SnapshotMeta};
 
-/// A received snapshot replaces the log: it discards every earlier entry, also those above its index.
+/// Records that a received snapshot replaces the log. It discards every earlier entry, including those above its index.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SnapshotMarker {
     pub meta: SnapshotMeta,

@@ -1,8 +1,9 @@
-//! One record: a head of 40 bytes, a payload, zeros up to the next multiple of eight.
+//! The WAL record: a 40-byte header, a payload, and zero padding to the next multiple of eight.
 //!
-//! Head (little-endian): segment id u64, group number u64, sequence u64, payload length u32, kind u8, three zero bytes, crc of the
-//! record before u32, own crc u32. The own crc (crc32c) covers the 36 bytes before it and the payload. A record thus verifies by
-//! itself, which the search for later groups behind a bad one needs, and the chain of crcs verifies their order.
+//! Header (little-endian): segment id u64, group number u64, sequence u64, payload length u32, kind u8, three zero
+//! bytes, crc of the previous record u32, own crc u32. The record's own crc (crc32c) covers the preceding 36 bytes and
+//! the payload. A record can therefore be verified in isolation, which the search for later groups after a bad one
+//! requires, and the chain of crcs verifies their order.
 
 use super::Tail;
 
@@ -44,7 +45,7 @@ pub enum Fault {
     Kind { found: u8 },
     #[error("the checksum does not match")]
     Checksum,
-    #[error("the record does not continue the one before it")]
+    #[error("the record does not continue the previous one")]
     Chain,
     #[error("the record's content is malformed")]
     Content,

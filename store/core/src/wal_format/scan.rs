@@ -1,5 +1,5 @@
-//! The scan at a start: reads the segments of a log in order and reports its entries, where it ends, and whether the end is clean, torn (a
-//! group that was never acknowledged: dropped as a whole) or corrupt (refused).
+//! The startup scan. It reads a log's segments in order and reports its entries, where it ends, and whether the end is
+//! clean, torn (an unacknowledged group, which is dropped whole) or corrupt (an error).
 
 use super::group::{GroupHead, decode_entry_head, decode_group, decode_hint};
 use super::record::{self, ALIGNMENT, Fault, Kind, Record, claimed_kind};
@@ -10,13 +10,15 @@ use crate::log::{HardState, Index};
 /// Why a log cannot be opened. All but `Format` and `Foreign` are corruption.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    #[error("WAL segment {file} has format {found}, this version reads up to {FORMAT}: start a version that knows it")]
+    #[error(
+        "WAL segment {file} has format {found}, this version reads up to {FORMAT}: start a version that supports it"
+    )]
     Format { file: SegmentName, found: u32 },
     #[error("WAL segment {file} belongs to another data directory (disk id {found}, not {expected}): check --wal-dir")]
     Foreign { file: SegmentName, expected: String, found: String },
-    #[error("WAL segment {file} does not start as one: {fault}; {REBUILD}")]
+    #[error("WAL segment {file} has an invalid header: {fault}; {REBUILD}")]
     Start { file: SegmentName, fault: Fault },
-    #[error("WAL segment {file} is named as another one, its content says {found}; {REBUILD}")]
+    #[error("WAL segment {file} has the wrong name: its header identifies it as {found}; {REBUILD}")]
     Name { file: SegmentName, found: SegmentName },
     #[error("WAL segment number {expected} is missing before {file}; {REBUILD}")]
     Missing { file: SegmentName, expected: u64 },
@@ -25,8 +27,8 @@ pub enum Error {
     )]
     Corrupt { file: SegmentName, offset: u64, fault: Fault, later: u64 },
     #[error(
-        "WAL segment {file} is corrupt at offset {offset}: {fault}, but group {group} was synced, as the commit hint behind it \
-         shows; {REBUILD}"
+        "WAL segment {file} is corrupt at offset {offset}: {fault}, but group {group} was synced, as the commit \
+         hint after it shows; {REBUILD}"
     )]
     Synced { file: SegmentName, offset: u64, fault: Fault, group: u64 },
     #[error("WAL segment {file} is corrupt at offset {offset}: {gap}; {REBUILD}")]
@@ -85,7 +87,7 @@ pub struct Scan {
 
 struct State {
     scanned: Scanned,
-    /// The first entry that the log needs. Entries below it were cut.
+    /// The first entry that the log needs. Entries below it were truncated.
     first: Index,
     /// The offset after the last good group of the newest segment, and what is wrong there. If another segment follows, this is corruption.
     end: (u64, Fault),
@@ -100,7 +102,7 @@ impl Scan {
     /// Reads the next segment, oldest first; `bytes` is the whole file and `is_last` says that no newer one exists.
     ///
     /// # Errors
-    /// Corruption, a format from the future, or the log of another directory.
+    /// Corruption, a newer format, or the log of another data directory.
     pub fn segment(&mut self, file: SegmentName, bytes: &[u8], is_last: bool) -> Result<(), Error> {
         let decoded = decode_segment(bytes).map_err(|fault| match fault {
             StartFault::Format { found } => Error::Format { file, found },
@@ -147,7 +149,7 @@ impl Scan {
         Ok(())
     }
 
-    /// Takes over the state at the start of a segment.
+    /// Adopts the state recorded at the start of a segment.
     fn enter(&mut self, decoded: DecodedStart) -> &mut State {
         let DecodedStart { start, tail, previous: _ } = decoded;
         let end = (tail.offset, Fault::Short);
@@ -184,7 +186,7 @@ impl Scan {
         for (needed, why) in [
             (scanned.commit, "recorded as committed"),
             (durable_applied, "applied to the database"),
-            (first - 1, "cut from the log after it was applied"),
+            (first - 1, "truncated from the log after it was applied"),
         ] {
             if last < needed {
                 let (file, offset) = (scanned.file(), scanned.tail.offset);
@@ -230,7 +232,7 @@ impl State {
         Ok(())
     }
 
-    /// Decides whether the bytes behind the last good group of the newest segment are a torn tail or corruption.
+    /// Decides whether the bytes after the last good group of the newest segment are a torn tail or corruption.
     fn inspect_end(&mut self, file: SegmentName, bytes: &[u8]) -> Result<(), Error> {
         let tail = self.scanned.tail;
         let start = usize_of(tail.offset);
@@ -259,23 +261,23 @@ impl State {
     }
 }
 
-/// Offsets at which a record of this segment may stand.
+/// The offsets at which a record of this segment may start.
 fn candidates(bytes: &[u8], start: usize, segment: u64) -> impl Iterator<Item = usize> {
     let needle = segment.to_le_bytes();
     let words = bytes[start..].chunks_exact(ALIGNMENT).enumerate();
     words.filter(move |(_, word)| *word == needle).map(move |(position, _)| start + position * ALIGNMENT)
 }
 
-/// Data that are written only after the sync of the group behind the tail has returned, so that they prove it.
+/// Data that proves that the group after the tail was synced, because it is written only after that sync has returned.
 enum Proof {
-    /// A record of the group with this number, which comes after that one.
+    /// A record of the later group with this number.
     Later(u64),
-    /// The hint behind the group with this number: that one, or one after it.
+    /// The hint after the group with this number, which is the group in question or a later one.
     Hint(u64),
 }
 
-/// The proof that the group behind `tail` was durable once, if a valid record that is one starts here. A hint is not synced itself,
-/// and need not be: wherever one is found, the sync before it had returned.
+/// Checks whether a valid record starts here that proves that the group after `tail` was once durable. A hint need not
+/// be synced itself: its presence shows that the preceding sync had returned.
 fn proof_of_sync(bytes: &[u8], tail: &Tail) -> Option<Proof> {
     let record = record::decode(bytes, tail.segment).ok()?;
     match record.kind {
@@ -317,7 +319,7 @@ fn read_group(bytes: &[u8], tail: &Tail) -> Result<ReadGroup, (u64, Fault)> {
 
 fn next_record<'a>(bytes: &'a [u8], tail: &Tail, group: u64) -> Result<Record<'a>, Fault> {
     let record = record::decode(bytes, tail.segment)?;
-    // The padding may lie beyond the end of a cut file; what follows must not be read there.
+    // The padding may extend beyond the end of a truncated file, where nothing must be read.
     if record.bytes() > bytes.len() {
         return Err(Fault::Short);
     }

@@ -1,8 +1,9 @@
-//! The names of segments, and how a segment starts.
+//! WAL segment names and headers.
 //!
-//! Preamble: magic (8 bytes), format version u32, crc32c of these 12 bytes u32. Then the segment record: identity of the log (16
-//! bytes), seq, base index, term before the base, offset at which the segment before ended, term, vote and commit of the hard
-//! state, persisted commit, hinted commit (u64 each). It repeats all state that older segments hold, so that they may go.
+//! Preamble: magic (8 bytes), format version u32, crc32c of these 12 bytes u32. Then the segment record: identity of
+//! the log (16 bytes), seq, base index, term before the base, end offset of the previous segment, term, vote and commit
+//! of the hard state, persisted commit, hinted commit (u64 each). It repeats all state that older segments hold, so
+//! that they can be deleted.
 
 use super::group::{encode_hard_state, hard_state_at};
 use super::record::{self, Fault, Kind, RECORD_HEAD_BYTES, number_at, u32_at, u64_at};
@@ -19,7 +20,7 @@ pub const SEGMENT_START_BYTES: usize = PREAMBLE_BYTES + RECORD_HEAD_BYTES + PAYL
 /// A segment's file name: `{seq:016x}-{index:016x}.wal`, as etcd names its own.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SegmentName {
-    /// Rising by one from segment to segment, 1 for the first of a log.
+    /// Increases by one per segment, starting at 1.
     pub seq: u64,
     /// Index of the entry that came next when the segment began.
     pub base: Index,
@@ -46,12 +47,12 @@ pub struct SegmentStart {
     pub name: SegmentName,
     /// Random, never 0.
     pub id: u64,
-    /// The disk id of the data directory: tells the log of another directory from this one's.
+    /// The disk id of the data directory, which distinguishes its log from that of another directory.
     pub identity: [u8; 16],
     /// Term of the entry before the base; 0 before the first.
     pub previous_term: Term,
     pub hard_state: HardState,
-    /// Highest commit index in any group before.
+    /// Highest commit index in any earlier group.
     pub commit: Index,
     /// Highest commit index hinted before; at least `commit`.
     pub hint: Index,
@@ -79,8 +80,8 @@ pub fn encode_segment(start: &SegmentStart, previous: Option<&Tail>, out: &mut V
     tail
 }
 
-/// The disk id in the start of a segment, of which `bytes` holds `SEGMENT_START_BYTES` or more; `None` when they are no such start, or of
-/// a format that this version does not know.
+/// The disk id in a segment's header. `bytes` must hold at least `SEGMENT_START_BYTES`. `None` if they are not a valid
+/// header, or have a format that this version does not support.
 pub fn segment_identity(bytes: &[u8]) -> Option<[u8; 16]> {
     decode_segment(bytes).ok().map(|decoded| decoded.start.identity)
 }
@@ -94,8 +95,8 @@ pub(super) enum StartFault {
     Bad(Fault),
 }
 
-/// A decoded start: the segment's state, the tail behind it, and where the segment before must have ended (its offset, group,
-/// sequence and crc; `seq` is one less).
+/// A decoded header: the segment's state, the tail after it, and where the previous segment must have ended (its
+/// offset, group, sequence and crc; `seq` is one less).
 pub(super) struct DecodedStart {
     pub start: SegmentStart,
     pub tail: Tail,
@@ -120,7 +121,7 @@ fn decode_start_record(bytes: &[u8]) -> Result<DecodedStart, Fault> {
     if bytes.len() < RECORD_HEAD_BYTES {
         return Err(Fault::Short);
     }
-    // The record itself says which id the segment has; its crc vouches for it.
+    // The segment id is read from the record itself, whose crc covers it.
     let record = record::decode(bytes, u64_at(bytes, 0))?;
     let payload = record.payload;
     if record.kind != Kind::Segment {

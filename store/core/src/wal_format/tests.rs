@@ -1,4 +1,4 @@
-//! The scan against a model: whatever a crash or a bit flip does to the bytes, the log is a whole number of groups or refused.
+//! Tests the scan against a model: after any crash or bit flip, the log either consists of whole groups or is rejected.
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -47,7 +47,7 @@ impl Model {
     }
 }
 
-/// A log in memory: segments with stale bytes behind their end, as recycled files have.
+/// An in-memory log whose segments have stale bytes after their end, like recycled files.
 struct Log {
     segments: Vec<(SegmentName, Vec<u8>)>,
     tail: Tail,
@@ -55,14 +55,14 @@ struct Log {
     model: Model,
     /// State after each group, by number.
     history: Vec<Model>,
-    /// (segment, offset, offset behind) of each group.
+    /// (segment, start offset, end offset) of each group.
     places: Vec<(usize, usize, usize)>,
 }
 
 const SEGMENT_BYTES: usize = 1 << 14;
 
 fn stale() -> Vec<u8> {
-    // Groups of another life of the file, chained and valid in themselves.
+    // Valid, chained groups from a previous use of the file.
     let name = SegmentName { seq: 9, base: 1 };
     let start = SegmentStart {
         name,
@@ -179,7 +179,8 @@ fn scan(segments: &[(SegmentName, Vec<u8>)], durable_applied: u64) -> Result<Sca
     Ok(scan.finish(durable_applied)?.expect("there is a segment"))
 }
 
-/// Groups that raft could write: entries continue or overwrite uncommitted ones, terms and commit never fall.
+/// Groups that raft could write: entries continue the log or overwrite uncommitted ones, and terms and commit never
+/// decrease.
 fn groups(seeds: &[(u8, u8, u16, bool)]) -> Vec<Owned> {
     let (mut term, mut last, mut commit) = (1, 0, 0);
     let mut groups = Vec::new();
@@ -225,7 +226,7 @@ fn seeds() -> impl Strategy<Value = Vec<(u8, u8, u16, bool)>> {
     prop::collection::vec(any::<(u8, u8, u16, bool)>(), 1..40)
 }
 
-/// One entry a group; each group knows all entries before its own as committed.
+/// One entry per group; each group records all earlier entries as committed.
 fn simple(count: u64) -> Log {
     numbered(count, u64::MAX)
 }
@@ -266,13 +267,13 @@ proptest! {
         }
         let kept = log.history.len() - 1 - usize::from(lost);
         let scanned = log.scan().expect("a torn tail is not corruption");
-        // Lost padding is no loss: then the group is whole.
+        // If only padding is lost, the group is still complete.
         let found = log.read(&scanned);
         prop_assert!(found == log.history[kept] || (lost && found == log.model), "{:?}", scanned);
     }
 
     #[test]
-    fn a_flipped_bit_is_refused_or_costs_the_last_group_only(seeds in seeds(), recycled: bool, at: prop::sample::Index, bit in 0u8..8) {
+    fn a_flipped_bit_is_detected_or_drops_only_the_last_group(seeds in seeds(), recycled: bool, at: prop::sample::Index, bit in 0u8..8) {
         let mut log = log_of(&seeds, recycled);
         let mut offset = at.index(log.segments.len() * SEGMENT_BYTES);
         let segment = offset / SEGMENT_BYTES;
@@ -290,7 +291,7 @@ proptest! {
     }
 
     #[test]
-    fn a_file_cut_anywhere_holds_whole_groups_or_is_refused(seeds in seeds(), at: prop::sample::Index) {
+    fn a_file_truncated_anywhere_holds_whole_groups_or_is_rejected(seeds in seeds(), at: prop::sample::Index) {
         let mut log = log_of(&seeds, false);
         let last = log.segments.len() - 1;
         let cut = at.index(SEGMENT_BYTES);
@@ -325,7 +326,7 @@ fn a_bad_group_at_the_end_of_an_older_segment_is_corruption() {
 }
 
 #[test]
-fn a_missing_segment_is_named() {
+fn the_error_for_a_missing_segment_gives_its_number() {
     let mut log = simple(500);
     assert!(log.segments.len() >= 3);
     log.segments.remove(1);
@@ -333,7 +334,7 @@ fn a_missing_segment_is_named() {
 }
 
 #[test]
-fn segments_below_a_cut_may_be_gone() {
+fn segments_below_the_truncation_point_may_be_missing() {
     let log = simple(500);
     let later = &log.segments[1..];
     let base = later[0].0.base;
@@ -345,7 +346,7 @@ fn segments_below_a_cut_may_be_gone() {
 }
 
 #[test]
-fn a_log_that_lacks_committed_or_applied_entries_is_refused() {
+fn a_log_that_lacks_committed_or_applied_entries_is_rejected() {
     let log = simple(5);
     assert!(scan(&log.segments, 5).is_ok());
     let error = scan(&log.segments, 6).expect_err("entry 6 was applied");
@@ -356,7 +357,7 @@ fn a_log_that_lacks_committed_or_applied_entries_is_refused() {
 }
 
 #[test]
-fn the_log_of_another_directory_or_a_later_version_is_refused() {
+fn the_log_of_another_directory_or_a_newer_version_is_rejected() {
     let log = simple(1);
     let (name, bytes) = &log.segments[0];
     let error = Scan::new([7; 16]).segment(*name, bytes, true).expect_err("another identity");
@@ -398,7 +399,7 @@ fn a_bad_last_group_before_a_hint_is_corruption_that_names_file_and_offset() {
     let mut hint = Vec::new();
     encode_hint(&log.tail, 5, &mut hint);
     log.segments[0].1[end..end + hint.len()].copy_from_slice(&hint);
-    // The padding behind a record is not covered by its checksum.
+    // The padding after a record is not covered by its checksum.
     for at in (start..start + RECORD_HEAD_BYTES).chain(end - 16..end - 8) {
         log.segments[0].1[at] ^= 0x20;
         match log.scan() {
@@ -424,7 +425,7 @@ fn a_bad_last_group_before_a_bad_hint_or_an_older_one_is_a_torn_tail() {
     encode_hint(&log.tail, 5, &mut newer);
     newer[20] ^= 1;
     log.segments[0].1[start + 50] ^= 1;
-    // The older one speaks of the group before.
+    // The older hint refers to the previous group.
     for hint in [newer, older] {
         log.segments[0].1[end..end + hint.len()].copy_from_slice(&hint);
         let scanned = log.scan().expect("it may never have been acknowledged");
@@ -433,7 +434,7 @@ fn a_bad_last_group_before_a_bad_hint_or_an_older_one_is_a_torn_tail() {
 }
 
 #[test]
-fn a_hint_beyond_the_last_entry_is_not_believed() {
+fn a_hint_beyond_the_last_entry_is_ignored() {
     let mut log = simple(2);
     let offset = log.tail.offset as usize;
     let mut hint = Vec::new();
@@ -443,7 +444,7 @@ fn a_hint_beyond_the_last_entry_is_not_believed() {
 }
 
 #[test]
-fn an_overwritten_suffix_survives_a_cut_between_its_two_lives() {
+fn an_overwritten_suffix_survives_a_truncation_between_its_two_writes() {
     let mut log = numbered(300, 50);
     let base = log.segments[1].0.base;
     // Entries from before the second segment are written again with a higher term, in the last one.

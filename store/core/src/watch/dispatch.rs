@@ -1,4 +1,4 @@
-//! Finds the streams that watch a key which changed in the newly published revisions.
+//! Finds the streams that watch a key that changed in the newly published revisions.
 
 use std::sync::Arc;
 
@@ -35,7 +35,8 @@ impl Wanted {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Woken {
     Stream(usize),
-    /// All streams. The ring does not have these revisions any more, or the store was replaced, so each stream must check for itself.
+    /// All streams. The ring no longer has these revisions, or the store was replaced, so each stream must check for
+    /// itself.
     Everyone,
 }
 
@@ -48,7 +49,7 @@ pub struct Look {
 }
 
 impl Look {
-    /// The revisions after `dispatched`, up to which streams were woken.
+    /// The revisions after `dispatched`, the revision up to which streams have been woken.
     pub fn after(dispatched: i64, ring: &Ring) -> Look {
         let from = dispatched + 1;
         Look { from, blocks: ring.range(from, i64::MAX, DISPATCH_REVISIONS_MAX, usize::MAX), tail: ring.tail() }
@@ -82,7 +83,7 @@ mod tests {
 
     /// Each stream that is woken reads such a revision from the log.
     #[test]
-    fn for_a_revision_without_events_only_those_are_woken_who_watch_keys_between_its_changes() {
+    fn a_left_out_revision_wakes_only_streams_that_overlap_its_key_range() {
         let mut ranges = IntervalIndex::default();
         for (stream, (key, end)) in [("a", "c"), ("b", "d"), ("d", ""), ("e", "\0")].into_iter().enumerate() {
             ranges.insert(&KeyRange::from_request(&key.into(), &end.into()).unwrap(), stream);

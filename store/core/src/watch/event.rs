@@ -11,16 +11,16 @@ use quorate_api::mvccpb;
 use super::range::KeyRange;
 use crate::mvcc::Superseded;
 
-/// Memory overhead of an event and its previous value, beside their bytes: the allocations of both.
+/// Memory overhead of the allocations for an event and its previous value.
 const ALLOCATED_BYTES: usize = 128;
 
 /// All events of one revision, in order.
 #[derive(Debug)]
 pub struct Block {
     pub revision: i64,
-    /// None if they are left out.
+    /// Empty if the events are left out.
     pub events: Box<[Encoded]>,
-    /// The changed keys are among these, and their events are only in the log.
+    /// If the events are left out and exist only in the log: a range that contains all changed keys.
     pub left_out: Option<KeyRange>,
     /// See `bytes`.
     bytes: usize,
@@ -32,7 +32,7 @@ impl Block {
         Block { revision, events: events.into(), left_out: None, bytes }
     }
 
-    /// The same in memory of its own, unless its events and their previous values may have more bytes than this.
+    /// A deep copy, unless the events and their previous values may exceed `bytes_max`.
     pub fn copy_within(&self, bytes_max: usize) -> Option<Block> {
         let Block { revision, events, left_out, bytes } = self;
         let events = (*bytes <= bytes_max).then(|| events.iter().map(Encoded::copy).collect())?;
@@ -46,7 +46,7 @@ impl Block {
         Block::without_events(self.revision, first, last)
     }
 
-    /// A revision with too many events, which changed keys from the first to the last one.
+    /// A revision with too many events, whose changed keys range from `first` to `last`.
     pub(super) fn without_events(revision: i64, first: &[u8], last: &[u8]) -> Block {
         let left_out = Some(KeyRange::around(first, last));
         Block { revision, events: Box::default(), left_out, bytes: first.len() + last.len() }
@@ -57,7 +57,7 @@ impl Block {
         self.bytes
     }
 
-    /// The number of its events, for a limit: one without events takes some memory, too.
+    /// The number of events to charge against a limit: at least one, because a block without events uses memory too.
     pub(super) fn count(&self) -> usize {
         self.events.len().max(1)
     }
@@ -68,7 +68,7 @@ impl Block {
     }
 }
 
-/// One event: its wire bytes without the previous value, and the data that are needed to find its watchers.
+/// One event: its wire bytes without the previous value, and the data needed to find its watchers.
 #[derive(Debug)]
 pub struct Encoded {
     delete: bool,
@@ -85,7 +85,7 @@ pub struct Encoded {
 impl Encoded {
     /// `kv` is the row after the event: for a delete only its key and mod revision. `replaced` is the version before it.
     pub fn new(delete: bool, kv: mvccpb::KeyValue, replaced: Option<Superseded>) -> Encoded {
-        assert!(!kv.key.is_empty(), "an event has a key: empty keys are refused before they are proposed");
+        assert!(!kv.key.is_empty(), "an event has a key: empty keys are rejected before they are proposed");
         let create = !delete && kv.create_revision == kv.mod_revision;
         let (key_bytes, kv_bytes) = (kv.key.len(), kv.encoded_len());
         let kind = if delete { mvccpb::event::EventType::Delete } else { mvccpb::event::EventType::Put };
@@ -125,12 +125,12 @@ impl Encoded {
         (!self.delete).then(|| self.body.slice(self.row_start()..))
     }
 
-    /// Whether a row has the event's key, with which it begins.
+    /// Whether an encoded row starts with this event's key.
     pub(super) fn has_key_of(&self, row: &[u8]) -> bool {
         row.starts_with(&self.body[self.row_start()..self.key.end])
     }
 
-    /// Before the key there are its tag and length.
+    /// The offset of the row, which starts with the key's tag and length.
     fn row_start(&self) -> usize {
         self.key.start - 1 - varint_bytes(self.key.len())
     }
@@ -149,7 +149,7 @@ impl Encoded {
         self.replaced.map_or(0, |replaced| replaced.row_bytes as usize)
     }
 
-    /// The previous value if it was known when the event was published (`recent`), or somebody has looked it up since.
+    /// The previous value, if it was known when the event was published (`recent`) or a stream has since looked it up.
     pub fn previous(&self) -> Option<&Option<Bytes>> {
         self.previous.get()
     }
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_put_that_creates_a_key_has_surely_nothing_before_it() {
+    fn only_a_put_that_creates_a_key_is_known_to_have_no_previous_value() {
         assert!(Encoded::new(false, kv(b"k".to_vec(), vec![], 5, 5), None).is_create());
         assert!(!Encoded::new(false, kv(b"k".to_vec(), vec![], 4, 5), replaced(9)).is_create());
         assert!(!Encoded::new(true, kv(b"k".to_vec(), vec![], 0, 5), replaced(9)).is_create());

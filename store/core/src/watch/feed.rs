@@ -29,13 +29,14 @@ impl Feed {
         self.streams
     }
 
-    /// Opens a stream. For the first one this returns the newest published revision. Nobody had to be woken for the revisions up to it.
+    /// Opens a stream. For the first stream, returns the newest published revision, up to which no stream needs to be
+    /// woken.
     pub fn open(&mut self) -> Option<i64> {
         self.streams += 1;
         (self.streams == 1).then(|| self.ring.head())
     }
 
-    /// A stream ended. After the last one this returns the events, as `Ring::clear`.
+    /// Closes a stream. After the last one, returns the retained events, like `Ring::clear`.
     pub fn close(&mut self) -> Option<Ring> {
         assert!(self.streams > 0, "only an open stream is closed");
         self.streams -= 1;
@@ -58,15 +59,20 @@ impl Feed {
             }
             // Nothing is held without a stream.
             None => {
-                assert!(revision > self.ring.head(), "{revision} after {}: revisions never fall", self.ring.head());
+                assert!(
+                    revision > self.ring.head(),
+                    "{revision} after {}: revisions must not decrease",
+                    self.ring.head()
+                );
                 drop(self.ring.clear(revision));
             }
         }
         assert_eq!(self.ring.head(), revision, "the last event is of the newest revision");
     }
 
-    /// The store was replaced by a snapshot at `revision`. The events before it are only in its log. It may be an earlier revision than before if
-    /// the data were wrong; then streams must not go on. Returns what was held, as `Ring::clear`.
+    /// Resets the feed after a snapshot at `revision` replaced the store; earlier events are only in its log. If the
+    /// old data was corrupt, the revision may be lower than before, and streams must not continue. Returns the retained
+    /// events, like `Ring::clear`.
     pub fn reset(&mut self, revision: i64) -> Ring {
         self.ring.clear(revision)
     }
@@ -97,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn the_ring_is_kept_only_while_somebody_watches() {
+    fn the_ring_is_kept_only_while_a_stream_is_open() {
         let mut feed = Feed::new(3, Limits::DEFAULT);
         feed.publish(5, None, &[]);
         assert_eq!((feed.open(), feed.open()), (Some(5), None));
@@ -110,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_in_the_place_of_wrong_data_may_go_back_in_revisions() {
+    fn a_snapshot_that_replaces_corrupt_data_may_lower_the_revision() {
         let mut feed = Feed::new(3, Limits::DEFAULT);
         feed.publish(9, None, &[]);
         feed.reset(5);
@@ -120,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn revisions_without_events_stand_between_the_others() {
+    fn left_out_revisions_keep_their_position_in_the_ring() {
         let mut feed = Feed::new(3, Limits::DEFAULT);
         feed.open();
         let left_out = [4, 6, 7].map(|revision| LeftOut { revision, first: "a".into(), last: "b".into() });

@@ -1,5 +1,5 @@
-//! Finds all watchers of a key. Single keys are in an ordered map. Intervals are in a treap that is ordered by range. Each node knows the
-//! range below it with the highest end, so a search visits O(log n + hits) nodes.
+//! Finds all watchers of a key. Single keys are in an ordered map, and intervals in a treap ordered by range. Each node
+//! records the range with the highest end in its subtree, so a search visits O(log n + hits) nodes.
 //!
 //! A treap (Seidel and Aragon, "Randomized search trees", 1996) is a simple balanced tree with random priorities. Here they come from a
 //! counter and a fixed mixing function, so the same calls build the same tree on every machine.
@@ -37,7 +37,7 @@ struct Node<Id> {
     priority: u64,
     left: u32,
     right: u32,
-    /// The node whose range ends last, of this one and all below it.
+    /// The node in this subtree whose range ends last.
     furthest: u32,
     holders: Holders<Id>,
 }
@@ -190,7 +190,7 @@ impl<Id: Copy + Ord> IntervalIndex<Id> {
             return;
         }
         self.search_overlapping(node.left, range, each);
-        // Those to the right begin no earlier.
+        // Ranges in the right subtree start no earlier.
         if range.ends_after(node.range.start()) {
             if node.range.ends_after(range.start()) {
                 each(&node.holders);
@@ -224,13 +224,13 @@ impl<Id: Copy + Ord> IntervalIndex<Id> {
         self.drawn += 1;
         let (priority, holders) = (mix(self.drawn), Holders::One(id));
         let at = self.free.pop().unwrap_or_else(|| u32::try_from(self.nodes.len()).unwrap_or(NIL));
-        assert_ne!(at, NIL, "an index holds fewer than 2^32 ranges: memory ends long before");
+        assert_ne!(at, NIL, "an index holds fewer than 2^32 ranges: memory runs out long before");
         let node = Node { range, priority, left: NIL, right: NIL, furthest: at, holders };
         match self.nodes.get_mut(at as usize) {
             Some(slot) => *slot = node,
             None => {
                 if at == 0 {
-                    // The index of most streams has a single range. Otherwise there would be room for four.
+                    // Most streams watch a single range, and the Vec would otherwise allocate four slots.
                     self.nodes.reserve_exact(1);
                 }
                 self.nodes.push(node);
@@ -381,7 +381,7 @@ mod tests {
         #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
         #[test]
-        fn the_index_finds_what_a_list_of_ranges_finds(steps in prop::collection::vec(step(), 1..300)) {
+        fn the_index_matches_a_linear_search_of_the_ranges(steps in prop::collection::vec(step(), 1..300)) {
             let mut index = IntervalIndex::default();
             let mut list: Vec<(KeyRange, u8)> = Vec::new();
             for step in steps {

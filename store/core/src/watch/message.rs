@@ -43,13 +43,13 @@ impl Picked {
         delimited_bytes(self.event_bytes())
     }
 
-    /// Each of the shared bytes, behind a tag and a length.
+    /// Each shared byte string, with the tag and length that precede it.
     fn fields(&self) -> impl Iterator<Item = (u8, usize, &Bytes)> {
         let previous = self.previous.as_ref().map(|previous| (TAG_PREVIOUS, previous.len(), previous));
         [(TAG_EVENTS, self.event_bytes(), &self.body)].into_iter().chain(previous)
     }
 
-    /// Appends the event as it stands in a message.
+    /// Appends the event in its wire format.
     pub fn encode(&self, to: &mut impl BufMut) {
         for (tag, length, shared) in self.fields() {
             to.put_u8(tag);
@@ -58,7 +58,7 @@ impl Picked {
         }
     }
 
-    /// The same bytes in several parts, without a copy of those that are shared.
+    /// The same bytes as `encode`, in several parts, without copying the shared ones.
     pub fn parts(&self) -> impl Iterator<Item = Bytes> {
         self.fields().flat_map(|(tag, length, shared)| {
             let mut head = vec![tag];
@@ -116,8 +116,8 @@ pub fn fragments(message: Message, limit: usize) -> Vec<Message> {
     parts
 }
 
-/// Takes back the parts of a watcher's message whose last part was taken out of `messages`. A client that joins them would wait for that one, and
-/// etcd's in Go drops what comes for other watchers meanwhile.
+/// Removes a watcher's fragments whose final fragment was removed from `messages`. A client that reassembles them would
+/// wait for that fragment, and etcd's Go client drops messages for other watchers while it waits.
 pub fn take_back_parts(messages: &mut Vec<Message>, watch_id: i64) {
     while let Some(last) = messages.iter().rposition(|message| message.head.watch_id == watch_id)
         && messages[last].head.fragment
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn parts_without_the_last_one_are_taken_back_and_whole_messages_are_not() {
+    fn fragments_without_a_final_one_are_removed_and_whole_messages_are_kept() {
         let whole = message(&response(&[10]));
         let other = Message { head: pb::WatchResponse { watch_id: 5, ..whole.head.clone() }, events: Vec::new() };
         let parts = fragments(message(&response(&[100, 100, 100])), 200);

@@ -1,12 +1,14 @@
-//! The logic of watches, without I/O: who watches what, which watcher gets which events, and what was sent on a stream so far.
+//! Watch logic without I/O: which keys are watched, which watcher gets which events, and what has been sent on each
+//! stream.
 //!
-//! Reading order: `range` (the keys of a watcher), `index` (the watchers of a key), `event` (an event, encoded once), `ring` (the recent
-//! events that all streams share), `recent` (where new events find their previous values), `feed` (publishing), `dispatch` (which streams
-//! are woken), `stream` (the watchers of one client stream and their positions), `stretch` (the older changes that streams share),
-//! `session` (the requests of a client and the answers), `queue` (messages that wait for the client), `message` (the wire format). Tasks and
-//! locks are in `watch_hub` of the server; the simulator has its own.
+//! Reading order: `range` (the keys of a watcher), `index` (the watchers of a key), `event` (an event, encoded once),
+//! `ring` (the recent events that all streams share), `recent` (a cache of previous values), `feed` (publishing),
+//! `dispatch` (which streams are woken), `stream` (the watchers of one client stream and their positions), `stretch`
+//! (the older changes that streams share), `session` (a client's requests and responses), `queue` (messages that wait
+//! for the client), `message` (the wire format). Tasks and locks are in the server's `watch_hub`; the simulator has its
+//! own.
 //!
-//! Nothing here waits. A session uses the rest of the member through `session::Port`.
+//! Nothing here blocks. A session accesses the rest of the member through `session::Port`.
 
 mod dispatch;
 mod event;

@@ -1,40 +1,43 @@
-//! Messages that wait until the client of a stream reads them. Above its limit no more events are prepared, and no more requests are
-//! accepted while answers to earlier ones wait.
+//! The queue of messages that a stream's client has not yet read. It provides backpressure: above its limits, no more
+//! events are prepared and no more requests are accepted.
 
 use std::collections::VecDeque;
 
 use super::message::Message;
 
-/// With so many bytes waiting, a stream gets no more events until its client has read some. Together with one chunk of events, this is all
-/// the memory that a client can use by not reading. The bytes of events are shared between streams.
+/// With this many bytes queued, a stream gets no more events until its client reads some. This plus one chunk of events
+/// is all the memory that a client can hold by not reading. The bytes of events are shared between streams.
 const WAITING_BYTES_MAX: usize = 256 << 10;
 
-/// Answers to requests (created, canceled) that may wait before the next request is read.
-const WAITING_ANSWERS_MAX: usize = 1024;
+/// Number of queued responses (created, canceled) at which no further request is read.
+const WAITING_RESPONSES_MAX: usize = 1024;
 
-/// A queue that was emptied keeps room for so many messages. After a burst it would be room for thousands, for as long as the stream lives.
-const ROOM_KEPT: usize = 16;
+/// Capacity that an emptied queue retains. Otherwise a burst would leave thousands of slots allocated for the life of
+/// the stream.
+const CAPACITY_KEPT: usize = 16;
 
-/// See the module.
+/// The outgoing messages of one stream.
 #[derive(Debug, Default)]
 pub struct Queue {
     messages: VecDeque<Message>,
     bytes: usize,
     answers: usize,
-    /// The client has taken a part of a message, but not the last one. The others are the next here.
+    /// The client has read a fragment of a message, but not the final one. The remaining fragments are next in the
+    /// queue.
     is_within_message: bool,
 }
 
-fn is_answer(message: &Message) -> bool {
+fn is_response(message: &Message) -> bool {
     message.head.created || message.head.canceled
 }
 
 impl Queue {
     pub fn push(&mut self, message: Message) {
         self.bytes += message.charge();
-        self.answers += usize::from(is_answer(&message));
+        self.answers += usize::from(is_response(&message));
         if self.messages.capacity() == 0 {
-            // With most clients a single message waits. Otherwise there would be room for four, which stays as long as the stream.
+            // Most clients have only one message queued, and the deque would otherwise hold four slots for the life of
+            // the stream.
             self.messages.reserve_exact(1);
         }
         self.messages.push_back(message);
@@ -43,26 +46,27 @@ impl Queue {
     pub fn pop(&mut self) -> Option<Message> {
         let message = self.messages.pop_front()?;
         self.bytes -= message.charge();
-        self.answers -= usize::from(is_answer(&message));
+        self.answers -= usize::from(is_response(&message));
         self.is_within_message = message.head.fragment;
-        if self.messages.is_empty() && self.messages.capacity() > ROOM_KEPT {
-            self.messages.shrink_to(ROOM_KEPT);
+        if self.messages.is_empty() && self.messages.capacity() > CAPACITY_KEPT {
+            self.messages.shrink_to(CAPACITY_KEPT);
         }
         Some(message)
     }
 
-    /// Drops the waiting events of a watcher that has ended, except for the rest of a message of which the client has taken a part. etcd's client
-    /// in Go joins the parts, and until the last one comes it drops what is for other watchers. Returns the number of dropped events.
+    /// Drops the queued events of a canceled watcher, except for the remaining fragments of a partly read message:
+    /// etcd's Go client drops messages for other watchers until the final fragment arrives. Returns the number of
+    /// dropped events.
     pub fn purge(&mut self, watch_id: i64) -> usize {
         self.purge_each(watch_id, |_| ())
     }
 
-    /// As `purge`, and shows each message that is dropped.
+    /// Like `purge`, and calls `see` with each dropped message.
     pub fn purge_each(&mut self, watch_id: i64, mut see: impl FnMut(&Message)) -> usize {
         let mut dropped = 0;
         let mut is_rest = self.is_within_message;
         self.messages.retain(|message| {
-            let keep = is_rest || is_answer(message) || message.head.watch_id != watch_id;
+            let keep = is_rest || is_response(message) || message.head.watch_id != watch_id;
             is_rest &= message.head.fragment;
             if !keep {
                 see(message);
@@ -86,7 +90,7 @@ impl Queue {
         self.bytes
     }
 
-    /// In the order in which they leave.
+    /// The queued messages, in sending order.
     pub fn messages(&self) -> impl Iterator<Item = &Message> {
         self.messages.iter()
     }
@@ -105,7 +109,7 @@ impl Queue {
     }
 
     pub fn takes_requests(&self) -> bool {
-        self.answers < WAITING_ANSWERS_MAX
+        self.answers < WAITING_RESPONSES_MAX
     }
 }
 
@@ -124,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn a_purge_drops_the_events_of_one_watcher_and_keeps_what_answers_it() {
+    fn a_purge_drops_the_events_of_one_watcher_and_keeps_its_responses() {
         let mut queue = Queue::default();
         let all = [message(1, false, 5), message(2, false, 5), message(1, true, 0), message(1, false, 5)];
         all.iter().cloned().for_each(|message| queue.push(message));
@@ -134,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn a_purge_keeps_the_rest_of_a_message_of_which_the_client_has_a_part() {
+    fn a_purge_keeps_the_remaining_fragments_of_a_partly_read_message() {
         let part = |fragment| {
             let Message { head, events } = message(1, false, 5);
             Message { head: pb::WatchResponse { fragment, ..head }, events }
@@ -153,21 +157,21 @@ mod tests {
     }
 
     #[test]
-    fn a_queue_gives_back_the_memory_of_a_burst() {
+    fn a_queue_releases_its_memory_after_a_burst() {
         let mut queue = Queue::default();
         (0..1_000).for_each(|_| queue.push(message(1, false, 5)));
         while queue.pop().is_some() {}
-        assert!(queue.messages.capacity() <= ROOM_KEPT, "{}", queue.messages.capacity());
+        assert!(queue.messages.capacity() <= CAPACITY_KEPT, "{}", queue.messages.capacity());
     }
 
     #[test]
-    fn a_full_queue_has_room_again_once_the_client_has_read() {
+    fn a_full_queue_accepts_events_again_once_the_client_has_read() {
         let mut queue = Queue::default();
         queue.push(message(1, false, WAITING_BYTES_MAX));
         assert!(!queue.has_room() && queue.takes_requests());
         queue.pop();
         assert!(queue.has_room());
-        (0..WAITING_ANSWERS_MAX).for_each(|_| queue.push(message(1, true, 0)));
+        (0..WAITING_RESPONSES_MAX).for_each(|_| queue.push(message(1, true, 0)));
         assert!(!queue.takes_requests());
     }
 }

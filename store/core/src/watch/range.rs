@@ -1,4 +1,4 @@
-//! The keys of a watcher: one key, the keys of a half-open interval, or every key from one on.
+//! The key range of a watcher: a single key, a half-open interval, or an open-ended range.
 
 use std::cmp::Ordering;
 
@@ -45,7 +45,7 @@ impl KeyRange {
         }
     }
 
-    /// All keys from the first to the last one. These are copied.
+    /// The inclusive range from `first` to `last`. Copies both keys.
     pub(super) fn around(first: &[u8], last: &[u8]) -> KeyRange {
         let end = [last, &[0]].concat();
         KeyRange { start: Bytes::copy_from_slice(first), end: End::Before(end.into()) }
@@ -123,7 +123,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_request_names_a_key_an_interval_or_everything_from_a_key_on() {
+    fn a_request_specifies_a_key_an_interval_or_an_open_ended_range() {
         // (key, range_end, keys inside, keys outside)
         type Case = (&'static str, &'static str, &'static [&'static str], &'static [&'static str]);
         let cases: [Case; 5] = [
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn an_end_not_above_the_start_is_refused() {
+    fn an_end_not_above_the_start_is_rejected() {
         for (key, end) in [("b", "b"), ("b", "a"), ("b", "aa")] {
             assert_eq!(
                 KeyRange::from_request(&Bytes::from(key), &Bytes::from(end)),

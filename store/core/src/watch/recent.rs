@@ -1,8 +1,8 @@
-//! The newest versions of the keys that were written last. The next change of such a key finds its previous value here, so that watchers that
-//! want previous values need no reads of the database.
+//! A cache of the newest versions of recently written keys. The next change of such a key takes its previous value from
+//! here, so watchers that want previous values need no database reads.
 //!
-//! A version is replaced once, by a change that names it. It is taken out then, so only newest versions are left. They are parts of the bytes
-//! of their events: nothing is copied.
+//! A version is replaced only once, by a change that refers to it, and is removed from the cache at that point. The
+//! cached versions are slices of their events' bytes, so nothing is copied.
 
 use std::collections::BTreeMap;
 
@@ -11,11 +11,11 @@ use bytes::Bytes;
 use super::event::Encoded;
 use crate::mvcc::Revision;
 
-/// Memory overhead of a version, beside its bytes: its place in the map, and the owner that its bytes share.
+/// Memory overhead of a version: its slot in the map, and the shared owner of its bytes.
 const ALLOCATED_BYTES: usize = 128;
 
-/// See the module. If there are too many versions, the oldest leave. After a snapshot has replaced the database, begin with an empty one: what the
-/// old database led to may be wrong.
+/// The cache of previous values; the oldest are evicted first. Start with an empty one after a snapshot has replaced
+/// the database, because versions from the old database may be wrong.
 #[derive(Debug)]
 pub struct Recent {
     bytes_max: usize,
@@ -38,8 +38,8 @@ impl Recent {
         self.bytes
     }
 
-    /// Gives events their previous values, as far as those are here, and keeps the versions that they wrote. `published` must have every event
-    /// of its revisions, in order, because the place of an event is its sub-revision.
+    /// Sets the cached previous values on the events, and caches the versions that they wrote. `published` must have
+    /// every event of its revisions in order, because an event's position is its sub-revision.
     pub fn follow(&mut self, published: &[(i64, Vec<Encoded>)]) {
         for (main, events) in published {
             for (sub, event) in (0..).zip(events) {
@@ -55,8 +55,8 @@ impl Recent {
         let Some(replaced) = event.replaced() else { return };
         let Some(row) = self.rows.remove(&replaced.revision) else { return };
         self.bytes -= charge(&row);
-        // An earlier change of the same revision does not count: the previous value is that of the revision before. And damaged rows may name
-        // the version of another key: who looks it up in the database finds the damage.
+        // Ignore an earlier change of the same revision: the previous value is that of the preceding revision. Corrupt
+        // rows may also refer to another key's version; the database lookup then detects the corruption.
         if replaced.revision.main < main && event.has_key_of(&row) {
             event.keep_previous(&Some(row));
         }
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_newest_versions_are_held_and_the_oldest_of_them_leave_first() {
+    fn only_the_newest_versions_are_cached_and_the_oldest_are_evicted_first() {
         let mut recent = Recent::new(usize::MAX);
         assert_eq!(publish(&mut recent, 2, put("a", 2, 0)), None);
         let one = recent.bytes();
@@ -124,12 +124,12 @@ mod tests {
             publish(&mut recent, revision, put(key, revision, 0));
         }
         assert_eq!(recent.rows.len(), 3);
-        assert_eq!(publish(&mut recent, 6, put("a", 6, 2)), None, "it has left, and the next one leaves now");
+        assert_eq!(publish(&mut recent, 6, put("a", 6, 2)), None, "it was evicted, and the next one is evicted now");
         assert_eq!(publish(&mut recent, 7, put("c", 7, 4)), Some(4));
     }
 
     #[test]
-    fn a_version_that_exceeds_the_limit_alone_drives_no_other_out() {
+    fn a_version_larger_than_the_limit_evicts_nothing() {
         let mut recent = Recent::new(1000);
         publish(&mut recent, 2, put("a", 2, 0));
         let large = KeyValue { key: "b".into(), value: vec![7; 1000].into(), mod_revision: 3, ..Default::default() };
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_that_names_the_version_of_another_key_is_given_nothing() {
+    fn a_change_that_refers_to_another_keys_version_gets_no_previous_value() {
         let mut recent = Recent::new(usize::MAX);
         publish(&mut recent, 2, put("a", 2, 0));
         assert_eq!(publish(&mut recent, 3, put("ab", 3, 2)), None);

@@ -1,7 +1,8 @@
-//! The most recent events, which all streams of a member share. A stream only has a position in the ring, and no copy. A stream that is too
-//! far behind reads the log instead.
+//! A ring buffer of the most recent events, shared by all streams of a member. A stream holds only a position in the
+//! ring. A stream that is too far behind reads the log instead.
 //!
-//! Of a revision with too many events only the keys are known between which its changes lie. So nobody else has to read the log for it.
+//! For a revision with too many events, the ring keeps only the range of the changed keys, so that watchers outside
+//! that range need not read the log.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -18,8 +19,8 @@ pub struct Limits {
 }
 
 impl Limits {
-    /// 64 MiB are enough for this number of events with 256 bytes each. These are the events of several seconds on a busy member. So only a
-    /// stream that stops for seconds has to read the log.
+    /// 64 MiB holds this number of events at 256 bytes each. That is several seconds of events on a busy member, so
+    /// only a stream that stalls for seconds has to read the log.
     pub const DEFAULT: Limits = Limits { events: 65_536, bytes: 64 << 20 };
 }
 
@@ -44,7 +45,7 @@ impl Ring {
         self.head
     }
 
-    /// The newest revision that is not in the ring any more. The ring has every revision above it.
+    /// The newest revision that is no longer in the ring. The ring has every revision above it.
     pub fn tail(&self) -> i64 {
         self.head - i64::try_from(self.blocks.len()).expect("a ring has fewer blocks than there are revisions")
     }
@@ -75,8 +76,8 @@ impl Ring {
         }
     }
 
-    /// Moves to `head` without any events, because there are no streams or because a snapshot has replaced the store. Returns what it held: to
-    /// free that takes milliseconds, in which nobody should wait for a lock.
+    /// Moves to `head` without any events, because there are no streams or a snapshot has replaced the store. Returns
+    /// the old contents, because freeing them takes milliseconds and should not happen under a lock.
     pub fn clear(&mut self, head: i64) -> Ring {
         let empty = Ring::new(head, self.limits);
         std::mem::replace(self, empty)
@@ -133,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn of_a_revision_above_the_limit_the_keys_are_kept_and_the_others_stay() {
+    fn a_revision_above_the_limit_keeps_only_its_key_range_and_evicts_nothing() {
         let named = |key: &'static str, revision| {
             Encoded::new(false, KeyValue { key: key.into(), mod_revision: revision, ..Default::default() }, None)
         };
@@ -150,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn a_range_ends_at_its_bounds_and_is_refused_when_its_start_is_gone() {
+    fn a_range_respects_its_bounds_and_fails_when_its_start_was_evicted() {
         let mut ring = Ring::new(10, Limits { events: 5, bytes: usize::MAX });
         (11..=20).for_each(|revision| ring.push(revision, vec![event(revision)]));
         assert_eq!(revisions(&ring, 15, 20, 100, 100), None);

@@ -19,9 +19,9 @@ use super::stretch::Stretch;
 use crate::backend::View;
 use crate::mvcc;
 
-/// A watcher is canceled after so many successive reads of the log found no memory, because others hold it. Otherwise it would be silent
-/// for ever.
-const ROOM_TRIES_MAX: u32 = 120;
+/// A watcher is canceled after this many consecutive log reads failed because other reads hold the memory. Otherwise it
+/// could stay silent indefinitely.
+const MEMORY_RETRIES_MAX: u32 = 120;
 
 /// The parts of the member that a session uses.
 pub trait Port {
@@ -31,7 +31,7 @@ pub trait Port {
     /// Calls `look` with the ring of recent events.
     fn ring<T>(&self, look: impl FnOnce(&Ring) -> T) -> T;
 
-    /// A revision as it is or was in the ring, if it can be had more cheaply than from there.
+    /// The block of a revision that is or was in the ring, if a cheaper source than the ring has it.
     fn copy(&self, _revision: i64) -> Option<Arc<Block>> {
         None
     }
@@ -44,23 +44,24 @@ pub trait Port {
     /// The revision up to which streams were woken for all events.
     fn dispatched(&self) -> i64;
 
-    /// From now on the stream is woken for this range. Returns the revision up to which streams had been woken before.
+    /// Registers the stream to be woken for this range. Returns the revision up to which streams had already been
+    /// woken.
     fn watch(&self, range: &KeyRange) -> i64;
 
     fn unwatch(&self, range: &KeyRange);
 
-    /// The present rows, and their revisions.
+    /// The current rows and their revisions.
     ///
     /// # Errors
-    /// The database's.
+    /// A store error.
     fn view(&self) -> Result<(Self::View, mvcc::State), Self::Error>;
 
-    /// A stretch with this revision that some stream has read from the database of this view.
+    /// A cached stretch of this view's database that contains this revision.
     fn stretch(&self, _view: &Self::View, _revision: mvcc::Revision) -> Option<Arc<Stretch>> {
         None
     }
 
-    /// Offers other streams a stretch that was read from this view.
+    /// Caches a stretch that was read from this view, for other streams.
     fn keep_stretch(&self, _view: &Self::View, _stretch: Arc<Stretch>) {}
 
     /// A header of this member that shows exactly this revision.
@@ -71,7 +72,7 @@ pub trait Port {
         usize::MAX
     }
 
-    /// Whether so much memory is in use that clients should be given little at a time.
+    /// Whether memory is so short that clients should get small chunks.
     fn is_memory_short(&self) -> bool {
         false
     }
@@ -84,7 +85,7 @@ pub trait Port {
     /// Larger messages are split for watchers that asked for fragments.
     fn fragment_bytes(&self) -> usize;
 
-    /// Whether the stream is about to end. Only then may the store have gone back to an earlier revision.
+    /// Whether the stream is about to end. Only then may the store have been rolled back to an earlier revision.
     fn is_ending(&self) -> bool {
         false
     }
@@ -93,11 +94,12 @@ pub trait Port {
 /// What to do after a chunk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Next {
-    /// More can be delivered at once.
+    /// More can be delivered immediately.
     pub more: bool,
     /// Lagging watchers need the log: call `catch_up`, which blocks on the disk.
     pub read_log: bool,
-    /// The chunk needs many previous values: call `look_up`, which blocks on the disk, before anything else but `close`.
+    /// The chunk needs many previous values: call `look_up`, which blocks on the disk, before anything other than
+    /// `close`.
     pub look_up: bool,
 }
 
@@ -109,17 +111,17 @@ pub struct Handled {
     pub messages: Vec<Message>,
 }
 
-/// See the module.
+/// The state of one client's watch stream.
 #[derive(Debug)]
 pub struct Session {
     watchers: Stream,
     /// Live and lagging watchers take turns.
     lagging_next: bool,
-    /// Number of rows that the next read of the log covers. After a new watcher that needs the log it is small, because the next one may follow soon
-    /// and would wait for the end of the read. It doubles with each read.
+    /// Number of rows that the next log read covers. It doubles with each read, and is reset when a new watcher needs
+    /// the log, because another watcher may follow soon and would have to wait for the read.
     log_rows: usize,
-    /// Number of successive reads of the log that found no memory.
-    room_tries: u32,
+    /// Number of consecutive log reads that failed for lack of memory.
+    memory_retries: u32,
     /// The chunk that `look_up` has to finish, and whether lagging watchers need the log.
     unfinished: Option<(Chunk, bool)>,
 }
@@ -131,7 +133,7 @@ impl Session {
             watchers: Stream::new(dispatched),
             lagging_next: false,
             log_rows: LOG_ROWS_MIN,
-            room_tries: 0,
+            memory_retries: 0,
             unfinished: None,
         }
     }
@@ -140,11 +142,11 @@ impl Session {
         &self.watchers
     }
 
-    /// Makes at most one chunk of messages. The caller must read `dispatched` before it takes `wanted`. Otherwise events that are
+    /// Builds at most one chunk of messages. The caller must read `dispatched` before it takes `wanted`, or events
     /// dispatched between the two would be missed.
     ///
     /// # Errors
-    /// The port's.
+    /// An error from the port.
     pub fn deliver<P: Port>(
         &mut self,
         port: &P,
@@ -169,7 +171,7 @@ impl Session {
     /// Finishes the chunk that `deliver` left, and returns what `deliver` would have returned. Blocks on the disk.
     ///
     /// # Errors
-    /// The port's.
+    /// An error from the port.
     pub fn look_up<P: Port>(&mut self, port: &P) -> Result<(Vec<Message>, Next), P::Error> {
         let (chunk, read_log) = self.unfinished.take().unwrap_or_default();
         self.finish(port, chunk, read_log)
@@ -182,7 +184,7 @@ impl Session {
 
     fn finish<P: Port>(&mut self, port: &P, chunk: Chunk, read_log: bool) -> Result<(Vec<Message>, Next), P::Error> {
         let mut messages = chunk.into_messages(port, &mut self.watchers)?;
-        self.tell_progress(port, &mut messages);
+        self.send_progress(port, &mut messages);
         let more = self.watchers.is_pending() || (self.watchers.lagging_len() > 0 && !read_log);
         Ok((messages, Next { more, read_log, look_up: false }))
     }
@@ -190,26 +192,27 @@ impl Session {
     /// Reads the next chunk of the log for the lagging watchers. Blocks on the disk.
     ///
     /// # Errors
-    /// The port's.
+    /// An error from the port.
     pub fn catch_up<P: Port>(&mut self, port: &P) -> Result<Vec<Message>, P::Error> {
-        let may_wait = self.room_tries < ROOM_TRIES_MAX;
+        let may_wait = self.memory_retries < MEMORY_RETRIES_MAX;
         let caught_up = chunk::catch_up(port, &mut self.watchers, self.log_rows, may_wait)?;
         let chunk::CaughtUp { messages, removed, lacks_room } = caught_up;
         self.log_rows = LOG_ROWS_MAX.min(2 * self.log_rows);
-        self.room_tries = if lacks_room { self.room_tries + 1 } else { 0 };
+        self.memory_retries = if lacks_room { self.memory_retries + 1 } else { 0 };
         let mut all: Vec<Message> =
             removed.into_iter().map(|(removed, from)| end_compacted(port, removed, from)).collect();
         all.extend(messages);
-        self.tell_progress(port, &mut all);
+        self.send_progress(port, &mut all);
         Ok(all)
     }
 
-    /// Whether the last `catch_up` found no memory for the next revision. Then it should be called again after a moment.
+    /// Whether the last `catch_up` lacked memory for the next revision. If so, it should be retried shortly.
     pub fn lacks_room(&self) -> bool {
-        self.room_tries > 0
+        self.memory_retries > 0
     }
 
-    /// Whether the client may be resuming its watches: the log was not read since one came that needs it.
+    /// Whether the client may be resuming its watches: the log has not been read since a watcher that needs it was
+    /// created.
     pub fn is_resuming(&self) -> bool {
         self.log_rows == LOG_ROWS_MIN && self.watchers.lagging_len() > 0
     }
@@ -238,10 +241,10 @@ impl Session {
         }
     }
 
-    /// Ends every watcher as after a compaction, because the store went back to an earlier revision. Clients would otherwise watch again behind
-    /// changes that never happened, and miss those that come in their place.
+    /// Cancels every watcher as if by a compaction, because the store was rolled back to an earlier revision. Clients
+    /// would otherwise resume after changes that no longer exist, and miss the changes that replace them.
     pub fn recall<P: Port>(&mut self, port: &P) -> Vec<Message> {
-        // Clients know a compaction by its revision, which is never 0.
+        // Clients recognize a compaction by its nonzero revision.
         let from = port.compacted().max(1);
         self.watchers.close().into_iter().map(|removed| end_compacted(port, removed, from)).collect()
     }
@@ -252,7 +255,7 @@ impl Session {
             Ok(admitted) => admitted,
             Err(rejection) => return self.refuse(port, rejection.to_string()),
         };
-        // Register for the range first, and ask for the present revision afterwards: so no event is missed.
+        // Register the range before reading the current revision, so that no event is missed.
         let dispatched = if admitted.unwatched { port.watch(&admitted.range) } else { port.dispatched() };
         let published = port.published();
         let compacted = port.compacted();
@@ -269,7 +272,7 @@ impl Session {
         Handled { purge: None, messages }
     }
 
-    /// Refuses to create a watcher. The stream continues.
+    /// Rejects a request to create a watcher. The stream continues.
     pub fn refuse<P: Port>(&mut self, port: &P, cancel_reason: String) -> Handled {
         let head = pb::WatchResponse {
             watch_id: NO_WATCH_ID,
@@ -294,7 +297,7 @@ impl Session {
         Handled { purge: Some(watch_id), messages: vec![self.answer(port, head, port.published())] }
     }
 
-    fn tell_progress<P: Port>(&mut self, port: &P, messages: &mut Vec<Message>) {
+    fn send_progress<P: Port>(&mut self, port: &P, messages: &mut Vec<Message>) {
         for Progress { watch_id, revision } in self.watchers.take_progress() {
             messages.push(self.answer(port, pb::WatchResponse { watch_id, ..Default::default() }, revision));
         }
@@ -312,8 +315,8 @@ fn unwatch<P: Port>(port: &P, removed: &Removed) {
     }
 }
 
-/// Ends a watcher that needs compacted revisions, or more memory than this member may use. The message has the revision at which a new
-/// watcher can start. As in etcd, its header has no revision.
+/// Cancels a watcher that needs compacted revisions, or more memory than this member may use. The message has the
+/// revision at which a new watcher can start. As in etcd, its header has no revision.
 fn end_compacted<P: Port>(port: &P, removed: Removed, compact_revision: i64) -> Message {
     unwatch(port, &removed);
     let head = pb::WatchResponse {

@@ -1,9 +1,9 @@
-//! The watchers of one client stream and how far each has come.
+//! The watchers of one client stream and their positions.
 //!
-//! A watcher is *live* when the stream's cursor is valid for it: it has received every event up to the cursor. Otherwise it *lags*, because
-//! it starts in the past or because the stream fell out of the ring, and has a position of its own. It becomes live when that reaches the
-//! cursor. The caller asks `live` and `lagging` which events to fetch, passes them to `deliver_live` and `deliver_lagging`, and sends the
-//! returned messages in that order before it asks again.
+//! A watcher is *live* (etcd: synced) when it has received every event up to the stream's cursor. Otherwise it *lags*,
+//! because it starts in the past or the stream fell out of the ring, and has a separate position. It becomes live when
+//! that position reaches the cursor. The caller asks `live` and `lagging` which events to fetch, passes them to
+//! `deliver_live` and `deliver_lagging`, and sends the returned messages in order before it asks again.
 
 mod create;
 mod deliver;
@@ -67,7 +67,8 @@ struct Watcher {
     message: u64,
     /// The start revision in the client's request; 0 = from the next revision on.
     start: i64,
-    /// The first revision that was not delivered to it yet. For a live watcher this may be below the cursor; then the cursor counts.
+    /// The first revision not yet delivered to it. For a live watcher this may be below the cursor, which then takes
+    /// precedence.
     next: i64,
     /// The stream was not woken for this range before, so it may have skipped events up to this revision.
     unseen_up_to: i64,
@@ -100,15 +101,15 @@ struct Watchers {
 
 impl Watchers {
     fn insert(&mut self, watcher: Watcher) -> u32 {
-        let end = u32::try_from(self.slots.len()).expect("memory ends long before 2^32 watchers");
+        let end = u32::try_from(self.slots.len()).expect("memory runs out long before 2^32 watchers");
         let slot = self.free.pop().unwrap_or(end);
         let taken = self.by_id.insert(watcher.id, slot);
-        assert_eq!(taken, None, "an id names one watcher");
+        assert_eq!(taken, None, "watch ids are unique");
         self.key_bytes += watcher.range.bytes();
         self.with_previous += usize::from(watcher.prev_kv);
         if slot == end {
             if end == 0 {
-                // Most streams have a single watcher. Otherwise there would be room for four.
+                // Most streams have a single watcher, and the Vec would otherwise allocate four slots.
                 self.slots.reserve_exact(1);
             }
             self.slots.push(Some(watcher));
@@ -132,11 +133,11 @@ impl Watchers {
     }
 
     fn get(&self, slot: u32) -> &Watcher {
-        self.slots[slot as usize].as_ref().expect("an index names only watchers that exist")
+        self.slots[slot as usize].as_ref().expect("an index refers only to existing watchers")
     }
 
     fn get_mut(&mut self, slot: u32) -> &mut Watcher {
-        self.slots[slot as usize].as_mut().expect("an index names only watchers that exist")
+        self.slots[slot as usize].as_mut().expect("an index refers only to existing watchers")
     }
 }
 
@@ -207,7 +208,7 @@ impl Stream {
         self.watchers.by_id.get(&watch_id).map(|slot| &self.watchers.get(*slot).range)
     }
 
-    /// Notes the revision in the header of a message with events. It must be published, so that the cursor can reach it.
+    /// Records the header revision of a message with events. It must be published, so that the cursor can reach it.
     pub fn show(&mut self, revision: i64) {
         self.shown = self.shown.max(revision);
     }
@@ -225,7 +226,7 @@ impl Stream {
         Some(self.remove(slot))
     }
 
-    /// Ends the lagging watchers that need a revision below `compacted`, because those are gone.
+    /// Cancels the lagging watchers that need a revision below `compacted`.
     pub fn cancel_compacted(&mut self, compacted: i64) -> Vec<Removed> {
         let gone: Vec<u32> =
             self.lagging_slots.iter().copied().filter(|slot| self.watchers.get(*slot).next < compacted).collect();
@@ -237,12 +238,12 @@ impl Stream {
         let watcher = self.watchers.remove(slot);
         self.notify_due.remove(&slot);
         let index = if self.lagging_slots.remove(&slot) { &mut self.lagging } else { &mut self.live };
-        assert!(index.remove(&watcher.range, slot), "a watcher stands in the index of its state");
+        assert!(index.remove(&watcher.range, slot), "a watcher is in the index for its state");
         let unwatched = !self.live.contains_range(&watcher.range) && !self.lagging.contains_range(&watcher.range);
         Removed { watch_id: watcher.id, range: watcher.range, unwatched }
     }
 
-    /// Which parts of an event the lagging watchers need in the present round. Other parts need not be read.
+    /// Which parts of an event the lagging watchers need in the current round. Other parts need not be read.
     pub fn lagging_wants(&self, revision: i64, key: &[u8], delete: bool) -> Interest {
         let mut most = Interest::Nothing;
         self.lagging.any(key, |slot| {
@@ -252,13 +253,13 @@ impl Stream {
         most
     }
 
-    /// The ranges of the lagging watchers that take part in the present round.
+    /// The ranges of the lagging watchers in the current round.
     pub fn lagging_ranges(&self) -> impl Iterator<Item = &KeyRange> {
         let watchers = self.lagging_slots.iter().map(|slot| self.watchers.get(*slot));
         watchers.filter(|watcher| self.round.serves(watcher.next)).map(|watcher| &watcher.range)
     }
 
-    /// Whether lagging watchers of the present round may need events that are left out of this block.
+    /// Whether lagging watchers of the current round may need events that are left out of this block.
     pub fn lagging_lacks(&self, block: &Block) -> bool {
         let Some(keys) = &block.left_out else { return false };
         let mut lacks = false;
@@ -269,7 +270,7 @@ impl Stream {
         lacks
     }
 
-    /// Calls `visit` with the slot of each lagging watcher that needs an event in the present round.
+    /// Calls `visit` with the slot of each lagging watcher that needs an event in the current round.
     pub fn each_lagging(&self, revision: i64, key: &[u8], delete: bool, mut visit: impl FnMut(u32, Interest)) {
         self.lagging.visit(key, |slot| match self.lagging_interest(slot, revision, delete) {
             Interest::Nothing => {}

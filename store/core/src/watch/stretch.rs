@@ -1,8 +1,10 @@
-//! Stretches of the log that streams share. After a restart hundreds of clients resume from far back at once, and most of them want few of the changes.
-//! The first one that needs a stretch reads it and sorts it by key. The others look their keys up in it.
+//! A cache of log chunks (*stretches*) that streams share. After a restart, hundreds of clients resume from old
+//! revisions concurrently, and most want only a few of the changes. The first stream that needs a stretch reads it and
+//! sorts it by key. The others look up their keys in it.
 //!
-//! Invariant: a stretch that is kept begins above the compact revision of the view that it was read from, and serves only above that of the view that it is
-//! used with. No sweep touches such rows, so it has what that view has. Each database needs its own stretches.
+//! Invariant: a cached stretch starts above the compact revision of the view that it was read from, and is used only
+//! above the compact revision of the view that it is used with. No sweep touches such rows, so the stretch matches that
+//! view. Each database needs a separate cache.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -16,15 +18,15 @@ use crate::mvcc::{self, Change, Keyless, Revision};
 const ROWS: usize = 1_000;
 /// The same for the bytes of their keys.
 const KEY_BYTES: usize = 128 << 10;
-/// Searching for a range costs about as much as looking at so many changes.
+/// Searching for a range costs about as much as examining this many changes.
 const ROWS_A_SEARCH: usize = 4;
-/// The memory of a stretch beside its changes and keys.
+/// The memory overhead of a stretch, in addition to its changes and keys.
 const ALLOCATED_BYTES: usize = 320;
-/// Outlines take at most this part of the memory.
+/// Outlines use at most this fraction of the memory.
 const OUTLINES_PART: usize = 8;
 
-/// Some successive changes, without values. An *outline* of it has only the range of their keys. That is enough for most streams to pass it, if many keys
-/// were written or deleted in their order.
+/// A sequence of consecutive changes, without values. Its *outline* keeps only the range of their keys, which lets most
+/// streams skip it if many keys were written or deleted in key order.
 #[derive(Debug)]
 pub struct Stretch {
     revisions: Range<Revision>,
@@ -41,11 +43,11 @@ struct Changes {
     /// The keys of `rows`, and where each ends.
     keys: Vec<u8>,
     key_ends: Vec<u32>,
-    /// The places of `rows` in the order of their keys.
+    /// The indexes of `rows`, sorted by key.
     by_key: Vec<u32>,
 }
 
-fn place(index: usize) -> u32 {
+fn to_u32(index: usize) -> u32 {
     u32::try_from(index).expect("a stretch has a few megabytes at most")
 }
 
@@ -53,7 +55,7 @@ impl Changes {
     fn push(&mut self, change: &Change<'_>) {
         self.rows.push(change.keyless());
         self.keys.extend_from_slice(change.key);
-        self.key_ends.push(place(self.keys.len()));
+        self.key_ends.push(to_u32(self.keys.len()));
     }
 
     fn reach(&self, times: usize) -> bool {
@@ -61,7 +63,7 @@ impl Changes {
     }
 
     fn sorted(mut self) -> Changes {
-        let mut by_key: Vec<u32> = (0..place(self.rows.len())).collect();
+        let mut by_key: Vec<u32> = (0..to_u32(self.rows.len())).collect();
         by_key.sort_unstable_by_key(|row| self.key(*row));
         self.rows.shrink_to_fit();
         self.keys.shrink_to_fit();
@@ -74,12 +76,12 @@ impl Changes {
         &self.keys[start as usize..self.key_ends[row as usize] as usize]
     }
 
-    /// The place of the first change from this revision on.
+    /// The index of the first change at or after this revision.
     fn first_of(&self, revision: Revision) -> u32 {
-        place(self.rows.partition_point(|row| row.revision() < revision))
+        to_u32(self.rows.partition_point(|row| row.revision() < revision))
     }
 
-    /// The places among `rows` whose keys may be in one of the ranges, ascending.
+    /// The indexes within `rows` whose keys may be in one of the ranges, ascending.
     fn select(&self, rows: Range<u32>, ranges: &[&KeyRange]) -> Vec<u32> {
         if ranges.len() * ROWS_A_SEARCH >= rows.len() {
             return rows.collect();
@@ -105,13 +107,13 @@ impl Stretch {
     /// Reads the stretch that begins at `from`, and ends with the main revision `to` at the latest.
     ///
     /// # Errors
-    /// The store's own.
+    /// A store error.
     pub fn read(view: &dyn View, from: Revision, to: i64) -> Result<Stretch, mvcc::Error> {
         let mut changes = Changes::default();
         let (mut end, mut present) = (Revision::new(to + 1, 0), from.main);
         mvcc::walk_log(view, from, to, |change| {
             let begins = std::mem::replace(&mut present, change.revision.main) < present;
-            // Streams can pause only between revisions, so one that begins inside a revision ends with it.
+            // Streams can pause only between revisions, so a stretch that starts inside a revision ends with it.
             let ends = if begins { from.sub > 0 || changes.reach(1) } else { changes.reach(2) };
             match ends {
                 true if begins => end = Revision::new(present, 0),
@@ -130,12 +132,12 @@ impl Stretch {
         Stretch { revisions: self.revisions.clone(), keys: self.keys.clone(), changes: None }
     }
 
-    /// Where the next one begins.
+    /// The start of the next stretch.
     pub(super) fn end(&self) -> Revision {
         self.revisions.end
     }
 
-    /// The number of its changes; of an outline, about.
+    /// The number of changes; approximate for an outline.
     pub(super) fn rows(&self) -> usize {
         self.changes.as_ref().map_or(ROWS, |changes| changes.rows.len())
     }
@@ -166,13 +168,13 @@ impl Stretch {
     }
 }
 
-/// The stretches of one database that were used last, and outlines of those before them.
+/// The most recently used stretches of one database, and outlines of evicted ones.
 #[derive(Debug)]
 pub struct Stretches {
     /// By their first revisions, each with the number of its last use. Two that were read at the same time may overlap.
     kept: BTreeMap<Revision, (Arc<Stretch>, u64)>,
     uses: u64,
-    /// Of the whole ones, and of the outlines.
+    /// The memory of the full stretches, and of the outlines.
     bytes: [usize; 2],
     bytes_max: usize,
 }
@@ -190,7 +192,7 @@ impl Stretches {
         self.bytes.iter().sum()
     }
 
-    /// One that has this revision.
+    /// A cached stretch that contains this revision.
     pub fn find(&mut self, revision: Revision) -> Option<Arc<Stretch>> {
         let (_, (stretch, used)) = self.kept.range_mut(..=revision).next_back()?;
         self.uses += 1;
@@ -198,7 +200,7 @@ impl Stretches {
         stretch.revisions.contains(&revision).then(|| Arc::clone(stretch))
     }
 
-    /// Those that were not used for longest make room for it.
+    /// Caches a stretch, evicting the least recently used ones.
     pub fn keep(&mut self, stretch: Arc<Stretch>) {
         self.insert(stretch);
         while self.bytes() > self.bytes_max {
@@ -278,10 +280,10 @@ mod tests {
     }
 
     #[test]
-    fn the_stretches_that_were_used_last_are_kept_and_an_outline_serves_other_keys() {
+    fn recently_used_stretches_are_cached_and_an_outline_serves_other_keys() {
         let stretches = cut_up(&log(&[ROWS; 3]), 3);
         let mut kept = Stretches::new(2 * stretches[0].bytes() + 2 * ALLOCATED_BYTES);
-        [0, 1, 1].into_iter().for_each(|place| kept.keep(Arc::clone(&stretches[place])));
+        [0, 1, 1].into_iter().for_each(|index| kept.keep(Arc::clone(&stretches[index])));
         assert!(kept.find(at(1)).is_some());
         kept.keep(Arc::clone(&stretches[2]));
         let mut serves = |from: &'static str| {

@@ -32,7 +32,7 @@ fn a_process_that_reuses_an_earlier_boot_number_is_found() {
         "and again at",
         "was answered",
         "which is not in the history",
-        "has this member's word",
+        "has this member's acknowledgement",
         "applies an entry of term",
     ];
     found_under(&COPIES, Bug::CountBoots, &signs);

@@ -10,7 +10,7 @@ pub const BROKEN_PROMISE: [&str; 7] = [
     "is lost",
     "both lead term",
     "applies entry",
-    "has this member's word",
+    "has this member's acknowledgement",
     "out of range",
 ];
 

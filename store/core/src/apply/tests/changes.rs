@@ -1,4 +1,4 @@
-//! The change log: what it records, how it is read, and how it shows forks.
+//! Tests the change log: what it records, how it is read, and how it reveals forks.
 
 use quorate_api::admin::change::Kind;
 use quorate_api::admin::timeline::Cause;

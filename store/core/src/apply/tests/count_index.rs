@@ -1,5 +1,5 @@
-//! Counts by the index are those of the keys: at every revision that can be read, whatever was written, compacted and swept, and however far
-//! the index is behind or ahead.
+//! Tests that the count index matches the keys at every readable revision, after any writes, compactions and sweeps,
+//! and however far the index is behind or ahead.
 
 use std::cell::Cell;
 
@@ -15,12 +15,13 @@ use crate::backend::{self, Cursor, Family, Row, View, WriteBatch};
 use crate::memory::Memory;
 use crate::mvcc::{self, CountIndex, CountLimits, KeyCount, Position, State};
 
-/// So small that few keys have several blocks, and few revisions more versions than are kept.
+/// Limits so small that a few keys need several blocks, and a few revisions exceed the number of retained versions.
 const SMALL: CountLimits = CountLimits { block_keys: 2, versions_max: 4, bytes_max: 1 << 20 };
-/// Bounds of ranges: some are prefixes of others, and the first one as an end means all keys.
+/// Range bounds. Some are prefixes of others, and the first one as an end means all keys.
 const BOUNDS: [&[u8]; 7] = [b"\0", b"a", b"a\0", b"ab", b"ac", b"b", b"\xff\xff"];
 
-/// Rows with an index for counts. It notes how many rows of other families than `log`, and how many of `log`, its cursors visit, and whether it reads values.
+/// Rows with a count index. Records how many rows its cursors visit in `log` and in other column families, and whether
+/// values are read.
 struct Counted<'a> {
     rows: &'a Memory,
     index: Option<&'a CountIndex>,
@@ -100,7 +101,7 @@ fn renew(index: Option<&CountIndex>, rows: &Memory, limits: CountLimits) -> Coun
     CountIndex::renew(index, rows, limits).unwrap().expect("no other number of keys is stored")
 }
 
-/// Compares the counts, with the index and without it, with the keys that are listed, at all revisions.
+/// Compares the counts, with and without the index, with the listed keys at all revisions.
 fn check(rows: &Memory, index: &CountIndex, ranges: &[(usize, usize)]) {
     let counters = [Counted::new(rows, Some(index)), Counted::new(rows, None)];
     let state = State::load(rows).unwrap();
@@ -121,7 +122,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 150, ..ProptestConfig::default() })]
 
     #[test]
-    fn counts_by_the_index_are_those_of_the_keys(
+    fn indexed_counts_match_the_keys(
         history in history(),
         steps in prop::collection::vec((prop::bool::weighted(0.6), 0usize..4), 12),
         ranges in prop::collection::vec((0..BOUNDS.len(), 0..BOUNDS.len()), 1..6),
@@ -156,7 +157,7 @@ proptest! {
     }
 }
 
-/// A store with so many keys `k0000`, `k0001`, ….
+/// A store with this many keys: `k0000`, `k0001`, ….
 fn with_keys(keys: usize) -> Store {
     let mut store = Store::new();
     store.turn(vec![(0..keys).map(|number| put(&format!("k{number:04}"), "v")).collect()]);
@@ -229,7 +230,7 @@ fn without_an_index_a_count_at_a_recent_revision_reads_no_value() {
 }
 
 #[test]
-fn the_older_a_revision_the_further_the_next_known_one_may_be() {
+fn the_gaps_between_known_revisions_grow_with_their_age() {
     let mut store = with_keys(800);
     let limits = CountLimits { versions_max: 48, ..CountLimits::within(1 << 20) };
     let mut index = renew(None, &store.rows, limits);
@@ -248,7 +249,7 @@ fn the_older_a_revision_the_further_the_next_known_one_may_be() {
 }
 
 #[test]
-fn an_index_goes_on_after_a_compaction_until_its_changes_are_swept() {
+fn an_index_stays_usable_after_a_compaction_until_its_changes_are_swept() {
     let mut store = with_keys(300);
     let index = renew(None, &store.rows, SMALL);
     store.delete("k00", "k01");
@@ -265,7 +266,7 @@ fn an_index_goes_on_after_a_compaction_until_its_changes_are_swept() {
 }
 
 #[test]
-fn counts_at_earlier_revisions_stay_quick_when_all_keys_are_visited_again() {
+fn counts_at_earlier_revisions_stay_fast_after_a_full_rescan() {
     let mut store = with_keys(300);
     let index = renew(None, &store.rows, SMALL);
     let first = store.machine.revision();

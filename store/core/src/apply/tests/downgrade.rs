@@ -1,4 +1,4 @@
-//! Going back to what the version before this one reads, and giving that up.
+//! Tests enabling and canceling a downgrade.
 
 use quorate_api::Error as ApiError;
 use quorate_api::etcdserverpb as pb;
@@ -37,12 +37,12 @@ fn change(store: &mut Store, change: Members) -> Applied {
 }
 
 #[test]
-fn it_lowers_the_level_until_any_rise_ends_it() {
+fn a_downgrade_lowers_the_level_until_any_increase_ends_it() {
     let mut store = current();
     store.apply(to("3.6.0")).unwrap();
     assert_eq!((store.machine.feature_level(), store.machine.downgrade()), (feature::FOUNDING, Some(&enabled(2))));
     store.put("k", "v");
-    // The version before this one carries it out alike.
+    // The previous version applies this the same way.
     store.apply(Request::FeatureLevel(feature::BEFORE)).unwrap();
     assert_eq!((store.machine.feature_level(), store.machine.downgrade()), (feature::BEFORE, Some(&enabled(2))));
     store.apply(Request::FeatureLevel(feature::KNOWN)).unwrap();
@@ -52,7 +52,7 @@ fn it_lowers_the_level_until_any_rise_ends_it() {
 }
 
 #[test]
-fn what_was_on_its_way_when_it_came_does_not_happen() {
+fn newer_commands_in_flight_during_a_downgrade_are_rejected() {
     let mut store = current();
     store.apply(to("3.6.0")).unwrap();
     let role = || Change::AuthRoleAdd(pb::AuthRoleAddRequest { name: "r".into() });
@@ -66,7 +66,7 @@ fn what_was_on_its_way_when_it_came_does_not_happen() {
 }
 
 #[test]
-fn what_the_older_version_does_not_know_is_named() {
+fn a_rejected_downgrade_names_the_feature_that_the_older_version_lacks() {
     let mut store = current();
     let auth = |change| Request::Auth(change);
     let refused = |store: &mut Store| {

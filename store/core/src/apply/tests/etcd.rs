@@ -1,4 +1,4 @@
-//! The state as rows of etcd's database, and back.
+//! Tests exporting the state as rows of etcd's database, and importing it again.
 
 use std::cell::Cell;
 
@@ -14,7 +14,7 @@ use crate::mvcc::{self, Revision, State, Wanted, versions};
 
 type Rows = Vec<(Vec<u8>, Vec<u8>)>;
 
-/// The rows of the bucket `key`, whose lengths are those that were announced.
+/// The rows of the `key` bucket, after checking that they have the announced lengths.
 pub(super) fn rows(view: &dyn View) -> Rows {
     let (mut lengths, mut rows) = (Vec::new(), Rows::new());
     versions(view, Wanted::Lengths, |version| {
@@ -32,7 +32,7 @@ pub(super) fn rows(view: &dyn View) -> Rows {
     rows
 }
 
-/// A store that takes over these rows, so many in a turn.
+/// A store that imports these rows, with the given number per turn.
 fn adopt_rows(compacted: i64, leases: &Rows, rows: &Rows, turn_rows: usize, end: Adopted) -> Result<Store, AdoptError> {
     let mut store = Store::new();
     let finish =
@@ -63,7 +63,7 @@ fn adopt_rows(compacted: i64, leases: &Rows, rows: &Rows, turn_rows: usize, end:
     Ok(store)
 }
 
-/// A store that takes over the state of another by way of etcd's rows.
+/// A store that imports another store's state through etcd's rows.
 pub(super) fn adopt(view: &dyn View, turn_rows: usize) -> Store {
     let mut leases = Rows::new();
     each_lease(view, |id, lease| {
@@ -88,7 +88,7 @@ fn history() -> Store {
 }
 
 #[test]
-fn a_compaction_that_etcd_had_begun_is_finished_here() {
+fn a_compaction_that_etcd_had_started_is_completed_on_import() {
     let mut store = history();
     let before = rows(&store.rows);
     // Revision 5 is the tombstone of `a`.
@@ -96,7 +96,7 @@ fn a_compaction_that_etcd_had_begun_is_finished_here() {
     let end = Adopted { scheduled_compaction: 5, ..Default::default() };
     let whole = adopt_rows(-1, &vec![], &before, 2, end).unwrap();
     assert_eq!((whole.state(), rows(&whole.rows)), (store.state(), rows(&store.rows)));
-    // Etcd was interrupted when the first rows were gone: the tombstone has no predecessor.
+    // etcd was interrupted after it deleted the first rows, so the tombstone has no predecessor.
     let mut rest = adopt_rows(-1, &vec![], &before[1..].to_vec(), 2, end).unwrap();
     assert_eq!(rows(&rest.rows), rows(&store.rows));
     let hash = |store: &Store| mvcc::hash_kv(&store.rows, &store.state(), 0).unwrap();
@@ -111,7 +111,7 @@ fn a_compaction_that_etcd_had_begun_is_finished_here() {
 }
 
 #[test]
-fn revisions_are_left_out_and_count_as_compacted_when_that_is_asked_for() {
+fn revisions_are_bumped_and_marked_compacted_on_request() {
     let mut store = history();
     let bumped = Adopted { scheduled_compaction: 0, bump: 1_000, mark_compacted: true };
     let mut adopted = adopt_rows(-1, &vec![], &rows(&store.rows), 9, bumped).unwrap();
@@ -129,7 +129,7 @@ fn revisions_are_left_out_and_count_as_compacted_when_that_is_asked_for() {
 }
 
 #[test]
-fn rows_that_etcd_does_not_write_are_refused_by_name() {
+fn malformed_etcd_rows_are_rejected_with_their_bucket_and_key() {
     let key = |main: i64| [&main.to_be_bytes()[..], b"_", &[0; 8]].concat();
     let kv = KeyValue { key: "k".into(), create_revision: 2, mod_revision: 2, version: 1, ..Default::default() };
     let refused =

@@ -1,4 +1,4 @@
-//! A store in memory that commands are applied to, and short ways to write requests.
+//! An in-memory store for applying commands, and helpers for building requests.
 
 use bytes::Bytes;
 use quorate_api::Error as ApiError;
@@ -31,7 +31,7 @@ impl Store {
         self.turn_for(&Caller::default(), entries)
     }
 
-    /// As `turn`, for this caller.
+    /// Like `turn`, for this caller.
     pub fn turn_for(&mut self, caller: &Caller, entries: Vec<Vec<Request>>) -> Applied {
         let before = self.rows.clone();
         let mut index = self.machine.applied().index;
@@ -53,12 +53,12 @@ impl Store {
         applied
     }
 
-    /// Applies one command in a turn of its own.
+    /// Applies one command in a separate turn.
     pub fn apply(&mut self, request: Request) -> Result<Response, ApiError> {
         self.apply_for(&Caller::default(), request)
     }
 
-    /// As `apply`, for this caller.
+    /// Like `apply`, for this caller.
     pub fn apply_for(&mut self, caller: &Caller, request: Request) -> Result<Response, ApiError> {
         let mut applied = self.turn_for(caller, vec![vec![request]]);
         assert_eq!(applied.outcomes.len(), 1);
@@ -101,7 +101,7 @@ impl Store {
         self.range(range(key, "")).unwrap().kvs.into_iter().next()
     }
 
-    /// Sweeps to the watermark in steps of so many rows.
+    /// Sweeps to the watermark in steps of the given number of rows.
     pub fn sweep(&mut self, rows_max: usize) {
         loop {
             let position = Position::load(&self.rows).unwrap();

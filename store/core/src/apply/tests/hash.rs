@@ -1,10 +1,10 @@
-//! The hash that a compaction leaves: the same before it, whatever was swept, and by however little memory.
+//! Tests that a compaction's hash equals the hash before it, regardless of the sweep's progress and the memory limit.
 
 use super::fixture::*;
 use crate::mvcc::hash::hash_compaction_within;
 use crate::mvcc::{HashKv, Position, Witness, hash_compaction, hash_kv, sweep};
 
-/// Keys of which some are written again and some deleted, compacted at revision 12, and swept up to there in part or whole.
+/// A store with overwritten and deleted keys, compacted at revision 12, and partly or fully swept.
 fn history(swept_rows: usize) -> Store {
     let mut store = Store::new();
     for round in 0..3 {
@@ -38,7 +38,7 @@ fn the_hash_of_a_revision_is_that_of_the_compaction_at_it() {
 }
 
 #[test]
-fn it_does_not_matter_how_many_superseded_revisions_are_remembered() {
+fn the_hash_does_not_depend_on_the_limit_of_superseded_revisions() {
     let store = history(3);
     for (previous, revision) in [(-1, 30), (12, 34), (12, store.machine.revision())] {
         let expected = hash_compaction(&store.rows, previous, revision).unwrap();
@@ -50,7 +50,7 @@ fn it_does_not_matter_how_many_superseded_revisions_are_remembered() {
 }
 
 #[test]
-fn the_last_ten_are_kept_by_revision() {
+fn the_last_ten_compaction_hashes_are_kept_by_revision() {
     let mut witness = Witness::default();
     let hash = |revision: i64| HashKv { hash: 7, compact_revision: revision - 1, hash_revision: revision };
     for revision in [20, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 3] {

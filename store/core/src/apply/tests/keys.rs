@@ -1,4 +1,4 @@
-//! Put, delete, range and compact: what clients of etcd rely on.
+//! Tests the semantics of put, delete, range and compact that etcd's clients rely on.
 
 use bytes::Bytes;
 use quorate_api::Error as ApiError;
@@ -16,7 +16,7 @@ fn keys(response: &pb::RangeResponse) -> Vec<String> {
 }
 
 #[test]
-fn an_empty_store_has_revision_one_and_each_write_that_changes_takes_the_next() {
+fn an_empty_store_has_revision_one_and_each_effective_write_increments_it() {
     let mut store = Store::new();
     assert_eq!((store.machine.revision(), store.machine.compact_revision()), (1, -1));
     assert_eq!(store.put("k", "v"), 2);
@@ -29,7 +29,7 @@ fn an_empty_store_has_revision_one_and_each_write_that_changes_takes_the_next() 
 }
 
 #[test]
-fn versions_count_puts_and_begin_again_after_a_delete() {
+fn versions_count_puts_and_restart_after_a_delete() {
     let mut store = Store::new();
     store.put("k", "1");
     store.put("k", "1");
@@ -42,7 +42,7 @@ fn versions_count_puts_and_begin_again_after_a_delete() {
 }
 
 #[test]
-fn what_a_put_keeps_must_exist() {
+fn a_put_that_ignores_value_or_lease_needs_an_existing_key() {
     let mut store = Store::new();
     store.grant(7);
     let request = |ignore_value, ignore_lease, lease| {
@@ -70,7 +70,7 @@ fn what_a_put_keeps_must_exist() {
 }
 
 #[test]
-fn the_watermark_itself_is_readable_and_headers_tell_the_newest_revision() {
+fn the_watermark_itself_is_readable_and_headers_carry_the_newest_revision() {
     let mut store = Store::new();
     for _ in 0..5 {
         store.put("k", "v");
@@ -85,7 +85,7 @@ fn the_watermark_itself_is_readable_and_headers_tell_the_newest_revision() {
 }
 
 #[test]
-fn compaction_refuses_what_is_compacted_or_to_come() {
+fn compaction_rejects_compacted_and_future_revisions() {
     let mut store = Store::new();
     store.put("k", "v");
     let compacted = |revision| {
@@ -107,7 +107,7 @@ fn compaction_refuses_what_is_compacted_or_to_come() {
 }
 
 #[test]
-fn a_tombstone_stays_at_exactly_the_watermark_and_goes_above() {
+fn a_tombstone_is_kept_at_exactly_the_watermark_and_deleted_by_a_later_compaction() {
     let mut store = Store::new();
     store.put("k", "v");
     store.delete("k", "");
@@ -185,7 +185,7 @@ fn keys_only_has_no_lease_unless_it_was_sorted_by_value() {
 }
 
 #[test]
-fn a_delete_tells_what_it_deleted_in_key_order_and_its_event_has_only_key_and_revision() {
+fn a_delete_returns_previous_values_in_key_order_and_its_event_has_only_key_and_revision() {
     let mut store = Store::new();
     for key in ["b", "a", "c"] {
         store.put(key, key);
@@ -218,7 +218,7 @@ fn a_later_command_of_an_entry_sees_the_earlier_ones_and_each_has_its_own_outcom
     assert_eq!(mains, [2, 3, 4, 5]);
 }
 
-/// Rows that nobody may search.
+/// A view that forbids seeks.
 struct WithoutCursors(Memory);
 
 impl View for WithoutCursors {
@@ -237,7 +237,7 @@ impl View for WithoutCursors {
 }
 
 #[test]
-fn the_value_before_a_change_is_looked_up_without_a_search() {
+fn the_value_before_a_change_is_looked_up_without_a_seek() {
     let mut store = Store::new();
     store.put("k", "1");
     for request in [put("k", "2"), delete("k", "")] {

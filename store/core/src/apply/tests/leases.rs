@@ -1,4 +1,4 @@
-//! Leases, alarms and the quota.
+//! Tests leases, alarms and the quota.
 
 use quorate_api::Error as ApiError;
 use quorate_api::etcdserverpb as pb;
@@ -57,7 +57,7 @@ fn a_revoke_deletes_its_keys_in_order_under_one_revision() {
 }
 
 #[test]
-fn an_expiry_has_effect_only_on_the_lease_and_in_the_term_it_was_seen_in() {
+fn an_expiry_takes_effect_only_for_its_grant_and_in_its_term() {
     let mut store = Store::new();
     store.term = 4;
     let applied = store.turn(vec![vec![grant(9)]]);
@@ -70,14 +70,14 @@ fn an_expiry_has_effect_only_on_the_lease_and_in_the_term_it_was_seen_in() {
     let expiry = Expiry { grant_index, term: 4 };
     assert!(matches!(store.revoke(9, Some(expiry)), Ok(Response::LeaseRevoke(_))));
     assert_eq!(store.revoke(9, Some(expiry)), Ok(Response::Done));
-    // Granted again under the same id, it is another lease.
+    // A new grant with the same id is a different lease.
     store.grant(9);
     assert_eq!(store.revoke(9, Some(expiry)), Ok(Response::Done));
     assert!(store.machine.leases().contains_key(&9));
 }
 
 #[test]
-fn a_lease_without_an_id_with_a_taken_one_or_with_too_long_a_ttl_is_refused() {
+fn a_lease_with_no_id_a_duplicate_id_or_too_long_a_ttl_is_rejected() {
     let mut store = Store::new();
     store.grant(1);
     for (id, ttl, expected) in [
@@ -91,7 +91,7 @@ fn a_lease_without_an_id_with_a_taken_one_or_with_too_long_a_ttl_is_refused() {
 }
 
 #[test]
-fn alarms_are_raised_and_lowered_by_type_and_member() {
+fn alarms_are_raised_and_disarmed_by_type_and_member() {
     let mut store = Store::new();
     let raised = |alarm, member_id| pb::AlarmMember { member_id, alarm };
     assert_eq!(alarm(&mut store, ACTIVATE, NONE, 5), vec![]);
@@ -120,7 +120,7 @@ fn every_kind() -> Vec<(&'static str, Request)> {
 }
 
 #[test]
-fn alarms_refuse_writes_by_their_kind() {
+fn alarms_reject_writes_depending_on_their_type() {
     for (raised, grows, writes) in
         [(NOSPACE, Err(ApiError::NoSpace), Ok(())), (CORRUPT, Err(ApiError::Corrupt), Err(ApiError::Corrupt))]
     {
@@ -140,11 +140,11 @@ fn alarms_refuse_writes_by_their_kind() {
 }
 
 #[test]
-fn over_the_quota_a_write_is_applied_and_yet_answered_with_no_space() {
+fn a_write_over_the_quota_is_applied_but_returns_no_space() {
     let store = Store::new();
     let size = store.machine.size_in_use_bytes();
     assert_eq!(size, 20_480);
-    // etcd's estimate of a put is 256 bytes and its key and value; equal to the quota is over it.
+    // etcd estimates a put as 256 bytes plus its key and value. Reaching the quota counts as exceeding it.
     for (quota, over) in [(size + 259, false), (size + 258, true)] {
         let mut store = Store::new();
         store.limits = Limits { quota_bytes: Some(quota), ..Limits::default() };

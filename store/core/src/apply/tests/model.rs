@@ -1,5 +1,5 @@
-//! The naive model: every version of every key in one map, rules written down as plainly as possible. Compaction removes rows at
-//! once, as etcd's does in the end.
+//! The naive model: every version of every key in one map, with the rules written as plainly as possible. Compaction
+//! removes rows immediately, with the same end result as etcd's.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,7 +19,7 @@ pub(super) struct Model {
     pub revision: i64,
     pub compacted: i64,
     pub leases: BTreeSet<i64>,
-    /// Key and, unless it is a tombstone, what it held.
+    /// The key and, unless the row is a tombstone, its contents.
     pub rows: BTreeMap<Revision, (Bytes, Option<KeyValue>)>,
     changes: i64,
 }
@@ -37,7 +37,7 @@ impl Model {
         Model { revision: 1, compacted: -1, leases: BTreeSet::new(), rows: BTreeMap::new(), changes: 0 }
     }
 
-    /// What lives at a revision, by key.
+    /// The live keys at a revision.
     pub fn live(&self, revision: i64) -> BTreeMap<Bytes, KeyValue> {
         let mut live = BTreeMap::new();
         for (key, kv) in self.rows.range(..Revision::new(revision + 1, 0)).map(|(_, row)| row) {

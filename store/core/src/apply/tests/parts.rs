@@ -1,4 +1,5 @@
-//! Turns that go to the database in parts: they come to the same rows as in one batch, and one that breaks off leaves nothing behind.
+//! Tests turns that are written in parts: they produce the same rows as a single batch, and an interrupted one leaves
+//! nothing behind.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -19,7 +20,7 @@ use crate::memory::Memory;
 use crate::mvcc::rows::etcd_row_key;
 use crate::mvcc::{LeftOut, Revision};
 
-/// Rows that a view and a writer share, as those of a database.
+/// Rows that a view and a writer share, as in a database.
 #[derive(Clone, Default)]
 struct Live(Rc<RefCell<Memory>>);
 
@@ -43,7 +44,8 @@ impl View for Live {
     }
 }
 
-/// The rows as they were when the cursor was made. `at` counts places between rows and rows, from the place before the first one.
+/// The rows at the time the cursor was created. `at` counts both rows and the gaps between them, starting with the gap
+/// before the first row.
 struct Copied {
     rows: Vec<(Vec<u8>, Vec<u8>)>,
     at: Option<usize>,
@@ -77,7 +79,7 @@ impl Cursor for Copied {
     }
 }
 
-/// Writes parts, and remembers what the rows were after each; breaks off after so many.
+/// Writes parts and records the rows after each. Fails after a given number of parts.
 struct Writer {
     live: Live,
     after: Vec<Memory>,
@@ -97,7 +99,7 @@ impl Parts for Writer {
 
 const EACH_KEY_ALONE: Holds = Holds { rows_bytes: 0, events_bytes: usize::MAX };
 
-/// A store whose turns are in parts.
+/// A store whose turns are written in parts.
 struct Parted {
     live: Live,
     machine: Machine,
@@ -123,7 +125,7 @@ impl Parted {
         batch.finish()
     }
 
-    /// Applies entries in one turn; returns what the rows were after each part.
+    /// Applies entries in one turn, and returns the rows after each part.
     fn turn(&mut self, entries: &[Vec<Request>]) -> (Applied, Vec<Memory>) {
         let entries: Vec<Bytes> = entries.iter().map(|requests| self.entry(requests)).collect();
         let mut writer = Writer { live: self.live.clone(), after: Vec::new(), parts_max: usize::MAX };
@@ -148,7 +150,7 @@ impl Parted {
     }
 }
 
-/// Takes back what a turn left that broke off.
+/// Undoes the parts of an interrupted turn.
 fn undone(mut rows: Memory, changes_max: usize) -> Memory {
     let mut unfinished = Unfinished::default();
     while let Some(batch) = unfinished.take_back(&rows, changes_max).unwrap() {
@@ -161,7 +163,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 200, ..ProptestConfig::default() })]
 
     #[test]
-    fn parts_come_to_the_same_rows_and_a_turn_that_breaks_off_anywhere_is_undone(
+    fn parts_produce_the_same_rows_and_a_turn_interrupted_anywhere_is_undone(
         history in history(),
         changes_max in 1usize..5,
     ) {
@@ -186,7 +188,7 @@ proptest! {
 
 const KEYS: usize = 3_000;
 
-/// A store with so many keys, all of one lease.
+/// A store with this many keys, all attached to one lease.
 fn leased(holds: Holds) -> Parted {
     let mut store = Parted::new(holds);
     store.apply(grant(7)).unwrap();
@@ -196,7 +198,7 @@ fn leased(holds: Holds) -> Parted {
 }
 
 #[test]
-fn revoking_a_lease_and_deleting_a_range_hold_no_more_than_they_may_however_many_keys_there_are() {
+fn revoking_a_lease_and_deleting_a_range_stay_within_the_memory_limit_for_any_number_of_keys() {
     let holds = Holds { rows_bytes: 256 << 10, events_bytes: 64 << 10 };
     for request in [Request::LeaseRevoke { id: 7, expiry: None }, delete("k", "l")] {
         let mut store = leased(holds);
@@ -212,14 +214,14 @@ fn revoking_a_lease_and_deleting_a_range_hold_no_more_than_they_may_however_many
     }
 }
 
-/// Commit 7852fcb knows these kinds of rows of a configuration, and refuses any other between `i` and `s`.
+/// Commit 7852fcb knows these kinds of configuration rows, and rejects any other between `i` and `s`.
 fn is_refused_by_released_versions(rows: &Memory) -> bool {
     let known = |key: &[u8]| matches!(key, [b'i' | b'j'] | [b'm' | b'r', ..]);
     rows.rows(Family::Members).any(|(key, _)| (&b"i"[..]..&b"s"[..]).contains(&&key[..]) && !known(key))
 }
 
 #[test]
-fn versions_that_cannot_take_back_half_a_turn_refuse_it_until_it_is_taken_back_or_ended() {
+fn versions_that_cannot_undo_a_partial_turn_reject_it_until_it_is_undone_or_finished() {
     let mut store = leased(EACH_KEY_ALONE);
     assert!(!is_refused_by_released_versions(&store.rows()));
     let (_, parts) = store.turn(&[vec![delete("k0000", "k0001")]]);
@@ -229,7 +231,7 @@ fn versions_that_cannot_take_back_half_a_turn_refuse_it_until_it_is_taken_back_o
     assert!(!is_refused_by_released_versions(&store.rows()));
 }
 
-/// Notes up to where rows of `log` were looked at.
+/// Records how far `log` was scanned.
 struct Ends<'a>(&'a Memory, RefCell<Vec<Option<Vec<u8>>>>);
 
 impl View for Ends<'_> {
@@ -251,7 +253,7 @@ impl View for Ends<'_> {
 }
 
 #[test]
-fn rows_that_were_taken_back_are_not_passed_over_again() {
+fn undone_rows_are_not_scanned_again() {
     let mut store = leased(EACH_KEY_ALONE);
     let (_, parts) = store.turn(&[vec![delete("k0000", "k0001")]]);
     let mut rows = parts[parts.len() - 1].clone();
@@ -270,7 +272,7 @@ fn rows_that_were_taken_back_are_not_passed_over_again() {
 }
 
 #[test]
-fn a_key_that_names_a_lease_that_is_gone_is_not_attached_to_it_when_its_delete_is_taken_back() {
+fn undoing_a_delete_does_not_attach_the_key_to_a_lease_that_no_longer_exists() {
     let mut store = Parted::new(EACH_KEY_ALONE);
     let kv =
         KeyValue { key: "k".into(), create_revision: 2, mod_revision: 2, version: 1, lease: 9, ..Default::default() };
@@ -285,7 +287,7 @@ fn a_key_that_names_a_lease_that_is_gone_is_not_attached_to_it_when_its_delete_i
 }
 
 #[test]
-fn an_answer_that_finds_no_room_is_an_error_that_says_so_and_the_next_one_is_told() {
+fn a_response_over_the_memory_limit_is_an_error_and_the_next_response_succeeds() {
     let mut store = Parted::new(EACH_KEY_ALONE);
     store.turn(&[(0..100).map(|number| put(&format!("k{number}"), "a value")).collect()]);
     store.limits = Limits { answer_bytes: Some(2_000), ..Limits::default() };
@@ -306,7 +308,7 @@ fn an_answer_that_finds_no_room_is_an_error_that_says_so_and_the_next_one_is_tol
 }
 
 #[test]
-fn what_is_answered_elsewhere_reads_nothing_and_changes_the_same() {
+fn another_members_command_reads_nothing_for_its_response_and_makes_the_same_changes() {
     let entries = |store: &mut Parted| {
         store.turn(&[vec![put("k", "v")]]);
         let applied =

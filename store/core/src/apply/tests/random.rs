@@ -1,5 +1,6 @@
-//! Random histories: every answer, every read at every revision, every hash and every event equal the naive model's; a member that
-//! loses its last batches and applies them again, or applies them in other turns, comes to the same rows.
+//! Tests random histories: every response, every read at every revision, every hash and every event must match the
+//! naive model. A member that loses its last batches and reapplies them, or applies them in different turns, must reach
+//! the same rows.
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -39,7 +40,7 @@ fn lease() -> impl Strategy<Value = i64> {
     prop_oneof![3 => Just(0i64), 2 => prop::sample::select(vec![1i64, 2, -1])]
 }
 
-/// A place between the first and a little above the newest revision, resolved when it is used.
+/// A position between the first revision and slightly above the newest, resolved when it is used.
 type Place = (u8, i64);
 
 fn place() -> impl Strategy<Value = Place> {
@@ -158,7 +159,7 @@ pub(super) fn history() -> impl Strategy<Value = Vec<Vec<Vec<Step>>>> {
     prop::collection::vec(prop::collection::vec(entry, 1..3), 1..12)
 }
 
-/// Makes requests of steps; they depend on revisions, which only the model knows beforehand.
+/// Turns steps into requests. They depend on revisions, which only the model knows in advance.
 pub(super) fn run(store: &mut Store, model: &mut Model, turn: &[Vec<Step>]) -> Vec<Vec<Request>> {
     let mut expected = Vec::new();
     let mut entries = Vec::new();
@@ -196,7 +197,7 @@ pub(super) fn run(store: &mut Store, model: &mut Model, turn: &[Vec<Step>]) -> V
     entries
 }
 
-/// What a change replaced is found by its revision as by a search.
+/// Checks that a lookup by revision and a seek find the same replaced version.
 fn check_replaced(store: &Store, events: &[mvcc::Event]) {
     for event in events.iter().filter(|event| event.revision.main > store.state().compact_revision) {
         let (main, key) = (event.revision.main, &event.key);
@@ -284,7 +285,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 300, ..ProptestConfig::default() })]
 
     #[test]
-    fn answers_reads_and_hashes_equal_the_naive_model(
+    fn responses_reads_and_hashes_match_the_naive_model(
         history in history(),
         ranges in prop::collection::vec(range(), 1..12),
         sweeps in prop::collection::vec(0usize..4, 12),
@@ -308,7 +309,7 @@ proptest! {
         let mut adopted = etcd::adopt(&store.rows, ranges.len());
         check_reads(&adopted, &model, &ranges);
         check_swept(&adopted, &model);
-        // It goes on as the original does.
+        // It continues like the original.
         for turn in &history {
             run(&mut adopted, &mut model, turn);
             check_reads(&adopted, &model, &ranges);

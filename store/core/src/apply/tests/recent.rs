@@ -1,4 +1,4 @@
-//! Previous values for watchers are the same from memory (`watch::Recent`) as from the rows.
+//! Tests that previous values for watchers are the same from the cache (`watch::Recent`) as from the rows.
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -12,7 +12,7 @@ use crate::watch::{Recent, encode};
 
 proptest! {
     #[test]
-    fn previous_values_from_memory_are_those_of_the_rows(
+    fn cached_previous_values_match_the_rows(
         history in history(),
         bytes_max in prop::sample::select(vec![300, 1_000, usize::MAX]),
         unseen in prop::collection::vec(prop::bool::weighted(0.1), 12),

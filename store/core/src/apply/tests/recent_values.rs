@@ -1,4 +1,5 @@
-//! Reads with values from memory (`mvcc::RecentValues`) give the same as those of the rows alone, also in views that are older than the memory.
+//! Tests that reads through the value cache (`mvcc::RecentValues`) match uncached reads, even in views that are older
+//! than the cache.
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -11,11 +12,11 @@ use crate::backend::{self, Cursor, Family, View, Write, WriteBatch};
 use crate::memory::Memory;
 use crate::mvcc::{self, Position, RecentValues, State};
 
-/// Rows with a memory beside them.
+/// Rows with a value cache.
 struct Remembered<'a> {
     rows: &'a Memory,
     values: &'a RecentValues,
-    /// Whether somebody may look for values in the rows.
+    /// Whether values may be read from the rows.
     may_search: bool,
 }
 
@@ -78,14 +79,14 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn values_from_memory_are_those_of_the_rows_in_every_view(
+    fn cached_values_match_the_rows_in_every_view(
         history in history(),
         // The lower limit leaves the longer values out.
         bytes_max in prop::sample::select(vec![1_728, usize::MAX]),
         unseen in prop::collection::vec(prop::bool::weighted(0.2), 12),
         sweeps in prop::collection::vec(0usize..4, 12),
     ) {
-        // The first store makes the requests, and the second one carries them out.
+        // The first store builds the requests, and the second one applies them.
         let (mut first, mut model, mut store) = (Store::new(), Model::new(), Store::new());
         let (mut values, mut views) = (RecentValues::new(bytes_max), Vec::new());
         for ((turn, sweep), unseen) in history.iter().zip(sweeps).zip(unseen) {
@@ -95,7 +96,7 @@ proptest! {
             let step = mvcc::sweep(&store.rows, &store.state(), position, sweep + 1).unwrap();
             store.rows.write(&step.batch);
             views.push(store.rows.clone());
-            // What the memory misses makes nothing wrong.
+            // Writes that the cache misses must not cause wrong results.
             if !unseen {
                 remember(&mut values, &applied.batch);
                 remember(&mut values, &step.batch);
@@ -106,7 +107,7 @@ proptest! {
 }
 
 #[test]
-fn what_was_just_written_is_read_without_a_search_however_many_versions_there_are() {
+fn a_recent_write_is_read_without_a_seek_however_many_versions_there_are() {
     let (mut store, mut values) = (Store::new(), RecentValues::new(usize::MAX));
     for round in 0..20 {
         for key in ["a", "a\0", "ab", "b"] {
@@ -118,10 +119,11 @@ fn what_was_just_written_is_read_without_a_search_however_many_versions_there_ar
 }
 
 #[test]
-fn lists_mix_values_from_memory_with_those_of_the_rows_whatever_is_between_them() {
+fn lists_mix_cached_and_stored_values_in_any_pattern() {
     let (mut store, mut values) = (Store::new(), RecentValues::new(usize::MAX));
     for number in 0..200 {
-        // Runs of keys with few and with many versions, of deleted keys, and of those that the memory misses; each is of another length.
+        // Runs of different lengths: keys with few and with many versions, deleted keys, and keys that the cache
+        // misses.
         let (versions, is_deleted, is_seen) =
             ([1, 1, 3, 12][number / 7 % 4], number / 5 % 3 == 0, number / 11 % 2 == 0);
         let key = format!("b{number:03}");

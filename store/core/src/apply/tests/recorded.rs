@@ -1,5 +1,5 @@
-//! A random history with the answers of a real etcd (`testdata/mvcc/`, made by its `record` program): ours must be the same, errors
-//! and hashes included. `QUORATE_RECORDED=FILE` replays another recording.
+//! Replays a random history recorded from a real etcd (`testdata/mvcc/`, made by its `record` program). Quorate's
+//! responses must be the same, including errors and hashes. `QUORATE_RECORDED=FILE` replays another recording.
 
 use std::fmt::Debug;
 
@@ -19,7 +19,7 @@ const RECORDED: &str = include_str!("../../../testdata/mvcc/etcd-3.7.3.txt");
 const OPS_MAX: usize = 128;
 
 #[test]
-fn every_answer_is_the_one_that_etcd_gave() {
+fn every_response_matches_etcds() {
     let mut store = Store::new();
     let mut witness = mvcc::Witness::default();
     let (mut hashes, mut listed) = (0, 0);

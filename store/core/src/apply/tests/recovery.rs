@@ -1,4 +1,4 @@
-//! A recovery changes the configuration and the alarms of those that are lost, and nothing else.
+//! Tests that a recovery changes only the configuration and the alarms of the lost members.
 
 use quorate_api::etcdserverpb::{self as pb, AlarmType, alarm_request::AlarmAction};
 
@@ -40,7 +40,7 @@ fn raise(alarm: AlarmType, member_id: MemberId) -> Request {
 }
 
 #[test]
-fn the_data_stay_and_alarms_of_the_lost_go() {
+fn recovery_keeps_the_data_and_removes_the_alarms_of_lost_members() {
     let mut store = Store::new();
     for id in 1..=3 {
         change(&mut store, Change::AddVoter(member(id)));
@@ -64,7 +64,7 @@ fn the_data_stay_and_alarms_of_the_lost_go() {
 }
 
 #[test]
-fn a_survivor_whose_removal_was_in_the_log_is_no_removed_member_also_after_a_restart() {
+fn a_survivor_whose_removal_was_in_the_log_is_not_removed_even_after_a_restart() {
     let mut store = Store::new();
     for id in 1..=3 {
         change(&mut store, Change::AddVoter(member(id)));

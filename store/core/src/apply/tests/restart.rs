@@ -1,4 +1,4 @@
-//! What a member finds again, and what it refuses to go on with.
+//! Tests the state that a member recovers after a restart, and the states that it rejects.
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -24,7 +24,7 @@ fn change(store: &mut Store, index: u64, change: Change) -> crate::apply::Applie
 }
 
 #[test]
-fn every_family_tells_the_applied_index_and_term() {
+fn every_column_family_stores_the_applied_index_and_term() {
     let mut store = Store::new();
     store.term = 3;
     let applied = store.turn(vec![vec![put("k", "v")], vec![]]);
@@ -36,7 +36,7 @@ fn every_family_tells_the_applied_index_and_term() {
 }
 
 #[test]
-fn families_that_stand_at_different_points_are_refused() {
+fn column_families_with_different_applied_indexes_are_rejected() {
     let mut store = Store::new();
     store.put("k", "v");
     let before = store.rows.get(Family::Log, APPLIED_KEY).unwrap().unwrap();
@@ -49,7 +49,7 @@ fn families_that_stand_at_different_points_are_refused() {
 }
 
 #[test]
-fn a_row_of_another_format_is_named_and_stops_the_turn() {
+fn a_row_of_an_unknown_format_is_reported_and_stops_the_turn() {
     let mut store = Store::new();
     store.put("k", "v");
     let mut batch = WriteBatch::default();
@@ -65,7 +65,7 @@ fn a_row_of_another_format_is_named_and_stops_the_turn() {
         request: put("k", "w"),
     });
     let error = turn.entry(2, 1, entry.finish()).unwrap_err().to_string();
-    assert!(error.contains("row 6b of family keys"), "{error}");
+    assert!(error.contains("row 6b of column family keys"), "{error}");
     assert!(store.range(range("k", "")).is_err());
 }
 
@@ -116,7 +116,7 @@ fn a_gap_in_the_log_is_a_bug_that_stops_the_member() {
 
 proptest! {
     #[test]
-    fn a_damaged_row_is_an_error_or_another_value_but_never_a_panic(
+    fn a_corrupt_row_gives_an_error_or_another_value_but_never_a_panic(
         family in prop::sample::select(&Family::ALL[..]),
         row in any::<prop::sample::Index>(),
         byte in any::<prop::sample::Index>(),
@@ -155,7 +155,7 @@ proptest! {
     }
 }
 
-/// Each step may fail; the next goes on with what there is.
+/// Each step may fail; the next one runs anyway.
 fn read_and_write_everything(store: &Store) {
     let state = State::load(&store.rows).unwrap_or_default();
     for revision in [0, 4, 5] {
@@ -191,7 +191,7 @@ fn read_and_write_everything(store: &Store) {
 }
 
 #[test]
-fn a_count_of_keys_holds_until_an_earlier_version_writes_without_it() {
+fn the_key_count_is_valid_until_an_older_version_writes_without_updating_it() {
     let mut store = Store::new();
     assert_eq!(KeyCount::load(&store.rows).unwrap().map(|count| count.keys), Some(0), "nothing was ever written");
     store.put("a", "1");

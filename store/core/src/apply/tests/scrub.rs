@@ -1,4 +1,4 @@
-//! Damage of every bit and row of `values` and `keys`, against the scrub.
+//! Tests that the scrub detects corruption of every bit and row in `values` and `keys`.
 
 use std::cell::Cell;
 
@@ -33,7 +33,7 @@ fn rows(view: &Memory, family: Family) -> Vec<(Vec<u8>, Vec<u8>)> {
     let mut cursor = view.cursor(family, &[], None).unwrap();
     let mut rows = Vec::new();
     while let Some(row) = cursor.next().unwrap() {
-        // The applied index stands in every family; opening compares it.
+        // The applied index is stored in every column family, and is checked on open instead.
         if row.key != APPLIED_KEY {
             rows.push((row.key.to_vec(), row.value.to_vec()));
         }
@@ -57,7 +57,7 @@ fn everything_is_reread_once_in_steps_of_any_size() {
 }
 
 #[test]
-fn every_flipped_bit_of_a_value_or_a_key_and_every_lost_row_is_found() {
+fn every_flipped_bit_of_a_value_or_a_key_and_every_lost_row_is_detected() {
     let store = store();
     let mut tried = 0;
     for family in [Family::Values, Family::Keys] {
@@ -85,7 +85,7 @@ fn every_flipped_bit_of_a_value_or_a_key_and_every_lost_row_is_found() {
     assert!(tried > 1_000, "{tried}");
 }
 
-/// Counts the searches in `values`.
+/// Counts the seeks in `values`.
 struct Searched {
     rows: Memory,
     searches: Cell<usize>,
@@ -108,7 +108,7 @@ impl View for Searched {
 }
 
 #[test]
-fn only_the_newest_version_of_a_key_costs_a_search() {
+fn only_the_newest_version_of_a_key_costs_a_seek() {
     let mut store = Store::new();
     for version in 0..10 {
         store.put("k", &version.to_string());

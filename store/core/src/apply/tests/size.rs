@@ -1,4 +1,4 @@
-//! Sizes over many buckets of revisions, and keys with many versions.
+//! Tests size accounting over many buckets of revisions, and keys with many versions.
 
 use proptest::prelude::*;
 use quorate_api::Error as ApiError;
@@ -60,7 +60,7 @@ fn compacted_size(machine: &mut Machine, rows: &mut Memory, revision: i64) -> u6
     machine.size_in_use_bytes()
 }
 
-/// Such a revision may have millions of them, and everybody waits while they are read.
+/// Such a revision may have millions of rows, and reading them would block apply.
 #[test]
 fn a_compaction_reads_no_rows_of_a_revision_that_changed_many_keys() {
     const KEYS: i64 = 3_000;
@@ -77,7 +77,7 @@ fn a_compaction_reads_no_rows_of_a_revision_that_changed_many_keys() {
     gave_up.reopen(&store.rows).unwrap();
     for (name, mut machine) in [("it wrote them", store.machine), ("it gave a turn up", gave_up)] {
         let mut rows = store.rows.clone();
-        // Who reads this row fails.
+        // Reading this row fails.
         rows.damage(Family::Log, keys::log_key(Revision::new(deleted, KEYS / 2)).to_vec().into());
         let sizes = [deleted, newest].map(|revision| compacted_size(&mut machine, &mut rows, revision));
         assert_eq!(sizes, expected, "{name}");
@@ -85,7 +85,7 @@ fn a_compaction_reads_no_rows_of_a_revision_that_changed_many_keys() {
 }
 
 #[test]
-fn many_versions_of_a_key_are_passed_over_to_the_one_that_is_read() {
+fn a_read_skips_many_versions_of_a_key_to_find_the_visible_one() {
     let mut store = Store::new();
     for round in 0..40 {
         store.put("a", &round.to_string());
@@ -112,7 +112,7 @@ fn many_versions_of_a_key_are_passed_over_to_the_one_that_is_read() {
 
 proptest! {
     #[test]
-    fn a_list_leaves_out_no_living_key_among_many_deleted_ones(
+    fn a_list_omits_no_live_key_among_many_deleted_ones(
         lives in proptest::collection::vec(prop_oneof![9 => Just(false), 1 => Just(true)], 1..150),
         versions in 1..4,
         compacted in any::<bool>(),
@@ -137,12 +137,12 @@ proptest! {
 }
 
 #[test]
-fn a_turn_tells_the_highest_size_that_was_in_use_in_it() {
+fn a_turn_reports_its_peak_size_in_use() {
     let mut store = Store::new();
     let value = "v".repeat(1_000);
     let mut highest = 0;
     for round in 0..200 {
-        // Compacted in the same turn, as when much waits to be applied.
+        // Compacted in the same turn, as happens with a large apply backlog.
         let revision = store.machine.revision() + 5;
         let compact = Request::Compact(pb::CompactionRequest { revision, physical: false });
         let applied = store.turn(vec![(0..5).map(|_| put("k", &value)).chain([compact]).collect()]);
@@ -154,7 +154,7 @@ fn a_turn_tells_the_highest_size_that_was_in_use_in_it() {
 }
 
 #[test]
-fn compacting_makes_room_under_the_quota_at_once() {
+fn compacting_frees_quota_immediately() {
     let mut store = Store::new();
     store.limits = Limits { quota_bytes: Some(BASE_BYTES + 10_000), ..Limits::default() };
     let value = "v".repeat(1_000);

@@ -1,4 +1,4 @@
-//! Transactions: what binds beyond their single operations.
+//! Tests the rules of transactions beyond those of their individual operations.
 
 use quorate_api::Error as ApiError;
 use quorate_api::etcdserverpb::{
@@ -26,7 +26,7 @@ const GREATER: i32 = 1;
 const NOT_EQUAL: i32 = 3;
 
 #[test]
-fn a_value_compare_of_a_missing_key_is_false_even_when_asked_for_unequal() {
+fn a_value_compare_of_a_missing_key_is_false_even_for_not_equal() {
     let mut store = Store::new();
     store.put("k", "v");
     let value = |text: &str| Some(TargetUnion::Value(bytes(text)));
@@ -48,7 +48,7 @@ fn a_value_compare_of_a_missing_key_is_false_even_when_asked_for_unequal() {
 }
 
 #[test]
-fn every_key_of_a_compared_range_must_satisfy() {
+fn every_key_of_a_compared_range_must_satisfy_the_compare() {
     let mut store = Store::new();
     store.put("a", "v");
     store.put("b", "v");
@@ -61,7 +61,7 @@ fn every_key_of_a_compared_range_must_satisfy() {
 }
 
 #[test]
-fn nested_compares_see_the_state_before_and_nested_ranges_what_was_written() {
+fn nested_compares_see_the_prior_state_and_nested_ranges_see_earlier_writes() {
     let mut store = Store::new();
     let exists = compare("k", 0, NOT_EQUAL, Some(TargetUnion::Version(0)));
     let nested = txn(vec![exists], vec![op_put("then", "")], vec![op_range("k", ""), op_put("else", "")]);
@@ -98,7 +98,7 @@ fn one_failed_check_on_the_path_applies_nothing_and_only_the_path_is_checked() {
 #[test]
 fn a_key_may_change_more_than_once_under_one_revision() {
     let mut store = Store::new();
-    // The delete of everything from a key on is not seen by the check of duplicates.
+    // The duplicate check does not notice an open-ended delete.
     let request = txn(vec![], vec![op_put("k", "1"), op_delete("a", "\0"), op_put("k2", "")], vec![]);
     assert_eq!(crate::validate::txn(&request, 128), Ok(()));
     let applied = store.turn(vec![vec![Request::Txn(request)]]);
@@ -107,7 +107,7 @@ fn a_key_may_change_more_than_once_under_one_revision() {
     assert_eq!(store.get("k"), None);
     store.compact(2).unwrap();
     store.sweep(1);
-    // The put went, the tombstone stays: it is of exactly the watermark.
+    // The put is deleted, but the tombstone stays because it is exactly at the watermark.
     let limits = mvcc::EventLimits { events_max: 1, bytes_max: 1 };
     let read = mvcc::events(&store.rows, mvcc::Revision::new(2, 0), 2, limits).unwrap();
     let subs: Vec<_> = read.events.iter().map(|event| event.revision.sub).collect();
@@ -115,7 +115,7 @@ fn a_key_may_change_more_than_once_under_one_revision() {
 }
 
 #[test]
-fn a_put_that_keeps_the_value_of_a_key_deleted_before_it_is_refused() {
+fn a_put_that_keeps_the_value_of_a_key_deleted_before_it_is_rejected() {
     let mut store = Store::new();
     store.put("k", "v");
     let keeps = op(Op::RequestPut(pb::PutRequest { ignore_value: true, ..put_request("k", "") }));

@@ -167,7 +167,7 @@ impl Blocks {
     }
 
     /// The block that has, or would have, this key.
-    fn place(&self, key: &[u8]) -> BlockIndex {
+    fn locate(&self, key: &[u8]) -> BlockIndex {
         let group = self.groups.partition_point(|group| group.starts[0][..] <= *key) - 1;
         let block = self.groups[group].starts.partition_point(|start| start[..] <= *key) - 1;
         (group, block)
@@ -193,9 +193,9 @@ impl Blocks {
 
     /// The whole blocks from `lower` to `upper` (exclusive; `None` = to the end), if there are any.
     pub fn inside(&self, lower: &[u8], upper: Option<&[u8]>) -> Option<Inside> {
-        let first = self.place(lower);
+        let first = self.locate(lower);
         let from = if self.start(first) == lower { first } else { self.next(first)? };
-        let to = upper.map(|upper| self.place(upper));
+        let to = upper.map(|upper| self.locate(upper));
         if to.is_some_and(|to| to <= from) {
             return None;
         }
@@ -205,7 +205,7 @@ impl Blocks {
 
     /// Records that a key was created (1) or deleted (-1). Returns false for a delete from an empty block.
     pub fn change(&mut self, key: &[u8], change: i32) -> bool {
-        let (group, block) = self.place(key);
+        let (group, block) = self.locate(key);
         let group = Arc::make_mut(&mut self.groups[group]);
         let Some(keys) = group.keys[block].checked_add_signed(change) else { return false };
         group.total = group.total - group.keys[block] as usize + keys as usize;

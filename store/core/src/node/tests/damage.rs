@@ -1,4 +1,4 @@
-//! A member that cannot apply committed entries, or whose log has lost entries that it had acknowledged.
+//! Tests members that cannot apply committed entries, or whose log has lost acknowledged entries.
 
 use super::hand::Hand;
 use super::*;
@@ -38,7 +38,7 @@ fn replaying() -> (Node, Vec<Entry>) {
 }
 
 #[test]
-fn nothing_more_is_handed_over_when_entries_could_not_be_applied() {
+fn nothing_more_is_dispatched_after_entries_could_not_be_applied() {
     let (mut node, entries) = replaying();
     assert!(handed(&node.turn([Event::CannotApply { entries }])).is_empty());
     for _ in 0..3 * ELECTION_TICKS {
@@ -48,7 +48,7 @@ fn nothing_more_is_handed_over_when_entries_could_not_be_applied() {
 }
 
 #[test]
-fn a_snapshot_ends_that_and_what_comes_after_it_is_handed_over() {
+fn a_snapshot_ends_the_halt_and_later_entries_are_dispatched() {
     let (mut node, entries) = replaying();
     node.turn([Event::CannotApply { entries }]);
     node.apply.go_on_behind(7);
@@ -60,15 +60,15 @@ fn a_snapshot_ends_that_and_what_comes_after_it_is_handed_over() {
 }
 
 #[test]
-#[should_panic(expected = "what was handed over comes back whole")]
-fn a_part_of_what_was_handed_over_is_not_taken_back() {
+#[should_panic(expected = "the whole dispatched batch must be returned")]
+fn returning_only_part_of_a_dispatched_batch_panics() {
     let (mut node, mut entries) = replaying();
     entries.pop();
     node.turn([Event::CannotApply { entries }]);
 }
 
 #[test]
-fn a_damaged_member_whose_log_the_others_need_leads_until_another_has_it() {
+fn a_corrupt_member_whose_log_the_others_need_leads_until_another_has_it() {
     let mut hand = Hand::found(&[1, 2, 3], 3);
     hand.elect(1);
     hand.pass(1);
@@ -79,7 +79,8 @@ fn a_damaged_member_whose_log_the_others_need_leads_until_another_has_it() {
     hand.pass(1);
     let commit = hand.status(2).commit;
     assert!(hand.status(3).commit < commit);
-    // Then member 1 is stopped. Member 2, whose log shows that the entry is committed, finds damage during its replay.
+    // Then member 1 is stopped. Member 2, whose log shows that the entry is committed, detects corruption during its
+    // replay.
     hand.stop(1);
     hand.cluster.hosts.get_mut(&2).unwrap().disk.hard_state.commit = commit;
     hand.damaged.insert(2);
@@ -92,7 +93,7 @@ fn a_damaged_member_whose_log_the_others_need_leads_until_another_has_it() {
 }
 
 #[test]
-fn a_damaged_member_does_not_lead_past_a_membership_change_that_it_cannot_apply() {
+fn a_corrupt_member_does_not_lead_past_a_membership_change_that_it_cannot_apply() {
     let mut hand = Hand::found(&[1, 2, 3], 4);
     hand.elect(1);
     hand.pass(1);
@@ -112,7 +113,8 @@ fn a_damaged_member_does_not_lead_past_a_membership_change_that_it_cannot_apply(
     assert_eq!((hand.status(2).role, hand.status(2).term), (Role::Follower, term));
 }
 
-/// A cluster whose member 3 lost the last entry that it acknowledged to leader 1, and was started again; and that entry's index.
+/// A cluster whose member 3 restarted after losing the last entry that it acknowledged to leader 1. Also returns that
+/// entry's index.
 fn with_a_loss() -> (Hand, Index) {
     let mut hand = Hand::found(&[1, 2, 3], 3);
     hand.elect(1);
@@ -130,7 +132,7 @@ fn with_a_loss() -> (Hand, Index) {
 }
 
 #[test]
-fn a_member_whose_log_lost_what_it_acknowledged_is_told_by_its_leader_and_ends() {
+fn a_member_that_lost_acknowledged_entries_learns_of_it_from_its_leader_and_exits() {
     let (mut hand, last) = with_a_loss();
     hand.tick(1);
     for (_, to, event) in std::mem::take(&mut hand.cluster.network) {
@@ -148,7 +150,7 @@ fn a_member_whose_log_lost_what_it_acknowledged_is_told_by_its_leader_and_ends()
 }
 
 #[test]
-fn a_new_leader_gives_a_member_what_its_log_lost() {
+fn a_new_leader_resends_the_entries_that_a_member_lost() {
     let (mut hand, last) = with_a_loss();
     hand.stop(1);
     hand.elect(2);

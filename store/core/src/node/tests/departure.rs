@@ -1,14 +1,14 @@
-//! A removed member leaves only when the remaining members know of its removal (`replica/departure.rs`).
+//! Tests that a removed member leaves only when the remaining members know of its removal (`replica/departure.rs`).
 
 use super::hand::Hand;
 use super::*;
 
-/// Two voters. The leader has committed its own removal, and has not told the other one yet.
+/// Two voters. The leader has committed its own removal, but has not yet notified the other one.
 fn leader_that_committed_its_own_removal() -> Hand {
     let mut hand = Hand::found(&[1, 2], 2);
     hand.elect(1);
     hand.change(1, Change::Remove(1));
-    // The append to the other member and its answer. Now only the leader knows of the commit.
+    // The append to the other member and its response. Now only the leader knows of the commit.
     hand.deliver();
     hand.deliver();
     assert_eq!(hand.status(1).commit, hand.node(1).last_index());
@@ -35,7 +35,7 @@ fn a_leader_of_two_stays_until_the_other_knows_of_its_removal() {
 }
 
 #[test]
-fn the_one_that_stays_leads_also_when_the_other_went_and_its_own_power_failed() {
+fn the_remaining_voter_leads_even_after_the_other_left_and_it_lost_power() {
     let mut hand = leader_that_committed_its_own_removal();
     hand.deliver();
     assert!(hand.status(1).applied < hand.status(1).commit, "the answer that tells so is still on the way");
@@ -48,7 +48,7 @@ fn the_one_that_stays_leads_also_when_the_other_went_and_its_own_power_failed() 
 }
 
 #[test]
-fn a_leader_that_lost_its_power_while_it_held_its_removal_back_still_lets_the_other_lead() {
+fn a_leader_that_lost_power_while_delaying_its_removal_still_lets_the_other_lead() {
     let mut hand = leader_that_committed_its_own_removal();
     hand.cluster.network.clear();
     hand.restart(1);
@@ -62,7 +62,7 @@ fn a_leader_that_lost_its_power_while_it_held_its_removal_back_still_lets_the_ot
 }
 
 #[test]
-fn a_leader_with_a_longer_log_than_the_one_that_stays_tells_it_of_the_commit_by_refusing_its_vote() {
+fn a_removed_leader_with_a_longer_log_reports_the_commit_in_its_vote_rejection() {
     let mut hand = leader_that_committed_its_own_removal();
     hand.cluster.network.clear();
     // An entry that only the leaving member has.
@@ -75,7 +75,7 @@ fn a_leader_with_a_longer_log_than_the_one_that_stays_tells_it_of_the_commit_by_
 }
 
 #[test]
-fn a_follower_of_two_goes_when_the_leaders_knowledge_survives_a_power_cut() {
+fn a_follower_of_two_leaves_once_the_leaders_commit_is_durable() {
     let mut hand = Hand::found(&[1, 2], 2);
     hand.elect(1);
     hand.change(1, Change::Remove(2));
@@ -88,7 +88,7 @@ fn a_follower_of_two_goes_when_the_leaders_knowledge_survives_a_power_cut() {
 }
 
 #[test]
-fn a_leader_tells_nobody_of_the_commit_of_a_removal_before_that_is_durable() {
+fn a_leader_does_not_announce_the_commit_of_a_removal_before_it_is_durable() {
     let mut hand = Hand::found(&[1, 2], 2);
     hand.elect(1);
     hand.change(1, Change::Remove(2));
@@ -106,7 +106,7 @@ fn a_leader_tells_nobody_of_the_commit_of_a_removal_before_that_is_durable() {
 }
 
 #[test]
-fn of_four_the_one_that_leaves_hears_of_it_after_two_of_those_that_stay() {
+fn of_four_voters_the_leaving_one_is_notified_after_two_remaining_ones() {
     let mut hand = Hand::found(&[1, 2, 3, 4], 4);
     hand.elect(1);
     // Members 2 and 4 have the change. Together with the leader they are a majority. Member 3 gets nothing.
@@ -124,7 +124,7 @@ fn of_four_the_one_that_leaves_hears_of_it_after_two_of_those_that_stay() {
     hand.settle();
     assert!(hand.status(4).commit < committed, "the one that leaves may not know yet");
     assert_eq!(hand.voters(4), [1, 2, 3, 4]);
-    // If the leader were lost for ever now, the other three would still have a majority of four.
+    // If the leader were lost permanently now, the other three would still have a majority of four.
     hand.cut.remove(&(1, 2));
     hand.cut.remove(&(2, 1));
     hand.tick(1);
@@ -136,7 +136,7 @@ fn of_four_the_one_that_leaves_hears_of_it_after_two_of_those_that_stay() {
 }
 
 #[test]
-fn a_removal_of_another_is_not_held_back_for_ever_by_a_dead_member() {
+fn a_dead_member_does_not_delay_the_removal_of_another_indefinitely() {
     let mut hand = Hand::found(&[1, 2, 3], 3);
     hand.elect(1);
     hand.stop(2);

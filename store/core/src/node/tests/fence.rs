@@ -1,4 +1,4 @@
-//! Fencing a member, and lifting the fence (`node/fence.rs`).
+//! Tests fencing a member and lifting the fence (`node/fence.rs`).
 
 use super::hand::Hand;
 use super::*;
@@ -20,7 +20,7 @@ impl Hand {
 }
 
 #[test]
-fn a_fenced_leader_falls_silent_and_follows_its_successor_when_it_is_lifted() {
+fn a_fenced_leader_sends_nothing_and_follows_its_successor_when_the_fence_is_lifted() {
     let mut hand = Hand::found(&[1, 2, 3], 3);
     hand.elect(1);
     hand.fence(1, true);
@@ -49,7 +49,7 @@ fn a_fenced_leader_falls_silent_and_follows_its_successor_when_it_is_lifted() {
 }
 
 #[test]
-fn a_leader_that_nobody_replaced_leads_on_when_it_is_lifted() {
+fn a_leader_that_was_not_replaced_keeps_leading_when_the_fence_is_lifted() {
     let mut hand = Hand::found(&[1, 2, 3], 3);
     hand.elect(1);
     let term = hand.status(1).term;
@@ -72,7 +72,7 @@ fn a_leader_that_nobody_replaced_leads_on_when_it_is_lifted() {
 fn reads_of_a_fenced_member_wait_and_are_confirmed_by_a_round_after_it() {
     let mut hand = Hand::found(&[1, 2, 3], 3);
     hand.elect(1);
-    // The request of the read round is on its way when the member is fenced.
+    // The read round's request is in flight when the member is fenced.
     hand.read(2);
     hand.fence(2, true);
     hand.settle();
@@ -84,7 +84,7 @@ fn reads_of_a_fenced_member_wait_and_are_confirmed_by_a_round_after_it() {
 }
 
 #[test]
-fn a_fenced_member_stays_out_over_a_restart() {
+fn a_member_stays_fenced_across_a_restart() {
     let mut hand = Hand::found(&[1], 1);
     hand.elect(1);
     let counter = hand.propose(1);
@@ -101,7 +101,7 @@ fn a_fenced_member_stays_out_over_a_restart() {
 }
 
 #[test]
-fn proposals_of_others_that_wait_go_back_to_them() {
+fn fencing_returns_queued_proposals_to_the_members_that_forwarded_them() {
     let mut hand = Hand::found(&[1, 2, 3], 3);
     hand.elect(1);
     let term = hand.status(1).term;
@@ -117,7 +117,7 @@ fn proposals_of_others_that_wait_go_back_to_them() {
 }
 
 #[test]
-fn members_agree_and_lose_nothing_when_they_are_fenced_and_timed_anew_at_any_moment() {
+fn members_agree_and_lose_nothing_under_random_fencing_and_timer_changes() {
     let (mut fences, mut crashes, mut reads, mut other_timers) = (0, 0, 0, 0);
     for seed in 101..=130 {
         let (world, _) = run_with(seed, |cluster| {
@@ -153,7 +153,7 @@ fn a_member_is_leaderless_only_after_a_whole_election_timeout_in_which_it_could_
         hand.tick(2);
     }
     assert!(!leaderless(&hand, 2), "it heard its leader until the fence");
-    // Only its own fence is lifted. It gives up its leader after at least one timeout, and then counts another one.
+    // Only its own fence is lifted. It drops its leader after at least one timeout, and then counts another timeout.
     hand.fence(2, false);
     let mut ticks = 0;
     while !leaderless(&hand, 2) {

@@ -1,4 +1,4 @@
-//! When a member has its database flushed (`node/flush.rs`).
+//! Tests when a member flushes its database (`node/flush.rs`).
 
 use super::*;
 use crate::log::SnapshotMeta;
@@ -8,7 +8,8 @@ const AGE_TICKS: usize = 20;
 const POLICY: FlushPolicy =
     FlushPolicy { bytes_max: BYTES_MAX, age_ms_max: AGE_TICKS as u64 * TICK_MS, tick_ms: TICK_MS };
 
-/// One member whose effects are performed at once, except flushes. These are counted, and tests report them as done.
+/// One member whose effects are performed immediately, except flushes. Those are counted, and tests report them as
+/// done.
 pub(super) struct One {
     pub node: Node,
     log: Arc<Mutex<Vec<Entry>>>,
@@ -16,9 +17,9 @@ pub(super) struct One {
     flushes: usize,
     /// Number of snapshots that it dropped.
     pub dropped: usize,
-    /// The indexes below which its log should be cut.
+    /// The indexes below which its log should be truncated.
     cuts: Vec<Index>,
-    /// Whether applying entries finds damage.
+    /// Whether applying entries detects corruption.
     damaged: bool,
     counter: u64,
 }
@@ -103,12 +104,12 @@ impl One {
         }
     }
 
-    /// Applies an entry of a thousand bytes and a little.
+    /// Applies an entry of slightly over a thousand bytes.
     fn write(&mut self) {
         self.write_bytes(1_000);
     }
 
-    /// Proposes an entry of so many bytes and a little.
+    /// Proposes an entry of slightly over this many bytes.
     pub fn write_bytes(&mut self, bytes: usize) {
         self.counter += 1;
         let id = CommandId { member: 1, boot: 1, counter: self.counter };
@@ -128,7 +129,7 @@ impl One {
 }
 
 #[test]
-fn one_flush_begins_when_enough_bytes_are_applied_and_none_while_it_is_under_way() {
+fn one_flush_starts_when_enough_bytes_are_applied_and_none_while_it_is_in_progress() {
     let mut one = One::leading();
     one.write();
     one.write();
@@ -148,7 +149,7 @@ fn one_flush_begins_when_enough_bytes_are_applied_and_none_while_it_is_under_way
 }
 
 #[test]
-fn what_is_applied_is_flushed_at_its_age_and_nothing_when_nothing_was() {
+fn applied_changes_are_flushed_at_the_age_limit_and_an_idle_member_flushes_nothing() {
     let mut one = One::leading();
     one.pass(3 * AGE_TICKS);
     assert_eq!(one.flushes, 0, "nothing was applied");
@@ -163,7 +164,7 @@ fn what_is_applied_is_flushed_at_its_age_and_nothing_when_nothing_was() {
 }
 
 #[test]
-fn a_flush_that_is_asked_for_begins_at_once_or_after_the_one_under_way() {
+fn a_requested_flush_starts_immediately_or_after_the_one_in_progress() {
     let mut one = One::leading();
     one.write();
     one.act([Event::Flush]);
@@ -175,7 +176,7 @@ fn a_flush_that_is_asked_for_begins_at_once_or_after_the_one_under_way() {
 }
 
 #[test]
-fn an_age_is_right_by_whatever_interval_the_ticks_come() {
+fn the_age_of_changes_is_correct_when_the_tick_interval_changes() {
     for (tick_ms, ticks) in [(TICK_MS / 10, AGE_TICKS * 5), (TICK_MS * 5, AGE_TICKS / 10)] {
         let mut one = One::leading();
         one.write();
@@ -211,7 +212,7 @@ fn a_member_that_cannot_apply_flushes_nothing() {
 }
 
 #[test]
-fn after_an_installation_counting_begins_anew_and_a_flush_of_the_old_state_lets_nothing_go() {
+fn a_snapshot_resets_the_counters_and_a_flush_of_the_old_state_truncates_nothing() {
     let mut leader = One::start(1, &[1, 2], 5, 5);
     // It replays three thousand bytes at its start, and should flush them.
     let mut follower = One::start(2, &[1, 2], 0, 3);

@@ -1,9 +1,10 @@
-//! Members that tests control by hand. A test decides which message arrives, which disk syncs and which member loses power. So it builds
-//! exactly the case that it needs, without a random seed.
+//! A manually driven test cluster. A test decides which message arrives, which disk syncs and which member loses power,
+//! so it builds exactly the case that it needs without a random seed.
 
 use super::*;
 
-/// A cluster without random events. Founding members are voters. All other members up to `last` are new, and wait to be added.
+/// A cluster without random events. The bootstrap members are voters. All other members up to `last` are new, and wait
+/// to be added.
 pub(super) struct Hand {
     pub cluster: Cluster,
     /// Messages from the first to the second member of such a pair are lost.
@@ -12,7 +13,7 @@ pub(super) struct Hand {
     pub stalled: BTreeSet<MemberId>,
     /// These members do not apply anything.
     pub stuck: BTreeSet<MemberId>,
-    /// These members find damage when they apply entries.
+    /// These members detect corruption when they apply entries.
     pub damaged: BTreeSet<MemberId>,
     counter: u64,
 }
@@ -75,7 +76,7 @@ impl Hand {
         }
     }
 
-    /// Delivers all messages that are on the way now, except on links that are cut. The answers stay on the way.
+    /// Delivers all messages now in flight, except on links that are cut. The responses stay in flight.
     pub fn deliver(&mut self) {
         for (from, to, event) in std::mem::take(&mut self.cluster.network) {
             if !self.cut.contains(&(from, to)) {
@@ -137,7 +138,7 @@ impl Hand {
         self.cluster.hosts.get_mut(&id).unwrap().crash();
     }
 
-    /// Cuts a member off, in both directions.
+    /// Partitions a member from the others, in both directions.
     pub fn isolate(&mut self, id: MemberId) {
         for other in self.cluster.hosts.keys() {
             self.cut.extend([(id, *other), (*other, id)]);
@@ -173,7 +174,7 @@ impl Hand {
         self.host(id).membership.conf_state().voters
     }
 
-    /// Checks that a proposal of `id` is applied on all members that are not cut off.
+    /// Checks that a proposal of `id` is applied on all members that are not partitioned.
     pub fn assert_works(&mut self, id: MemberId) {
         let counter = self.propose(id);
         self.settle();

@@ -1,9 +1,9 @@
-//! The installation of a snapshot takes long, while the state that it will replace is still being changed.
+//! Tests a slow snapshot installation while the state that it will replace is still changing.
 
 use super::flush::One;
 use super::*;
 
-/// Committed entries of the follower: more than are handed over at once. The snapshot is at twice as many.
+/// The follower's committed entries: more than fit in one apply batch. The snapshot is at twice this index.
 const LAST: Index = 2_000;
 
 /// A follower that accepted a snapshot of its leader while it applied its own log.
@@ -73,7 +73,7 @@ impl Installing {
 }
 
 #[test]
-fn what_was_committed_before_a_snapshot_is_not_applied_to_the_state_that_it_brings() {
+fn entries_committed_before_a_snapshot_are_not_applied_on_top_of_it() {
     let mut member = Installing::begin();
     let number = member.number;
     assert_eq!(member.applied(), []);
@@ -85,7 +85,7 @@ fn what_was_committed_before_a_snapshot_is_not_applied_to_the_state_that_it_brin
 }
 
 #[test]
-fn a_member_answers_for_a_snapshot_and_follows_its_leader_before_it_is_installed() {
+fn a_member_acknowledges_a_snapshot_and_follows_its_leader_before_it_is_installed() {
     let mut member = Installing::begin();
     let acknowledged = |member: &Installing| {
         let progress = member.leader.node.progress();
@@ -100,7 +100,7 @@ fn a_member_answers_for_a_snapshot_and_follows_its_leader_before_it_is_installed
 }
 
 #[test]
-fn a_snapshot_takes_the_place_of_entries_that_the_database_did_not_take() {
+fn a_snapshot_replaces_entries_that_could_not_be_applied() {
     let mut member = Installing::begin();
     let (number, entries) = (member.number, member.handed.clone());
     assert_eq!(member.hear(Event::CannotApply { entries }), []);

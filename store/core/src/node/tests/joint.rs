@@ -1,5 +1,5 @@
-//! Joint changes: both configurations decide, and every leader can end them. Neither crashes nor the loss of the leader leave them
-//! unfinished.
+//! Tests joint consensus: decisions need both configurations, and any leader can leave the joint configuration. Neither
+//! crashes nor the loss of the leader leave a change unfinished.
 
 use super::hand::Hand;
 use super::*;
@@ -77,7 +77,7 @@ fn the_leader_itself_is_replaced() {
 }
 
 #[test]
-fn nothing_is_committed_without_the_old_majority_and_nothing_without_the_new_one() {
+fn a_commit_needs_both_the_old_and_the_new_majority() {
     for absent in [[2, 3], [4, 5]] {
         let mut hand = in_a_joint_configuration();
         absent.iter().for_each(|id| hand.isolate(*id));
@@ -104,7 +104,7 @@ fn nothing_is_committed_without_the_old_majority_and_nothing_without_the_new_one
 }
 
 #[test]
-fn another_leader_ends_what_a_lost_one_began() {
+fn a_new_leader_completes_a_joint_change_that_a_lost_leader_started() {
     let mut hand = in_a_joint_configuration();
     hand.stop(1);
     hand.pass(8 * ELECTION_TICKS);
@@ -116,7 +116,7 @@ fn another_leader_ends_what_a_lost_one_began() {
 }
 
 #[test]
-fn a_joint_configuration_survives_the_power_cut_of_everybody() {
+fn a_joint_configuration_survives_a_power_failure_of_all_members() {
     for flushed in [false, true] {
         let mut hand = in_a_joint_configuration();
         if flushed {
@@ -135,7 +135,7 @@ fn a_joint_configuration_survives_the_power_cut_of_everybody() {
 }
 
 #[test]
-fn of_two_that_leave_none_goes_before_the_new_majority_knows() {
+fn neither_of_two_leaving_voters_leaves_before_the_new_majority_knows() {
     let mut hand = Hand::found(&[1, 2, 3, 4, 5], 5);
     hand.elect(1);
     hand.change(1, Change::Joint(vec![Change::Remove(4), Change::Remove(5)]));
@@ -161,7 +161,7 @@ fn of_two_that_leave_none_goes_before_the_new_majority_knows() {
     hand.pass(3);
     assert_eq!((hand.voters(4), hand.voters(5)), (vec![1, 2, 3], vec![1, 2, 3]));
     assert_eq!(hand.voters(2), [1, 2, 3]);
-    // Now the leader may be lost for ever, too: member 2 has the entry, and 3 gets it from there.
+    // Now the leader may also be lost permanently: member 2 has the entry, and 3 gets it from there.
     hand.cut.clear();
     hand.stop(1);
     hand.stop(4);
@@ -242,7 +242,7 @@ fn run_joint(seed: u64) -> usize {
 }
 
 #[test]
-fn joint_changes_under_crashes_between_any_two_effects_end_and_lose_nothing() {
+fn joint_changes_complete_and_lose_nothing_under_crashes_between_any_two_effects() {
     let done: usize = (1..=20).map(run_joint).sum();
     assert!(done > 60, "only {done} of 120 joint changes were done");
 }

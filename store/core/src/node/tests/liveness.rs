@@ -1,10 +1,10 @@
-//! Tests who leads, and for how long: without repeated elections, with a minority that fails, and with learners.
+//! Tests leadership stability: no repeated elections, tolerance of a failed minority, and learners.
 
 use super::hand::Hand;
 use super::*;
 
 #[test]
-fn five_members_with_two_dead_go_on() {
+fn five_members_continue_with_two_down() {
     let mut hand = Hand::found(&[1, 2, 3, 4, 5], 5);
     hand.elect(1);
     // The leader is one of them.
@@ -21,7 +21,7 @@ fn five_members_with_two_dead_go_on() {
 }
 
 #[test]
-fn a_member_that_comes_back_from_a_long_cut_disturbs_nobody() {
+fn a_member_that_returns_from_a_long_partition_does_not_disrupt_the_cluster() {
     let mut hand = Hand::found(&[1, 2, 3], 3);
     hand.elect(1);
     let term = hand.status(1).term;
@@ -37,11 +37,11 @@ fn a_member_that_comes_back_from_a_long_cut_disturbs_nobody() {
 }
 
 #[test]
-fn after_a_pause_of_everybody_at_most_two_terms_pass() {
+fn at_most_two_terms_pass_after_all_members_were_paused() {
     let mut hand = Hand::found(&[1, 2, 3, 4, 5], 5);
     hand.elect(1);
     let term = hand.status(1).term;
-    // All clocks continue without any message, as after a host was suspended. Then all sent messages arrive at once.
+    // All clocks advance without any message, as after a host was suspended. Then all sent messages arrive together.
     for _ in 0..3 * ELECTION_TICKS {
         for id in 1..=5 {
             hand.tick(id);
@@ -66,7 +66,7 @@ fn a_learner_never_campaigns_and_its_vote_is_never_asked() {
     let term = hand.status(3).term;
     hand.stop(1);
     hand.pass_of(&[2, 3, 4], 20 * ELECTION_TICKS);
-    // Two learners and one of two voters are no majority, and the learners do not even campaign.
+    // Two learners and one of two voters are not a majority, and the learners do not even campaign.
     for id in [3, 4] {
         assert_eq!((hand.status(id).role, hand.status(id).term), (Role::Follower, term));
     }
@@ -74,7 +74,7 @@ fn a_learner_never_campaigns_and_its_vote_is_never_asked() {
 }
 
 #[test]
-fn what_a_leader_gives_back_goes_to_it_again_at_the_next_tick_and_not_before() {
+fn a_rejected_proposal_is_forwarded_to_the_same_leader_again_only_at_the_next_tick() {
     let mut hand = Hand::found(&[1, 2, 3], 3);
     hand.elect(1);
     let counter = hand.propose(2);
@@ -89,7 +89,7 @@ fn what_a_leader_gives_back_goes_to_it_again_at_the_next_tick_and_not_before() {
 }
 
 #[test]
-fn a_leader_takes_what_is_forwarded_by_a_member_that_runs_on_an_old_copy_of_its_disk() {
+fn a_leader_accepts_proposals_from_a_member_that_runs_on_an_old_copy_of_its_data() {
     let mut hand = Hand::found(&[1, 2, 3], 3);
     hand.elect(1);
     hand.restart(3);

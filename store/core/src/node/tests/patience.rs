@@ -1,4 +1,4 @@
-//! How long a proposal lives: as long as its client waits for it.
+//! Tests that a proposal lives only as long as its client waits for it.
 
 use super::hand::Hand;
 use super::*;
@@ -27,7 +27,7 @@ fn heal(hand: &mut Hand) {
 }
 
 #[test]
-fn what_found_no_leader_in_its_clients_time_is_not_proposed_to_a_later_one() {
+fn a_proposal_that_timed_out_without_a_leader_is_not_proposed_to_a_later_one() {
     let mut hand = cut_off();
     let given_up = hand.propose_within(3, 5 * TICK_MS);
     let wanted = hand.propose_within(3, LONG_MS);
@@ -38,7 +38,7 @@ fn what_found_no_leader_in_its_clients_time_is_not_proposed_to_a_later_one() {
 }
 
 #[test]
-fn what_its_client_withdrew_is_not_proposed() {
+fn a_withdrawn_proposal_is_not_proposed() {
     let mut hand = cut_off();
     let counters = [(); 3].map(|()| hand.propose_within(3, LONG_MS));
     let boot = hand.host(3).disk.boot;
@@ -60,10 +60,10 @@ fn a_pause_counts_as_time_that_the_client_waited() {
 }
 
 #[test]
-fn a_forwarded_proposal_takes_along_for_how_long_its_client_waits() {
+fn a_forwarded_proposal_carries_its_clients_timeout() {
     let mut hand = Hand::found(&[1, 2, 3], 3);
     hand.elect(1);
-    // While the leader hands leadership to a member that does not answer, it proposes nothing.
+    // The leader proposes nothing while it transfers leadership to a member that does not respond.
     hand.cut.extend([(1, 2), (2, 1)]);
     hand.act(1, Some(Event::Transfer { to: 2 }));
     let given_up = hand.propose_within(3, 3 * TICK_MS);
@@ -74,7 +74,7 @@ fn a_forwarded_proposal_takes_along_for_how_long_its_client_waits() {
 }
 
 #[test]
-fn a_leader_that_stood_still_gives_back_what_may_have_waited_for_it() {
+fn a_leader_that_was_paused_rejects_proposals_that_may_be_stale() {
     let mut hand = Hand::found(&[1, 2, 3], 3);
     hand.elect(1);
     let term = hand.status(1).term;

@@ -31,7 +31,7 @@ fn another_leads(hand: &mut Hand) {
 }
 
 #[test]
-fn a_paused_old_leader_confirms_nothing_that_was_asked_after_the_pause() {
+fn a_paused_old_leader_confirms_no_read_requested_after_the_pause() {
     let mut hand = three();
     another_leads(&mut hand);
     hand.read(1);
@@ -45,7 +45,7 @@ fn a_paused_old_leader_confirms_nothing_that_was_asked_after_the_pause() {
 }
 
 #[test]
-fn a_follower_reads_across_a_network_that_is_slower_than_its_patience() {
+fn a_follower_reads_across_a_network_that_is_slower_than_the_round_timeout() {
     let mut hand = three();
     hand.read(2);
     // Each message takes seven ticks. There are four: to the leader, to the majority, back to the leader, and back to this member.
@@ -61,7 +61,7 @@ fn a_follower_reads_across_a_network_that_is_slower_than_its_patience() {
 }
 
 #[test]
-fn late_answers_to_an_old_leader_confirm_only_what_was_asked_before_them() {
+fn late_responses_to_an_old_leader_confirm_only_earlier_reads() {
     let mut hand = three();
     hand.read(1);
     hand.deliver();
@@ -79,10 +79,10 @@ fn late_answers_to_an_old_leader_confirm_only_what_was_asked_before_them() {
 }
 
 #[test]
-fn the_answer_of_a_leader_that_was_replaced_confirms_nothing() {
+fn the_response_of_a_replaced_leader_confirms_nothing() {
     let mut hand = three();
     hand.read(3);
-    // The request, the leader's round and its confirmations have arrived. The answer to member 3 is on its way.
+    // The request, the leader's round and its confirmations have arrived. The response to member 3 is in flight.
     for _ in 0..3 {
         hand.deliver();
     }
@@ -124,7 +124,7 @@ fn a_leader_that_has_committed_nothing_in_its_term_confirms_nothing() {
 }
 
 #[test]
-fn contexts_of_rounds_are_never_used_again() {
+fn round_contexts_are_never_reused() {
     let mut contexts = BTreeSet::new();
     for (member, boot) in [(1, 1), (1, 2), (2, 1), (2, 2)] {
         let mut rounds = read::Rounds::new(member, boot);
@@ -135,7 +135,7 @@ fn contexts_of_rounds_are_never_used_again() {
 }
 
 #[test]
-fn a_member_reads_alone_until_another_is_added_and_again_when_that_one_is_gone() {
+fn a_sole_member_confirms_reads_locally_until_another_is_added_and_after_it_is_removed() {
     let mut hand = Hand::found(&[1], 2);
     assert_eq!(hand.status(1).alone, 0, "it does not lead yet");
     hand.elect(1);
@@ -152,7 +152,7 @@ fn a_member_reads_alone_until_another_is_added_and_again_when_that_one_is_gone()
 }
 
 #[test]
-fn a_member_with_others_and_a_fenced_one_do_not_read_alone() {
+fn a_member_with_peers_or_a_fence_does_not_confirm_reads_locally() {
     let hand = three();
     assert_eq!([1, 2, 3].map(|id| hand.status(id).alone), [0; 3]);
     let mut hand = Hand::found(&[1], 1);

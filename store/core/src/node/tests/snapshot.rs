@@ -1,9 +1,9 @@
-//! How long a leader keeps the snapshot that it built for a follower.
+//! Tests how long a leader keeps the snapshot that it built for a follower.
 
 use super::flush::One;
 use super::*;
 
-/// Time passes for both members, and their messages arrive at once.
+/// Time passes for both members, and their messages arrive immediately.
 fn pass(leader: &mut One, follower: &mut One, ticks: usize) {
     for _ in 0..ticks {
         leader.pass(1);
@@ -17,7 +17,7 @@ fn pass(leader: &mut One, follower: &mut One, ticks: usize) {
 }
 
 #[test]
-fn a_snapshot_goes_once_when_nobody_was_sent_it_for_ten_election_timeouts() {
+fn a_snapshot_is_dropped_once_after_ten_election_timeouts_without_being_sent() {
     let (mut leader, mut follower) = (One::start(1, &[1, 2], 5, 5), One::start(2, &[1, 2], 0, 3));
     for _ in 0..4 * ELECTION_TICKS {
         if follower.node.status().applied >= 5 {

@@ -1,11 +1,11 @@
-//! Tests of members whose disk is full or does not answer.
+//! Tests members whose disk is full or stalled.
 
 use super::flush::One;
 use super::hand::Hand;
 use super::*;
 
 #[test]
-fn a_leader_whose_disk_is_full_hands_over_and_leads_again_only_when_nobody_else_can() {
+fn a_leader_with_a_full_disk_transfers_leadership_and_leads_again_only_as_a_last_resort() {
     let mut hand = Hand::found(&[1, 2, 3], 3);
     hand.elect(1);
     hand.act(1, Some(Event::DiskFull));
@@ -16,7 +16,7 @@ fn a_leader_whose_disk_is_full_hands_over_and_leads_again_only_when_nobody_else_
     // It is a follower now, and acknowledges entries while its log has space.
     let commit = hand.status(leader).commit;
     assert_eq!(hand.status(1).commit, commit);
-    // If all disks are full, leadership does not move in circles.
+    // If all disks are full, leadership does not keep rotating.
     for id in [2, 3] {
         hand.act(id, Some(Event::DiskFull));
     }
@@ -26,9 +26,9 @@ fn a_leader_whose_disk_is_full_hands_over_and_leads_again_only_when_nobody_else_
     assert!((1..=3).map(|id| hand.status(id).term).max() <= term.map(|term| term + 1), "{:?}", hand.status(1));
 }
 
-/// Otherwise no lease would ever expire that lasts longer than a leader.
+/// Otherwise a lease that outlasts each leadership would never expire.
 #[test]
-fn a_leader_whose_disk_is_full_stays_for_as_long_as_no_majority_has_room() {
+fn a_leader_with_a_full_disk_stays_while_no_majority_has_free_space() {
     let mut hand = Hand::found(&[1, 2, 3], 3);
     hand.elect(1);
     for id in [1, 2, 3] {
@@ -46,7 +46,7 @@ fn a_leader_whose_disk_is_full_stays_for_as_long_as_no_majority_has_room() {
 }
 
 #[test]
-fn a_leader_tells_whom_it_hears() {
+fn a_leader_reports_the_members_it_recently_heard_from() {
     let mut hand = Hand::found(&[1, 2, 3], 3);
     hand.elect(1);
     hand.pass(ELECTION_TICKS);
@@ -57,7 +57,7 @@ fn a_leader_tells_whom_it_hears() {
 }
 
 #[test]
-fn a_sole_voter_with_a_full_disk_goes_on_leading() {
+fn a_sole_voter_with_a_full_disk_keeps_leading() {
     let mut hand = Hand::found(&[1], 1);
     hand.elect(1);
     hand.act(1, Some(Event::DiskFull));
@@ -66,7 +66,7 @@ fn a_sole_voter_with_a_full_disk_goes_on_leading() {
 }
 
 #[test]
-fn a_follower_that_owes_many_syncs_to_a_full_disk_takes_no_more_and_catches_up_afterwards() {
+fn a_follower_with_a_full_disk_limits_its_outstanding_syncs_and_catches_up_afterwards() {
     let mut hand = Hand::found(&[1, 2, 3], 3);
     hand.elect(1);
     hand.act(3, Some(Event::DiskFull));
@@ -83,15 +83,15 @@ fn a_follower_that_owes_many_syncs_to_a_full_disk_takes_no_more_and_catches_up_a
         hand.tick(1);
     }
     let owed = hand.host(3).effects.iter().filter(|effect| matches!(effect, Effect::Persist { .. })).count();
-    assert!((1..=64).contains(&owed), "{owed} syncs are owed");
-    assert!(hand.status(1).commit > 200, "the others went on");
+    assert!((1..=64).contains(&owed), "{owed} syncs are outstanding");
+    assert!(hand.status(1).commit > 200, "the others continued");
     hand.act(3, Some(Event::DiskBack));
     hand.pass(4);
     assert_eq!(hand.status(3).commit, hand.status(1).commit);
 }
 
 #[test]
-fn a_leader_whose_disk_does_not_answer_hands_over_within_two_election_timeouts() {
+fn a_leader_with_a_stalled_disk_transfers_leadership_within_two_election_timeouts() {
     let mut hand = Hand::found(&[1, 2, 3], 3);
     hand.elect(1);
     hand.stalled.insert(1);
@@ -107,7 +107,7 @@ fn a_leader_whose_disk_does_not_answer_hands_over_within_two_election_timeouts()
     hand.assert_works(leader);
 }
 
-/// The commit of a membership change must be durable before anybody hears of it.
+/// The commit of a membership change must be durable before it is announced.
 #[test]
 fn heartbeats_and_entries_do_not_wait_for_the_sync_of_a_membership_change() {
     let mut hand = Hand::found(&[1, 2, 3], 4);
@@ -131,16 +131,16 @@ fn heartbeats_and_entries_do_not_wait_for_the_sync_of_a_membership_change() {
     };
     let expected = BTreeSet::from([(false, false), (true, false)]);
     assert_eq!((sent(&hand, 2), sent(&hand, 3)), (expected.clone(), expected));
-    // And the members do not stay with a leader whose disk does not answer at all.
+    // A leader whose disk is completely stalled is also replaced.
     hand.pass(3 * ELECTION_TICKS);
     let leader = hand.status(2).leader;
     assert_ne!(leader, 1);
     hand.assert_works(leader);
 }
 
-/// The leader needs their answers to stay leader.
+/// The leader needs their responses to stay leader.
 #[test]
-fn a_follower_answers_heartbeats_while_it_syncs_a_membership_change() {
+fn a_follower_responds_to_heartbeats_while_it_syncs_a_membership_change() {
     let mut hand = Hand::found(&[1, 2, 3], 4);
     hand.elect(1);
     let term = hand.status(1).term;
@@ -148,7 +148,7 @@ fn a_follower_answers_heartbeats_while_it_syncs_a_membership_change() {
     let change = hand.node(1).last_index();
     hand.deliver();
     hand.deliver();
-    // They have the change, and hear of its commit now.
+    // They have the change, and now learn of its commit.
     hand.stalled.extend([2, 3]);
     hand.pass(5 * ELECTION_TICKS);
     assert_eq!((hand.status(2).commit, hand.status(3).commit), (change, change));
@@ -156,7 +156,7 @@ fn a_follower_answers_heartbeats_while_it_syncs_a_membership_change() {
 }
 
 #[test]
-fn a_leader_keeps_its_followers_while_their_disks_do_not_answer() {
+fn a_leader_keeps_its_followers_while_their_disks_are_stalled() {
     let mut hand = Hand::found(&[1, 2, 3], 3);
     hand.elect(1);
     let term = hand.status(1).term;
@@ -180,9 +180,9 @@ fn a_leader_whose_database_is_behind_proposes_nothing_more() {
     assert_eq!(commit - applied, 2_048, "the rest waits, until clients give up or the queue is full");
 }
 
-/// With large values, all that waits at a follower may be more than a busy leader ever has room for at once.
+/// With large values, a follower's queue may exceed the space that a busy leader ever has free.
 #[test]
-fn a_leader_takes_as_many_forwarded_proposals_as_it_has_room_for() {
+fn a_leader_accepts_as_many_forwarded_proposals_as_fit_in_its_queue() {
     let mut hand = Hand::found(&[1, 2, 3], 3);
     hand.elect(1);
     let (term, data) = (hand.status(1).term, Bytes::from(vec![0; 1 << 20]));
@@ -202,7 +202,7 @@ fn a_leader_takes_as_many_forwarded_proposals_as_it_has_room_for() {
 }
 
 #[test]
-fn a_leader_whose_database_takes_nothing_hands_over_when_that_lasts() {
+fn a_leader_whose_database_stays_stalled_transfers_leadership() {
     let mut hand = Hand::found(&[1, 2, 3], 3);
     hand.elect(1);
     hand.stuck.insert(1);
@@ -217,7 +217,7 @@ fn a_leader_whose_database_takes_nothing_hands_over_when_that_lasts() {
 }
 
 #[test]
-fn a_leader_that_applies_a_large_request_goes_on_leading_however_long_that_takes() {
+fn a_leader_keeps_leading_while_it_applies_a_large_request() {
     let mut hand = Hand::found(&[1, 2, 3], 3);
     hand.elect(1);
     hand.stuck.insert(1);
@@ -313,7 +313,7 @@ impl Stalling {
 }
 
 #[test]
-fn a_follower_that_is_left_behind_by_a_full_disk_is_sent_nothing_before_it_has_room() {
+fn a_follower_left_behind_with_a_full_disk_is_sent_nothing_until_it_has_free_space() {
     let mut members = Stalling::begin();
     members.slow_hears(Event::DiskFull);
     (0..100).for_each(|_| members.write(1_000));
@@ -324,13 +324,13 @@ fn a_follower_that_is_left_behind_by_a_full_disk_is_sent_nothing_before_it_has_r
         members.pass(2 * ELECTION_TICKS);
         members.sent - before
     };
-    assert!(sent_meanwhile(&mut members) > ELECTION_TICKS, "it is sent again and again what it drops");
+    assert!(sent_meanwhile(&mut members) > ELECTION_TICKS, "the entries that it drops are resent repeatedly");
     members.slow_hears(Event::LeftBehind { left_behind: true });
     assert_eq!(sent_meanwhile(&mut members), 0);
     let before = members.leader.node.status();
     members.write(1_000);
     let now = members.leader.node.status();
-    assert_eq!((now.role, now.term, now.commit), (Role::Leader, before.term, before.commit + 1), "the others go on");
+    assert_eq!((now.role, now.term, now.commit), (Role::Leader, before.term, before.commit + 1), "the others continue");
     members.is_alone = true;
     assert_eq!(sent_meanwhile(&mut members), 0);
     let now = members.leader.node.status();
@@ -340,17 +340,17 @@ fn a_follower_that_is_left_behind_by_a_full_disk_is_sent_nothing_before_it_has_r
 }
 
 #[test]
-fn a_follower_whose_disk_does_not_answer_holds_a_bounded_number_of_bytes_for_it() {
+fn a_follower_with_a_stalled_disk_buffers_a_bounded_number_of_bytes() {
     const MIB: usize = 1 << 20;
     let mut members = Stalling::begin();
     (0..100).for_each(|_| members.write(MIB));
-    assert!(members.leader.node.status().applied > 100, "the others go on");
+    assert!(members.leader.node.status().applied > 100, "the others continue");
     let owed = members.owed / MIB;
     assert!((32..=65).contains(&owed), "{owed} MiB wait for its disk");
 }
 
 #[test]
-fn a_member_awaits_what_is_being_applied_only_when_more_is_committed_behind_it() {
+fn a_member_awaits_the_applied_event_only_when_more_entries_are_committed() {
     let mut hand = Hand::found(&[1, 2, 3], 3);
     hand.elect(1);
     hand.settle();
@@ -363,7 +363,7 @@ fn a_member_awaits_what_is_being_applied_only_when_more_is_committed_behind_it()
 }
 
 #[test]
-fn a_leader_awaits_what_is_being_applied_while_it_holds_proposals_back() {
+fn a_leader_awaits_the_applied_event_while_it_holds_proposals_back() {
     let mut hand = Hand::found(&[1, 2, 3], 3);
     hand.elect(1);
     hand.settle();

@@ -1,4 +1,4 @@
-//! The election timeout changes while raft runs (`replica/clock.rs`).
+//! Tests changing the election timeout while raft runs (`replica/clock.rs`).
 
 use super::hand::Hand;
 use super::*;
@@ -21,7 +21,7 @@ fn ticks_to_campaign(hand: &mut Hand, id: MemberId) -> usize {
 }
 
 #[test]
-fn a_follower_campaigns_after_the_new_timeout_and_keeps_the_share_that_has_passed() {
+fn a_follower_campaigns_after_the_new_timeout_and_keeps_the_elapsed_fraction() {
     for ticks in [3, 40] {
         let mut hand = Hand::found(&[1, 2, 3], 3);
         hand.elect(1);
@@ -50,7 +50,7 @@ fn a_leader_without_a_quorum_steps_down_after_the_new_timeout() {
         let mut hand = Hand::found(&[1, 2, 3], 3);
         hand.elect(1);
         hand.act(1, Some(timers(ticks)));
-        // The answers to the last heartbeat have arrived, so at most two whole timeouts pass.
+        // The responses to the last heartbeat have arrived, so at most two whole timeouts pass.
         hand.tick(1);
         hand.settle();
         hand.isolate(1);
@@ -64,11 +64,11 @@ fn a_leader_without_a_quorum_steps_down_after_the_new_timeout() {
 }
 
 #[test]
-fn new_timers_keep_the_leader_and_lose_nothing_that_is_on_the_way() {
+fn new_timers_keep_the_leader_and_lose_nothing_in_flight() {
     let mut hand = Hand::found(&[1, 2, 3], 3);
     hand.elect(1);
     let before = hand.status(1);
-    // An append and a read are on the way while every member gets another timeout.
+    // An append and a read are in flight while every member gets a new timeout.
     let counter = hand.propose(1);
     hand.read(1);
     (1..=3).for_each(|id| hand.act(id, Some(timers(25))));

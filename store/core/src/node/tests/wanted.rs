@@ -1,4 +1,4 @@
-//! Which entries of its log a member deletes, and which a leader keeps for followers that may still ask for them.
+//! Tests log truncation: which entries a member deletes, and which a leader retains for its followers.
 
 use super::hand::Hand;
 use super::*;
@@ -20,13 +20,13 @@ fn cut_below(hand: &mut Hand, id: MemberId, applied: Index) -> Option<(Index, In
 }
 
 #[test]
-fn a_leader_keeps_what_a_follower_that_answers_may_ask_for() {
+fn a_leader_retains_the_entries_that_a_responsive_follower_may_need() {
     let mut hand = Hand::found(&[1, 2, 3], 3);
     hand.elect(1);
     hand.propose(1);
     hand.settle();
     let (next, applied) = (hand.node(1).last_index() + 1, hand.status(1).applied);
-    assert_eq!(cut(&mut hand, 1), Some((applied - 1, next)), "everybody has everything");
+    assert_eq!(cut(&mut hand, 1), Some((applied - 1, next)), "all members have all entries");
     // Messages to member 3 are lost, but its own messages arrive.
     hand.cut.insert((1, 3));
     for _ in 0..3 {
@@ -38,13 +38,17 @@ fn a_leader_keeps_what_a_follower_that_answers_may_ask_for() {
     hand.isolate(3);
     hand.pass(150);
     let (next, applied) = (hand.node(1).last_index() + 1, hand.status(1).applied);
-    assert_eq!(cut(&mut hand, 1), Some((applied - 1, next)), "3 was not heard of for long");
+    assert_eq!(cut(&mut hand, 1), Some((applied - 1, next)), "3 has been silent for too long");
     let next = hand.node(2).last_index() + 1;
-    assert_eq!(cut(&mut hand, 2).map(|(_, wanted_from)| wanted_from), Some(next), "nobody asks a follower");
+    assert_eq!(
+        cut(&mut hand, 2).map(|(_, wanted_from)| wanted_from),
+        Some(next),
+        "a follower retains nothing for others"
+    );
 }
 
 #[test]
-fn nothing_is_let_go_that_is_not_applied_or_shall_stay() {
+fn unapplied_and_retained_entries_are_never_truncated() {
     let mut hand = Hand::found(&[1], 1);
     hand.elect(1);
     for _ in 0..3 {
@@ -54,5 +58,5 @@ fn nothing_is_let_go_that_is_not_applied_or_shall_stay() {
     let applied = hand.status(1).applied;
     assert_eq!(cut_below(&mut hand, 1, 2), None, "two entries stay");
     let below = cut_below(&mut hand, 1, applied + 100).map(|(below, _)| below);
-    assert_eq!(below, Some(applied - 1), "what is said to be durable and is not applied");
+    assert_eq!(below, Some(applied - 1), "reported as durable, but not applied");
 }

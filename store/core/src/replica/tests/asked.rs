@@ -1,9 +1,9 @@
-//! A request for a snapshot is answered by one (`replica/asked.rs`).
+//! Tests that each snapshot request gets exactly one snapshot (`replica/asked.rs`).
 
 use super::*;
 
 #[test]
-fn a_member_asks_for_no_other_snapshot_while_one_is_being_installed() {
+fn a_member_requests_no_other_snapshot_while_one_is_being_installed() {
     let mut replica = asking();
     assert!(snapshot_to_first(&mut replica, 3, 2));
     let asks = |replica: &mut Replica| {
@@ -23,7 +23,7 @@ fn request(replica: &mut Replica, last: Index) {
     step(replica, request);
 }
 
-/// Member 2 answers a heartbeat; returns how many snapshots were sent to it since the last call.
+/// Member 2 responds to a heartbeat. Returns how many snapshots were sent to it since the last call.
 fn snapshots(replica: &mut Replica) -> usize {
     step(replica, message(MessageType::MsgHeartbeatResponse, 2, 2));
     sent(replica).iter().filter(|sent| sent.get_msg_type() == MessageType::MsgSnapshot).count()
@@ -44,7 +44,7 @@ fn sending() -> Replica {
 }
 
 #[test]
-fn a_leader_sends_no_second_snapshot_for_a_request_that_it_hears_again_after_the_first_has_arrived() {
+fn a_leader_sends_no_second_snapshot_for_a_request_repeated_after_the_first_arrived() {
     let mut replica = sending();
     replica.report_snapshot(2, true);
     request(&mut replica, 3);
@@ -67,7 +67,7 @@ fn a_leader_sends_no_second_snapshot_if_the_first_is_acknowledged_before_it_is_r
 }
 
 #[test]
-fn a_request_is_heard_again_when_the_snapshot_that_arrived_is_never_acknowledged() {
+fn a_request_is_served_again_if_the_delivered_snapshot_is_never_acknowledged() {
     let mut replica = sending();
     replica.report_snapshot(2, true);
     for _ in 0..10 {

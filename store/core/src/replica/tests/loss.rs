@@ -1,4 +1,5 @@
-//! Members whose log lacks what they had acknowledged, and members whose leader lacks what they have committed (`replica/loss.rs`).
+//! Tests members whose log lacks acknowledged entries, and members whose leader lacks committed entries
+//! (`replica/loss.rs`).
 
 use super::*;
 
@@ -18,30 +19,30 @@ fn heartbeat(term: Term, commit: Index) -> raft::eraftpb::Message {
 }
 
 #[test]
-fn an_old_copy_commits_nothing_that_its_leader_does_not_have_and_is_told() {
+fn a_member_restored_from_an_old_copy_commits_no_stale_entry_and_detects_the_loss() {
     // Entry 3 has term 1. Before the old copy was restored, the member had replaced it by one of term 2 and acknowledged that.
     let mut replica = start(2);
     step(&mut replica, append(1, (2, 1), &[1]));
     drain(&mut replica);
     step(&mut replica, heartbeat(2, 3));
     assert_eq!((replica.last_index(), replica.commit()), (3, 2));
-    let told = replica.step(Message::from_raft(append(2, (3, 2), &[2])));
-    assert_eq!(told, Err(Loss::Own { leader: 1, acknowledged: 3, last: 2 }));
+    let result = replica.step(Message::from_raft(append(2, (3, 2), &[2])));
+    assert_eq!(result, Err(Loss::Own { leader: 1, acknowledged: 3, last: 2 }));
 }
 
 #[test]
-fn a_member_that_has_what_its_leader_forgot_does_not_acknowledge_other_entries_in_its_place() {
+fn a_member_does_not_acknowledge_entries_that_conflict_with_committed_ones_its_leader_lost() {
     let mut replica = start(2);
-    // Entries 1 and 2 are committed, and have term 1. An append that comes again does no harm.
+    // Entries 1 and 2 are committed, and have term 1. A duplicate append is harmless.
     step(&mut replica, append(2, (1, 1), &[1, 2]));
     assert_eq!(sent(&mut replica).last().map(|answer| (answer.index, answer.reject)), Some((2, false)));
-    let told = replica.step(Message::from_raft(append(2, (1, 1), &[2, 2])));
-    assert_eq!(told, Err(Loss::Others { leader: 1, index: 2, term: 1, committed: 2 }));
-    assert!(told.unwrap_err().to_string().contains("start it with --force-new-cluster"));
+    let result = replica.step(Message::from_raft(append(2, (1, 1), &[2, 2])));
+    assert_eq!(result, Err(Loss::Others { leader: 1, index: 2, term: 1, committed: 2 }));
+    assert!(result.unwrap_err().to_string().contains("start it with --force-new-cluster"));
 }
 
 #[test]
-fn a_heartbeat_commits_what_lies_before_an_entry_of_its_leader() {
+fn a_heartbeat_commits_entries_that_precede_an_entry_of_the_leaders_term() {
     let mut replica = start(2);
     step(&mut replica, append(1, (2, 1), &[1]));
     step(&mut replica, append(2, (3, 1), &[2]));
@@ -63,12 +64,12 @@ impl LogReader for Terms {
     }
 
     fn term(&self, index: Index) -> Result<Term, LogReadError> {
-        Ok(place(&self.0, usize::try_from(index).unwrap()).1)
+        Ok(position(&self.0, usize::try_from(index).unwrap()).1)
     }
 }
 
-/// Index and term of the entry at this place of a log; 0 stands before the first one.
-fn place(terms: &[Term], index: usize) -> (Index, Term) {
+/// Index and term of the entry at this position of a log; position 0 is before the first entry.
+fn position(terms: &[Term], index: usize) -> (Index, Term) {
     (index as u64, index.checked_sub(1).map_or(0, |before| terms[before]))
 }
 
@@ -89,15 +90,15 @@ fn follower(truncated: (Index, Term), last: (Index, Term), reader: impl LogReade
     Replica::new(start, Box::new(reader))
 }
 
-/// Member 2 has committed entries of these terms, and has cut so many of them from its log.
+/// Member 2 with committed entries of these terms, of which the first `entries` are truncated.
 fn cut(terms: &[Term], entries: usize) -> Replica {
-    follower(place(terms, entries), place(terms, terms.len()), Terms(terms.to_vec()))
+    follower(position(terms, entries), position(terms, terms.len()), Terms(terms.to_vec()))
 }
 
-/// The term of who leads after all of `histories`.
+/// The term of the leader that follows all of `histories`.
 const LATER: Term = 4;
 
-/// All logs of four entries with terms below that: terms never fall within a log.
+/// All logs of four entries with non-decreasing terms below `LATER`.
 fn histories() -> Vec<Vec<Term>> {
     let mut histories: Vec<Vec<Term>> = vec![Vec::new()];
     for _ in 0..4 {
@@ -111,14 +112,14 @@ fn histories() -> Vec<Vec<Term>> {
     histories
 }
 
-/// Everything that leader 1 with this log may send of it, at once or late.
+/// All messages that leader 1 with this log may send, including delayed ones.
 fn messages_of(log: &[Term]) -> Vec<raft::eraftpb::Message> {
     let mut messages = Vec::new();
     for from in 0..=log.len() {
-        messages.extend((from..=log.len()).map(|to| append(LATER, place(log, from), &log[from..to])));
+        messages.extend((from..=log.len()).map(|to| append(LATER, position(log, from), &log[from..to])));
     }
     for last in 1..=log.len() {
-        let (index, term) = place(log, last);
+        let (index, term) = position(log, last);
         let conf_state = ConfState { voters: vec![1, 2], ..Default::default() };
         let mut snapshot = message(MessageType::MsgSnapshot, 1, LATER);
         snapshot.set_snapshot(convert::raft_snapshot(&SnapshotMeta { index, term, conf_state }));
@@ -128,46 +129,46 @@ fn messages_of(log: &[Term]) -> Vec<raft::eraftpb::Message> {
 }
 
 #[test]
-fn nothing_that_a_leader_with_all_committed_entries_sends_ends_a_member_however_much_that_one_has_cut() {
+fn no_message_from_a_leader_with_all_committed_entries_reports_a_loss_at_any_truncation() {
     for committed in histories() {
         let log = [committed.as_slice(), &[LATER]].concat();
         for entries in 0..=committed.len() {
             for message in messages_of(&log) {
-                let told = cut(&committed, entries).step(Message::from_raft(message.clone()));
-                assert_eq!(told, Ok(()), "{committed:?} without the first {entries}: {message:?}");
+                let result = cut(&committed, entries).step(Message::from_raft(message.clone()));
+                assert_eq!(result, Ok(()), "{committed:?} without the first {entries}: {message:?}");
             }
         }
     }
 }
 
 #[test]
-fn a_later_leader_without_committed_entries_is_found_by_its_first_one_however_much_was_cut() {
+fn a_leader_without_committed_entries_is_detected_by_its_first_entry_at_any_truncation() {
     for committed in histories() {
         for common in 0..committed.len() {
             for entries in 0..=committed.len() {
-                let first = append(LATER, place(&committed, common), &[LATER]);
-                let told = cut(&committed, entries).step(Message::from_raft(first));
-                let Err(Loss::Others { leader: 1, index, term, committed: 4 }) = told else {
-                    panic!("{committed:?} without the first {entries}, of which the leader has {common}: {told:?}");
+                let first = append(LATER, position(&committed, common), &[LATER]);
+                let result = cut(&committed, entries).step(Message::from_raft(first));
+                let Err(Loss::Others { leader: 1, index, term, committed: 4 }) = result else {
+                    panic!("{committed:?} without the first {entries}, of which the leader has {common}: {result:?}");
                 };
-                let (first, own) = place(&committed, common + 1);
+                let (first, own) = position(&committed, common + 1);
                 assert_eq!(index, first);
-                assert!((own..LATER).contains(&term), "{term} is not the term of {index} or of one behind it");
+                assert!((own..LATER).contains(&term), "{term} is not the term of {index} or of a later entry");
             }
         }
     }
 }
 
 #[test]
-fn a_leader_without_committed_entries_is_found_also_when_they_were_cut_a_moment_ago() {
+fn a_leader_without_committed_entries_is_detected_just_after_they_were_truncated() {
     let mut replica = follower((0, 0), (5, 1), CutReader);
     step(&mut replica, append(2, (0, 0), &[1]));
-    let told = replica.step(Message::from_raft(append(2, (0, 0), &[2])));
-    assert_eq!(told, Err(Loss::Others { leader: 1, index: 1, term: 1, committed: 5 }));
+    let result = replica.step(Message::from_raft(append(2, (0, 0), &[2])));
+    assert_eq!(result, Err(Loss::Others { leader: 1, index: 1, term: 1, committed: 5 }));
 }
 
 #[test]
-fn a_leader_does_not_count_on_who_has_committed_more_than_it_has_and_tells_it_so() {
+fn a_leader_ignores_and_notifies_a_follower_that_has_committed_beyond_its_log() {
     let mut leader = leader();
     leader.propose(bytes::Bytes::from_static(b"four")).unwrap();
     let (number, _) = drain(&mut leader);
@@ -185,12 +186,12 @@ fn a_leader_does_not_count_on_who_has_committed_more_than_it_has_and_tells_it_so
             let heartbeat = sent(&mut leader).into_iter().find(|sent| sent.get_msg_type() == MessageType::MsgHeartbeat);
             heartbeat.expect("it leads")
         };
-        let (told, next) = (heartbeat(), heartbeat());
-        // The follower has entries of the same term, and has cut those that could be compared.
-        let ends = cut(&[1, 1, 1, 1, 2, 2], 5).step(Message::from_raft(told.clone()));
+        let (result, next) = (heartbeat(), heartbeat());
+        // The follower has entries of the same term, and has truncated those that could be compared.
+        let ends = cut(&[1, 1, 1, 1, 2, 2], 5).step(Message::from_raft(result.clone()));
         assert_eq!(ends, Err(Loss::Others { leader: 1, index: 5, term: 2, committed: 6 }));
-        step(&mut cut(&[1, 1, 1, 1], 0), told);
-        assert!(!next.reject, "it is told once for each answer");
+        step(&mut cut(&[1, 1, 1, 1], 0), result);
+        assert!(!next.reject, "it is notified once for each response");
     }
     acknowledge(&mut leader, 4);
     assert_eq!(leader.commit(), 4);

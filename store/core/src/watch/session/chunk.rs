@@ -20,20 +20,20 @@ use crate::watch::ring::Ring;
 use crate::watch::stream::{Delivery, MESSAGE_REVISIONS_MAX, Removed, Stream};
 use crate::watch::stretch::Stretch;
 
-/// Revisions taken out of the ring at once for live watchers. A stream's requests are handled between two chunks.
+/// Maximum revisions taken from the ring per chunk for live watchers. A stream's requests are handled between chunks.
 const RING_REVISIONS_MAX: usize = 256;
 
-/// A chunk ends after so many bytes of wanted events. This limits the size of one message for a client that is behind.
+/// A chunk ends after this many bytes of wanted events, which limits the message size for a lagging client.
 const CHUNK_BYTES_MAX: usize = 1 << 20;
 /// The same while memory is short. A client that reads nothing holds about three chunks.
 const SHORT_CHUNK_BYTES_MAX: usize = 16 << 10;
 
-/// A read of the log ends with the stretch in which it has read or looked at so many rows, whether their events are needed or not. The stream's
-/// requests and live watchers wait meanwhile.
+/// A log read ends with the stretch in which it has read or examined this many rows, whether or not their events are
+/// needed. The stream's requests and live watchers wait during the read.
 pub(super) const LOG_ROWS_MAX: usize = 16_000;
 
-/// The same for the first read after a watcher came that needs the log. A client that creates many watchers one after the other
-/// waits for such a read each time. It is not less, so that a message can carry as many revisions as one out of the ring.
+/// The limit for the first read after a new watcher needs the log. A client that creates many watchers in sequence
+/// waits for such a read each time. It is large enough for a message to carry as many revisions as one from the ring.
 pub(super) const LOG_ROWS_MIN: usize = 2 * MESSAGE_REVISIONS_MAX;
 
 fn chunk_bytes_max<P: Port>(port: &P) -> usize {
@@ -59,7 +59,7 @@ impl Chunk {
         lookups.len()
     }
 
-    /// Size of the messages, at most.
+    /// An upper bound on the size of the messages.
     pub fn bytes(&self) -> usize {
         let places = self.deliveries.iter().flat_map(|delivery| delivery.events.iter().copied());
         places.map(|place| self.event(place).bytes()).sum()
@@ -78,7 +78,7 @@ impl Chunk {
 #[derive(Default)]
 pub(super) struct CaughtUp {
     pub messages: Vec<Message>,
-    /// Watchers that end, each with the revision from which on a new one may start.
+    /// Canceled watchers, each with the revision at which a new one may start.
     pub removed: Vec<(Removed, i64)>,
     /// Other reads use the memory that the next revision needs.
     pub lacks_room: bool,
@@ -106,13 +106,15 @@ pub(super) fn live<P: Port>(port: &P, stream: &mut Stream) -> Chunk {
     }
 }
 
-/// Delivers the next chunk of the ring to lagging watchers, if it has something for any. Also tells whether the present round needs the log.
+/// Delivers the next chunk of the ring to lagging watchers, if it has one for any. Also returns whether the current
+/// round needs the log.
 pub(super) fn lagging<P: Port>(port: &P, stream: &mut Stream) -> (Option<Chunk>, bool) {
     let Some(from) = stream.lagging() else { return (Some(Chunk::default()), false) };
     if let Some(chunk) = from_ring(port, stream, from) {
         return (Some(chunk), false);
     }
-    // A watcher that is just behind, such as that of a lock, does not wait until the round has come through the log.
+    // A watcher that is only slightly behind, such as that of a lock, does not wait for the round to finish reading the
+    // log.
     let near = from.max(port.ring(Ring::tail)) + 1;
     (stream.ahead_of_round(near, |stream, first| from_ring(port, stream, first)), true)
 }
@@ -153,8 +155,8 @@ fn one_chunk(stream: &Stream, blocks: &[Arc<Block>], bytes_max: usize) -> usize 
     fits.count()
 }
 
-/// Reads the next chunk of the log for the lagging watchers, of about so many rows at most. If there is no memory for it and `may_wait` is
-/// set, nothing changes, and the call can be repeated.
+/// Reads the next chunk of the log for the lagging watchers, up to about `rows_max` rows. If there is no memory for it
+/// and `may_wait` is set, nothing changes and the call can be retried.
 pub(super) fn catch_up<P: Port>(
     port: &P,
     stream: &mut Stream,
@@ -178,7 +180,7 @@ pub(super) fn catch_up<P: Port>(
     };
     let deliveries = stream.deliver_lagging(&blocks, through).deliveries;
     caught_up.messages = messages(port, stream, &blocks, deliveries)?;
-    // The view reserves the memory of the events until the messages are made.
+    // The view holds the memory reservation for the events until the messages are built.
     drop(view);
     Ok(caught_up)
 }
@@ -206,7 +208,8 @@ impl Found {
     }
 }
 
-/// Reads the events that the lagging watchers want of the first of these revisions, out of stretches that all streams share.
+/// Reads the events that the lagging watchers want from the start of these revisions, using the stretches that all
+/// streams share.
 fn read_shared<P: Port>(
     port: &P,
     (view, state): (&P::View, &mvcc::State),
@@ -219,14 +222,15 @@ fn read_shared<P: Port>(
     let ranges: Vec<&KeyRange> = stream.lagging_ranges().collect();
     let limits = EventLimits { events_max: MESSAGE_REVISIONS_MAX, bytes_max: chunk_bytes_max(port) };
     let mut collector = mvcc::Collector::new(view, from, limits);
-    // The rows that were read or looked at, and all that were passed.
+    // The number of rows that were read or examined, and of all rows passed, including skipped ones.
     let (mut work, mut passed) = (0, 0);
     'stretches: while next < end {
         // The sweep deletes rows of the compact revision, too.
         let is_shared = next.main > state.compact_revision;
         let kept = is_shared.then(|| port.stretch(view, next)).flatten();
         let serves = kept.as_ref().is_some_and(|stretch| stretch.serves(&ranges));
-        // Streams that have come up to what the first one has read stay together. If each read on, the last would be too far ahead to share.
+        // Keep streams together once they reach the end of the cached stretches. If each read further, the last would
+        // be too far ahead to share.
         if next.sub == 0 && (if serves { work } else { passed }) >= rows_max {
             break;
         }
@@ -266,9 +270,9 @@ fn read_one(
     Found::of(mvcc::events_where(view, Revision::new(revision, 0), revision, whole, &mut wanted))
 }
 
-/// Serves the watchers one by one, because there is no memory for all their events of a revision together, and a message must hold all
-/// events of one revision. A watcher whose events alone exceed what this member may ever hold is canceled, and starts again behind that
-/// revision, as after a compaction.
+/// Serves the watchers one at a time, because their combined events for a revision do not fit in memory, and a message
+/// must hold all events of a revision. A watcher whose own events exceed this member's memory limit is canceled, and
+/// restarts after that revision as if it were compacted.
 fn one_by_one<P: Port>(
     port: &P,
     stream: &mut Stream,
@@ -278,7 +282,7 @@ fn one_by_one<P: Port>(
 ) -> Result<(), P::Error> {
     let (view, state) = port.view()?;
     if state.compact_revision > revision {
-        // The next call ends them.
+        // The next call cancels them.
         return Ok(());
     }
     let mut wanted_bytes: BTreeMap<u32, usize> = BTreeMap::new();

@@ -1,4 +1,5 @@
-//! A session over a long history: newcomers at any revision while others catch up, and how much of the log is read for them.
+//! Tests a session over a long history: new watchers at any revision while others catch up, and how much of the log
+//! they read.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -23,7 +24,7 @@ const KEYS: i64 = 7;
 const QUIET: i64 = -1;
 /// Puts that are applied together.
 const TOGETHER: i64 = 500;
-/// Room for some 4 000 revisions.
+/// Enough for about 4,000 revisions.
 const STRETCHES_BYTES: usize = 220_000;
 /// More than any stream here needs to catch up.
 const TURNS_MAX: usize = 10_000;
@@ -229,7 +230,7 @@ impl Client {
         self.watched.insert(created.head.watch_id, Watched { key: number, next: start });
     }
 
-    /// What the task does between two requests: one chunk, and one read of the log if that is needed. Returns whether there is more to do.
+    /// One step of the serving task: one chunk, and one log read if needed. Returns whether there is more to do.
     fn turn(&mut self) -> bool {
         let dispatched = self.member.dispatched();
         let (messages, next) = self.session.deliver(&self.member, dispatched, self.wanted.take()).unwrap();
@@ -263,7 +264,7 @@ impl Client {
 }
 
 #[test]
-fn newcomers_one_after_the_other_share_the_reads_of_the_log() {
+fn watchers_created_in_sequence_share_log_reads() {
     const NEWCOMERS: i64 = 60;
     const HISTORY: i64 = 10_000;
     let mut client = Client::open(HISTORY);
@@ -273,7 +274,8 @@ fn newcomers_one_after_the_other_share_the_reads_of_the_log() {
     }
     client.catch_up();
     let read = client.member.log_read.get();
-    // While they come there is one small read for each. Then the present round ends, and the last one follows. Few stretches are kept here.
+    // Each new watcher causes one small read. Then the current round ends, and the last one follows. Few stretches are
+    // cached here.
     let read_max = NEWCOMERS * i64::try_from(LOG_ROWS_MIN).unwrap() + 2 * HISTORY;
     assert!((HISTORY / 2..=read_max).contains(&read), "{read} revisions were read, {read_max} are enough");
 }
@@ -293,7 +295,7 @@ fn streams_that_resume_from_far_back_read_the_log_once_for_all() {
 }
 
 #[test]
-fn streams_that_take_turns_share_a_history_that_is_longer_than_what_is_kept() {
+fn interleaved_streams_share_a_history_that_exceeds_the_cache() {
     const HISTORY: i64 = 40_000;
     let mut client = Client::open(HISTORY);
     client.member.stretches = RefCell::new(Stretches::new(5 * STRETCHES_BYTES));
@@ -311,7 +313,7 @@ fn streams_that_take_turns_share_a_history_that_is_longer_than_what_is_kept() {
     assert!(sessions.is_empty() && read < HISTORY + HISTORY / 10, "{read} rows were read");
 }
 
-/// As the locks of a client do while one of its watches resumes.
+/// This happens to a client's locks while one of its watches resumes.
 #[test]
 fn a_watcher_that_is_just_behind_neither_waits_for_one_that_reads_the_log_nor_slows_it_down() {
     let mut client = Client::open(20_000);
@@ -329,7 +331,7 @@ fn a_watcher_that_is_just_behind_neither_waits_for_one_that_reads_the_log_nor_sl
 }
 
 #[test]
-fn while_memory_is_short_a_client_is_given_little_at_a_time() {
+fn a_client_gets_small_chunks_while_memory_is_short() {
     let first_chunk = |is_memory_short| {
         let mut client = Client::open(2_000);
         client.member.is_memory_short = is_memory_short;
@@ -342,9 +344,9 @@ fn while_memory_is_short_a_client_is_given_little_at_a_time() {
     assert!(first_chunk(false) > 1_000 && (3..200).contains(&first_chunk(true)));
 }
 
-/// A client that watches again behind the header of what it got last misses nothing.
+/// A client that resumes after the header revision of its last message must miss nothing.
 #[test]
-fn a_newcomer_raises_no_header_over_events_that_wait_for_others() {
+fn a_new_watcher_does_not_advance_headers_past_events_pending_for_others() {
     let mut client = Client::open(TOGETHER);
     client.create(None, client.member.published() + 1);
     client.put(2);
@@ -355,7 +357,7 @@ fn a_newcomer_raises_no_header_over_events_that_wait_for_others() {
 
 /// A deleted range may have millions of keys, and a stream watches many things.
 #[test]
-fn a_revision_without_events_sends_only_those_watchers_to_the_log_whose_keys_it_may_have_changed() {
+fn a_left_out_revision_sends_only_overlapping_watchers_to_the_log() {
     let mut client = Client::open(TOGETHER);
     let revision = client.member.published() + 1;
     client.create(Some(QUIET), revision);
@@ -368,9 +370,9 @@ fn a_revision_without_events_sends_only_those_watchers_to_the_log_whose_keys_it_
     assert!(next.read_log);
 }
 
-/// The task hears only after this turn that its stream must end.
+/// The task learns only after this turn that its stream must end.
 #[test]
-fn watchers_with_events_to_come_are_recalled_when_the_store_goes_back() {
+fn watchers_with_pending_events_are_canceled_when_the_store_is_rolled_back() {
     let mut client = Client::open(TOGETHER);
     client.create(None, client.member.published() + 1);
     client.put(2);
@@ -405,7 +407,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 24, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn newcomers_at_any_revision_get_exactly_their_events_while_others_catch_up(steps in steps()) {
+    fn new_watchers_at_any_revision_get_exactly_their_events_while_others_catch_up(steps in steps()) {
         let mut client = Client::open(5_000);
         for step in steps {
             match step {

@@ -7,7 +7,7 @@ use quorate_api::etcdserverpb::{WatchCreateRequest, watch_create_request::Filter
 use super::{Stream, Watcher};
 use crate::watch::range::{KeyRange, RangeEmpty};
 
-/// Why a watcher is refused. The client gets one response that is both created and canceled. The stream continues.
+/// Why a watcher is rejected. The client gets one response that is both created and canceled. The stream continues.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Rejection {
     #[error("etcdserver: mvcc: required revision has been compacted")]
@@ -30,9 +30,9 @@ pub struct Admitted {
 /// The state of the store when a watcher is added.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Now {
-    /// The newest published revision. It includes every write that was answered before.
+    /// The newest published revision. It includes every write that has been acknowledged.
     pub published: i64,
-    /// Streams had been woken for the events up to this revision before this stream was woken for the watcher's range.
+    /// The revision up to which streams had been woken when this stream registered the watcher's range.
     pub dispatched: i64,
 }
 
@@ -53,7 +53,8 @@ impl Stream {
         if request.start_revision < 0 {
             return Err(Rejection::NegativeRevision);
         }
-        // The keys are copied. In the request they are slices of a frame that may be much larger and would stay in memory as long.
+        // Copy the keys: in the request they are slices of a possibly much larger frame, which they would keep in
+        // memory.
         let key = Bytes::copy_from_slice(&request.key);
         let range = KeyRange::from_request(&key, &Bytes::copy_from_slice(&request.range_end))?;
         if request.watch_id != 0 && self.watchers.by_id.contains_key(&request.watch_id) {
@@ -63,11 +64,11 @@ impl Stream {
         Ok(Admitted { range, unwatched, request })
     }
 
-    /// Adds the watcher, also if it starts below the compacted revision. `cancel_compacted` ends it then.
+    /// Adds the watcher, even if it starts below the compacted revision; `cancel_compacted` then cancels it.
     pub fn create(&mut self, admitted: Admitted, now: Now) -> Created {
         let Admitted { range, unwatched: _, request } = admitted;
         let Now { published, dispatched } = now;
-        let id = if request.watch_id == 0 { self.draw_id() } else { request.watch_id };
+        let id = if request.watch_id == 0 { self.next_free_id() } else { request.watch_id };
         let start = request.start_revision;
         let next = if start == 0 { published + 1 } else { start };
         let lags = next <= published;
@@ -95,7 +96,7 @@ impl Stream {
         Created { watch_id: id, revision: published }
     }
 
-    fn draw_id(&mut self) -> i64 {
+    fn next_free_id(&mut self) -> i64 {
         while self.watchers.by_id.contains_key(&self.next_auto_id) {
             self.next_auto_id += 1;
         }

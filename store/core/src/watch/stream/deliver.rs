@@ -5,25 +5,25 @@ use std::sync::Arc;
 use super::{Removed, Stream, Watcher};
 use crate::watch::event::Block;
 
-/// A stream that is at most so many revisions behind gets one message for each revision, as in etcd, whose channel holds as many. A stream
-/// that is further behind gets them together.
+/// A stream that is at most this many revisions behind gets one message per revision, as in etcd, whose channel has
+/// this capacity. A stream that is further behind gets them batched.
 const SEPARATE_REVISIONS_MAX: i64 = 128;
 
-/// Most revisions that one message carries, as etcd's.
+/// Maximum revisions per message, as in etcd.
 pub const MESSAGE_REVISIONS_MAX: usize = 1000;
 
-/// After this many pairs of (watcher, event), delivering stops at the end of the present revision. A pair takes 8 bytes, so this is 128
-/// KiB.
+/// After this many (watcher, event) pairs, delivery stops at the end of the current revision. A pair takes 8 bytes, so
+/// this is 128 KiB.
 const PICKS_MAX: usize = 16_384;
 
-/// One message to one watcher. Its events are given by their places in the delivered blocks.
+/// One message to one watcher. Its events are given as positions in the delivered blocks.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Delivery {
     pub watch_id: i64,
     pub prev_kv: bool,
     pub fragment: bool,
-    /// The revision for the header. With this message the watcher has everything up to there. Some clients watch again behind it after a
-    /// disconnect, so a higher one would cost them events.
+    /// The header revision: with this message the watcher has everything up to it. Some clients resume after it
+    /// following a disconnect, so a higher value would make them miss events.
     pub revision: i64,
     /// (block, event in it), ascending.
     pub events: Vec<(u32, u32)>,
@@ -37,8 +37,8 @@ pub struct Progressed {
     pub through: i64,
 }
 
-/// The messages that are being built: one for each watcher, until `close`. They are numbered, and each watcher knows the number of its last
-/// one. So the time for this depends only on the events that are delivered, and not on how many watchers the stream has.
+/// The messages being built: one per watcher, until `close`. They are numbered, and each watcher stores the number of
+/// its last one, so the cost depends only on the delivered events and not on the number of watchers.
 struct Builder {
     deliveries: Vec<Delivery>,
     /// The number of the first of `deliveries`.
@@ -80,13 +80,14 @@ impl Builder {
     }
 }
 
-fn place(index: usize) -> u32 {
+fn to_u32(index: usize) -> u32 {
     u32::try_from(index).expect("a chunk holds far fewer than 2^32 events or messages")
 }
 
 impl Stream {
-    /// Notes that streams were woken for the events up to `dispatched`. The events that this stream needs are between the revisions in
-    /// `wake` (first, last). The caller reads `dispatched` before it takes `wake`, so `wake` may reach further.
+    /// Records that streams were woken for the events up to `dispatched`. The events that this stream needs lie within
+    /// the revisions in `wake` (first, last). The caller reads `dispatched` before it takes `wake`, so `wake` may reach
+    /// further.
     pub fn advance(&mut self, wake: Option<(i64, i64)>, dispatched: i64) {
         match wake.filter(|(_, last)| *last > self.cursor) {
             Some((first, last)) => {
@@ -101,8 +102,8 @@ impl Stream {
             }
             None => {}
         }
-        // The stream checks the revisions up to there itself, and does not wait until it is woken for one of them. This comes last, because the
-        // cursor of an idle stream may have been a million revisions behind, none of which it needs.
+        // The stream checks the revisions up to that point itself, without waiting to be woken. This comes last,
+        // because an idle stream's cursor may have been a million revisions behind, none of which it needs.
         if let Some(from) = self.progress_from() {
             self.target = self.target.max(from);
         }
@@ -130,7 +131,8 @@ impl Stream {
             assert_eq!(block.revision, self.cursor + 1, "live watchers get every revision in turn");
             assert!(block.revision <= self.target);
             if let Some(keys) = &block.left_out {
-                // The messages so far are true only up to here for watchers that do not get the next revision.
+                // For watchers that do not get the next revision, the messages so far are complete only up to the
+                // cursor.
                 builder.close(self.cursor);
                 let mut slots = Vec::new();
                 self.live.visit_overlapping(keys, |slot| slots.push(slot));
@@ -147,8 +149,9 @@ impl Stream {
         Progressed { deliveries: builder.deliveries, through: self.cursor }
     }
 
-    /// Delivers events to the lagging watchers of the present round. `blocks` must have all events that these need of the revisions from
-    /// `lagging` up to `through`. It may stop early. Watchers that reach the cursor become live.
+    /// Delivers events to the lagging watchers of the current round. `blocks` must have all events that they need from
+    /// the revision that `lagging` returned up to `through`. It may stop early. Watchers that reach the cursor become
+    /// live.
     pub fn deliver_lagging(&mut self, blocks: &[Arc<Block>], through: i64) -> Progressed {
         let mut builder = Builder::new(self.next_message);
         let mut reached = through;
@@ -167,7 +170,8 @@ impl Stream {
         Progressed { deliveries: builder.deliveries, through: reached }
     }
 
-    /// Delivers a revision to the lagging watcher of this slot and to no other: `block` holds what it wants of that and nothing else.
+    /// Delivers a revision only to the lagging watcher of this slot. `block` must hold exactly the events that it
+    /// wants.
     pub fn deliver_alone(&mut self, slot: u32, block: &Block) -> Delivery {
         let watcher = self.watchers.get_mut(slot);
         watcher.quiet = false;
@@ -176,7 +180,7 @@ impl Stream {
             prev_kv: watcher.prev_kv,
             fragment: watcher.fragment,
             revision: block.revision,
-            events: (0..place(block.events.len())).map(|event| (0, event)).collect(),
+            events: (0..to_u32(block.events.len())).map(|event| (0, event)).collect(),
         };
         self.pass(block.revision, |passed| passed == slot);
         delivery
@@ -185,10 +189,11 @@ impl Stream {
     fn pick(&mut self, builder: &mut Builder, at: usize, block: &Block, lagging: bool) {
         let index = if lagging { &self.lagging } else { &self.live };
         let round = &self.round;
-        for (place_in_block, event) in block.events.iter().enumerate() {
-            let name = (place(at), place(place_in_block));
+        for (index_in_block, event) in block.events.iter().enumerate() {
+            let name = (to_u32(at), to_u32(index_in_block));
             index.visit(event.key(), |slot| {
-                let watcher = self.watchers.slots[slot as usize].as_mut().expect("an index names what exists");
+                let watcher =
+                    self.watchers.slots[slot as usize].as_mut().expect("an index refers only to existing watchers");
                 let is_served = !lagging || round.serves(watcher.next);
                 if is_served && watcher.wants(block.revision, event.is_delete()) {
                     watcher.quiet = false;
@@ -198,8 +203,8 @@ impl Stream {
         }
     }
 
-    /// The lagging watchers of these slots have received all events up to `through`, if they take part in the present round. Those that reached
-    /// the cursor become live.
+    /// Records that the selected lagging watchers of the current round have received all events up to `through`. Those
+    /// that reached the cursor become live.
     pub fn pass(&mut self, through: i64, passes: impl Fn(u32) -> bool) {
         let mut arrived = Vec::new();
         for slot in self.lagging_slots.iter().filter(|slot| passes(**slot)) {
@@ -215,12 +220,12 @@ impl Stream {
         for slot in arrived {
             self.lagging_slots.remove(&slot);
             let range = self.watchers.get(slot).range.clone();
-            assert!(self.lagging.remove(&range, slot), "a lagging watcher stands in the lagging index");
+            assert!(self.lagging.remove(&range, slot), "a lagging watcher is in the lagging index");
             self.live.insert(&range, slot);
         }
     }
 
-    /// The events that `live` asked for are not in the ring any more. So the live watchers become lagging ones.
+    /// Makes the live watchers lag, because the events that `live` asked for are no longer in the ring.
     pub fn fall_behind(&mut self) {
         let live = self.watchers.by_id.values().copied().filter(|s| !self.lagging_slots.contains(s)).collect();
         self.leave_to_log(live, self.target);
@@ -236,7 +241,7 @@ impl Stream {
             }
             watcher.next = watcher.next.max(self.cursor + 1);
             let range = watcher.range.clone();
-            assert!(self.live.remove(&range, slot), "a live watcher stands in the live index");
+            assert!(self.live.remove(&range, slot), "a live watcher is in the live index");
             self.lag(slot, &range);
         }
     }

@@ -11,8 +11,8 @@ pub struct Progress {
 }
 
 impl Stream {
-    /// A client requests the progress of the whole stream. `published` is the newest revision. As in etcd, there is no answer if the stream
-    /// has no watchers, or if one of them lags or starts in the future.
+    /// Handles a client's progress request for the whole stream; `published` is the newest revision. As in etcd, there
+    /// is no response if the stream has no watchers, or if one of them lags or starts in the future.
     pub fn request_progress(&mut self, published: i64) {
         if !self.is_empty() && self.lagging_slots.is_empty() && !self.has_start_above(published) {
             self.progress_requested = Some(published);
@@ -49,21 +49,22 @@ impl Stream {
         if self.is_pending() {
             return Vec::new();
         }
-        let mut told = Vec::new();
+        let mut notifications = Vec::new();
         for slot in std::mem::take(&mut self.notify_due) {
             let watcher = self.watchers.get(slot);
-            // If an event was sent since the tick, it has told the client as much, and no progress message is needed.
+            // An event sent since the tick already carried the revision, so no progress message is needed.
             if watcher.quiet && !self.lagging_slots.contains(&slot) {
-                told.push(Progress { watch_id: watcher.id, revision: self.cursor });
+                notifications.push(Progress { watch_id: watcher.id, revision: self.cursor });
             }
         }
         if self.progress_requested.is_some() && self.lagging_slots.is_empty() {
             self.progress_requested = None;
-            // A watcher may have come since the request that starts in the future. After a disconnect its client would watch from here on.
+            // A watcher that starts in the future may have been created since the request. After a disconnect its
+            // client would resume from here.
             if !self.is_empty() && !self.has_start_above(self.cursor) {
-                told.push(Progress { watch_id: NO_WATCH_ID, revision: self.cursor });
+                notifications.push(Progress { watch_id: NO_WATCH_ID, revision: self.cursor });
             }
         }
-        told
+        notifications
     }
 }

@@ -1,16 +1,17 @@
-//! The order in which lagging watchers are served: in rounds over the history. A round begins at the lowest revision that any of them needs,
-//! and only moves up. A watcher that comes later takes part if the round has yet to reach its revision. Otherwise it waits for the next round,
-//! which all who wait share. So a newcomer never sets back those that are under way.
+//! Schedules lagging watchers in rounds over the history. A round starts at the lowest revision that any of them needs,
+//! and only moves forward. A later watcher joins if the round has not yet reached its revision; otherwise it waits for
+//! the next round, which all waiting watchers share. A new watcher therefore never delays those that are already
+//! catching up by restarting them.
 
 use super::Stream;
 use crate::watch::range::KeyRange;
 
-/// The present round. The default is one that is over.
+/// The current round. The default is a finished one.
 #[derive(Debug, Default)]
 pub(super) struct Round {
     /// The first revision that it has not delivered. Watchers that need an earlier one wait for the next round.
     next: i64,
-    /// No chunk of it begins above this revision.
+    /// No chunk of this round starts above this revision.
     last: i64,
 }
 
@@ -20,29 +21,29 @@ impl Round {
         next >= self.next
     }
 
-    /// Everything up to this revision was delivered to those who take part.
+    /// Records that everything up to this revision was delivered to the round's watchers.
     pub fn advance(&mut self, through: i64) {
         self.next = self.next.max(through + 1);
     }
 }
 
 impl Stream {
-    /// The first revision that `deliver_lagging` needs next. Begins a new round if the present one is over.
+    /// The first revision that `deliver_lagging` needs next. Starts a new round if the current one has finished.
     pub fn lagging(&mut self) -> Option<i64> {
         let under_way = self.lowest_from(self.round.next).filter(|first| *first <= self.round.last);
         if under_way.is_some() {
             return under_way;
         }
         let first = self.lowest_from(0)?;
-        // A round ends when its watchers are live. If writes are faster than that, it ends at twice the present distance, because others may wait
-        // for the next one.
+        // A round ends when its watchers are live. If writes outpace it, it ends at twice the current distance, because
+        // other watchers may be waiting for the next round.
         let distance = (self.target - first).max(0);
         self.round = Round { next: first, last: first + 2 * distance };
         Some(first)
     }
 
-    /// Serves the lagging watchers that need nothing before this revision, apart from the present round, which has yet to reach it. `deliver` gets the first
-    /// revision that they need. `None` if there are no such watchers.
+    /// Serves the lagging watchers that need nothing before this revision, ahead of the current round, which has not
+    /// reached it yet. `deliver` gets the first revision that they need. `None` if there are no such watchers.
     pub(in crate::watch) fn ahead_of_round<T>(
         &mut self,
         revision: i64,

@@ -88,7 +88,7 @@ struct World {
     watched: BTreeMap<i64, Watched>,
     header: i64,
     progress_asked: BTreeSet<i64>,
-    /// Number of revisions that were looked through for lagging watchers.
+    /// Number of revisions that were scanned for lagging watchers.
     looked_through: i64,
 }
 
@@ -378,7 +378,7 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn a_watcher_waits_for_one_round_and_is_served_in_the_next_whoever_comes_after_it(
+    fn a_watcher_waits_for_one_round_and_is_served_in_the_next_despite_later_watchers(
         starts in prop::collection::vec(1..=HISTORY, 1..100),
     ) {
         let mut world = with_history();
@@ -404,7 +404,7 @@ proptest! {
 }
 
 #[test]
-fn a_newcomer_is_served_although_those_before_it_never_catch_up_with_the_writes() {
+fn a_new_watcher_is_served_although_earlier_ones_never_catch_up_with_the_writes() {
     let mut world = with_history();
     world.create(0, 0, 10 - HISTORY, (false, false), false);
     world.take_lagging();
@@ -484,7 +484,7 @@ fn a_requested_progress_is_dropped_while_a_watcher_lags_or_starts_in_the_future(
 }
 
 #[test]
-fn a_requested_progress_is_not_told_to_a_watcher_of_the_future_that_came_after_the_request() {
+fn requested_progress_is_not_sent_to_a_future_watcher_created_after_the_request() {
     let mut stream = Stream::new(7);
     stream.create(stream.admit(request("k", 0)).unwrap(), NOW);
     stream.request_progress(7);
@@ -494,7 +494,7 @@ fn a_requested_progress_is_not_told_to_a_watcher_of_the_future_that_came_after_t
 }
 
 #[test]
-fn a_tick_tells_only_quiet_watchers_that_asked_for_it() {
+fn a_tick_notifies_only_quiet_watchers_that_requested_progress() {
     let mut stream = Stream::new(7);
     let notify = WatchCreateRequest { progress_notify: true, ..request("k", 0) };
     stream.create(stream.admit(notify.clone()).unwrap(), NOW);
@@ -516,7 +516,7 @@ fn a_tick_tells_only_quiet_watchers_that_asked_for_it() {
 }
 
 #[test]
-fn an_idle_stream_tells_its_progress_without_the_revisions_that_it_was_not_woken_for() {
+fn an_idle_stream_reports_progress_without_reading_revisions_that_it_was_not_woken_for() {
     let mut stream = Stream::new(7);
     let notify = WatchCreateRequest { progress_notify: true, ..request("k", 0) };
     stream.create(stream.admit(notify).unwrap(), NOW);
@@ -526,7 +526,7 @@ fn an_idle_stream_tells_its_progress_without_the_revisions_that_it_was_not_woken
     stream.advance(None, later);
     assert_eq!(stream.live(), None);
     assert_eq!(stream.take_progress(), [Progress { watch_id: 0, revision: later }]);
-    // It may still be woken for the last two revisions, so it looks at them itself.
+    // It may still be woken for the last two revisions, so it checks them itself.
     let newest = 2 * later;
     stream.request_progress(newest);
     stream.advance(None, newest - 2);
@@ -535,7 +535,7 @@ fn an_idle_stream_tells_its_progress_without_the_revisions_that_it_was_not_woken
 }
 
 #[test]
-fn a_new_watcher_is_not_told_the_progress_of_the_one_whose_place_it_takes() {
+fn a_new_watcher_does_not_inherit_the_progress_notification_of_its_slots_previous_watcher() {
     let mut stream = Stream::new(7);
     let notify = WatchCreateRequest { progress_notify: true, ..request("k", 0) };
     stream.create(stream.admit(notify.clone()).unwrap(), NOW);
