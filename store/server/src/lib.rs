@@ -1,19 +1,20 @@
-//! The server: threads, sockets, files and RocksDB around `quorate-core`, which decides.
+//! The server: the threads, sockets, files and RocksDB around the deterministic `quorate-core`.
 //!
-//! In reading order:
-//! - a member's life: `member` (everything is connected there), `directory`, `config`, `version`
-//! - the threads: `driver` (asks `core/node` what to do, and does it), `storage` (applies entries, and does all else with the database),
-//!   `fatal` (what ends them)
-//! - how requests reach the driver, and answers their callers: `store` (the handle of every RPC), `inbox`, `waiters`, `wake_ups`
-//! - what is on disk: `wal`, `backend` (RocksDB), `snapshot` (for a follower), `backup` (for people), `volume` (how much room is left)
-//! - other members: `peer`, `reconfig` (etcd's checks before a change of members)
-//! - what a member does beside requests: `watch_hub`, `lessor` (leases), `compactor`, `integrity` (compares members), `scrub` (rereads the disk),
-//!   `witness` (hashes of compactions), `count_index`, `paced` (views for long walks)
-//! - what clients see: `listen`, `tls`, `rewrite` (filters for input that Go accepts), `access` (who calls), `rpc`, `gateway` (the same calls as JSON), `http`
-//! - what the process may use: `memory` (one budget for what clients make a member hold), `native` (what glibc keeps), `resident`, `descriptors`,
-//!   `priority` and `slices` (which thread runs first)
-//! - what it tells: `metrics`, `logging`, `traces`, `manager` (systemd)
-//! - for all of them: `clock`, `places` (where each thread counts by itself)
+//! The modules are layers. Each imports only those below it, which `store/core/tests/imports.rs` checks:
+//!
+//! | Layer | Contents |
+//! |---|---|
+//! | [`member`] | Startup, bootstrap, joining, recovery, shutdown, and the Admin service |
+//! | [`api`] | gRPC services, the JSON gateway, HTTP endpoints and listeners |
+//! | [`maintenance`] | History compaction, lease expiry, scrubbing, corruption checks and etcd snapshots |
+//! | [`raft`] | The Raft driver, and the thread that applies entries |
+//! | [`state`] | The `Store` handle, waiters, authentication, watches and leases |
+//! | [`peer`] | The peer transport, and the driver's inbox |
+//! | [`net`] | Sockets and TLS |
+//! | [`telemetry`] | Metrics, logs and traces |
+//! | [`storage`] | The data directory, WAL, RocksDB and Raft snapshots |
+//! | [`config`] | Flags, environment variables and the configuration file |
+//! | [`sys`] | The memory budget, file descriptors, scheduling, clocks and systemd |
 
 pub mod api;
 pub mod config;

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use quorate::config::{self, Config, Request};
 use quorate::maintenance::etcd_snapshot;
-use quorate::sys::{fd_limit, malloc, mlock, sched};
+use quorate::sys::{fd_limit, malloc, sched};
 use quorate::telemetry::logging;
 use quorate::{member, version};
 
@@ -84,7 +84,7 @@ fn main() -> ExitCode {
         tracing::warn!(%error, "cannot raise the soft limit of open files; fewer clients can connect");
     }
     if config.memory_lock
-        && let Err(error) = mlock::lock()
+        && let Err(error) = malloc::lock()
     {
         log.fatal(
             "--memory-mlock: grant this process CAP_IPC_LOCK, or raise its locked memory limit (LimitMEMLOCK)",

@@ -17,7 +17,7 @@ use super::value;
 use super::{
     Access, Config, Founding, Gate, InitialMember, Keepalive, Log, LogFormat, LogOutput, Rotation, Traces, Warning,
 };
-use crate::api::http::{Hosts, Origins};
+use crate::config::{Hosts, Origins};
 
 /// etcd's quota when none is set, in bytes.
 const QUOTA_DEFAULT_BYTES: u64 = 2 * 1024 * 1024 * 1024;

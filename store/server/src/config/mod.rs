@@ -10,10 +10,12 @@ mod discovery;
 mod error;
 pub(crate) mod file;
 mod help;
-pub(crate) mod origins;
+mod hosts;
+mod origins;
 mod parse;
 mod planes;
 mod table;
+mod timers;
 pub mod tls;
 pub mod url;
 pub mod value;
@@ -31,10 +33,12 @@ pub use build::{check_timers, initial_cluster, refuse_duplicate_urls};
 pub use discovery::{DnsCluster, Registry, RegistryEndpoint, RegistryUser};
 pub use error::Error;
 pub use help::{USAGE, flags_doc, help};
+pub use hosts::Hosts;
+pub use origins::Origins;
 pub use parse::environment;
+pub use timers::Timers;
 pub use url::Url;
 
-use crate::api::http::{Hosts, Origins};
 use parse::Asked;
 
 /// What the process is asked to do.

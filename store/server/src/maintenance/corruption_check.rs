@@ -29,7 +29,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 pub async fn watch(store: Store) {
     let mut interval = tokio::time::interval(COMPARE_INTERVAL);
     interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    while !store.0.inbox.is_closed() {
+    while !store.is_stopping() {
         interval.tick().await;
         if store.status().is_leader() {
             compare_once(&store).await;
@@ -41,7 +41,7 @@ pub async fn watch(store: Store) {
 /// applied. Runs until the server stops.
 pub async fn confess(store: Store) {
     let (began, mut confession, mut changes) = (Instant::now(), Confession::default(), store.changes());
-    while !store.0.inbox.is_closed() {
+    while !store.is_stopping() {
         let now_ms = millis(began.elapsed());
         if confession.is_due(now_ms, store.is_damaged(), store.is_corrupt(store.identity().member_id))
             && let Err(error) = store.set_corrupt(true).await

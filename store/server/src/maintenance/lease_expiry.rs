@@ -95,7 +95,7 @@ fn choose(view: &dyn View, due: &[Due], room: usize, alone: bool) -> Result<Vec<
 
 /// Runs `choose` on the current data, on a blocking thread. Returns `None` if the data cannot be read.
 async fn choose_now(store: &Store, due: Vec<Due>, room: usize, alone: bool) -> Option<Vec<(Due, usize)>> {
-    let view = store.0.backend.load().snapshot();
+    let view = store.backend().snapshot();
     match tokio::task::spawn_blocking(move || choose(&view, &due, room, alone)).await {
         Ok(Ok(chosen)) => Some(chosen),
         Ok(Err(error)) => {
@@ -112,9 +112,9 @@ async fn choose_now(store: &Store, due: Vec<Due>, room: usize, alone: bool) -> O
 impl Lessor {
     /// Runs until the lessor is stopped.
     pub async fn run(self, store: Store) {
-        let stopped = self.0.stopped.clone();
+        let lessor = self.clone();
         tokio::select! {
-            () = stopped.cancelled() => {}
+            () = lessor.stopped() => {}
             () = self.expire_forever(store) => {}
         }
     }
@@ -130,7 +130,7 @@ impl Lessor {
                 continue;
             }
             let Some(sleep) = self.until_next_check() else {
-                self.0.promoted.notified().await;
+                self.promoted().await;
                 continue;
             };
             if !std::mem::take(&mut more_are_due) {

@@ -3,5 +3,5 @@
 pub mod compactor;
 pub mod corruption_check;
 pub mod etcd_snapshot;
-pub(crate) mod lease_expiry;
+mod lease_expiry;
 pub mod scrub;

@@ -33,12 +33,12 @@ impl Pass {
 /// Scrubs until the server stops, pausing for `rest` between two passes. The first pass starts immediately.
 pub async fn run(store: Store, rest: Duration) {
     let mut unfinished: Option<Pass> = None;
-    while !store.0.inbox.is_closed() {
+    while !store.is_stopping() {
         let pass = unfinished.unwrap_or_else(|| Pass { next: Revision::default(), last: store.status().revision });
         // Corrupt data stays corrupt until the member is rebuilt.
         let step = if store.is_quarantined() { None } else { step(&store, pass.next).await };
         unfinished = step.and_then(|step| pass.after(&step));
-        let metrics = &store.0.metrics.disk;
+        let metrics = &store.metrics().disk;
         if let Some(step) = step {
             metrics.scrubbed_versions.inc_by(step.versions as u64);
             metrics.scrubbed_bytes.inc_by(step.bytes as u64);

@@ -8,6 +8,7 @@ use quorate_api::Error as ApiError;
 use quorate_core::command::Request;
 use quorate_core::feature;
 
+use crate::state::downgrade::cancel_downgrade;
 use crate::state::store::{Status, Store};
 use crate::version;
 
@@ -71,19 +72,11 @@ pub fn of_new_cluster(store: &Store) -> u32 {
     known.fold(feature::KNOWN, u32::min)
 }
 
-/// Cancels a downgrade, using the command that raises the level, which every version understands.
-///
-/// # Errors
-/// The proposal failed.
-pub async fn cancel_downgrade(store: &Store) -> Result<(), ApiError> {
-    store.propose_own(Request::FeatureLevel(feature::BEFORE)).await.map(drop)
-}
-
 /// Runs until the member stops. On the leader, raises the level as soon as all members are connected and support a
 /// higher one.
 pub async fn follow_versions(store: Store) {
     let may_rise = |status: &Status| status.feature_level < status.known_feature_level();
-    while !store.0.inbox.is_closed() {
+    while !store.is_stopping() {
         // Every write wakes this wait, so it returns when there is no level to raise, which is the usual case.
         store.wait_status(|status| status.is_leader() || !may_rise(status)).await;
         let is_due = |status: &Status| status.is_leader() && may_rise(status);
@@ -103,7 +96,7 @@ pub async fn follow_versions(store: Store) {
 /// Finishes a downgrade once every member runs the target version. Only the leader does this, checking once per
 /// `interval`.
 pub async fn end_downgrade(store: Store, interval: Duration) {
-    while !store.0.inbox.is_closed() {
+    while !store.is_stopping() {
         tokio::time::sleep(interval).await;
         let status = store.status();
         let Some(downgrade) = status.downgrade.as_ref().filter(|_| status.is_downgrading()) else { continue };

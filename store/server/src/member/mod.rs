@@ -1,7 +1,7 @@
 //! Runs a member: opens its data directory, bootstraps or joins a cluster or waits for the operator, serves, and shuts
 //! down. This is the only module that wires all components together.
 
-pub(crate) mod admin;
+pub mod admin;
 mod advertise;
 mod ask;
 mod discovery;
@@ -19,7 +19,7 @@ mod serve;
 mod upkeep;
 mod wait;
 
-pub use level::{NotRaised, cancel_downgrade, raise as raise_feature_level};
+pub use level::{NotRaised, raise as raise_feature_level};
 pub use lifecycle::{Lifecycle, Phase, Planes, Refused};
 pub use open::{Opened, open};
 pub use recovery::INCIDENT_BYTES_MAX;

@@ -14,8 +14,9 @@ use quorate_core::wal_format::Group;
 
 use super::{Error, recovery};
 use crate::config::Config;
+use crate::config::Timers;
 use crate::raft::driver::flush_policy;
-use crate::state::store::{Identity, Timers};
+use crate::state::store::Identity;
 use crate::storage::datadir::{self, Directory, Origin, Seed};
 use crate::storage::rocksdb::{self, Backend};
 use crate::storage::snapshot::OnDisk;

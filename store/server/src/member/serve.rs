@@ -21,12 +21,13 @@ use tokio_util::sync::CancellationToken;
 use super::open::Opened;
 use super::{Error, Lifecycle, found, publish, ready};
 use crate::api::gateway::Gateway;
-use crate::api::grpc::{self, AdminService, Router};
+use crate::api::grpc::{self, Router};
 use crate::api::http::{Facts, Pages, Probe, Surface};
-use crate::api::listen::{
-    self, ClientThreads, HEADER_TIMEOUT, Listener, REST_TIMEOUT, Server, Service, Settings, SocketFile,
-};
+use crate::api::listen::{self, ClientThreads, HEADER_TIMEOUT, Listener, REST_TIMEOUT, Server, Service, Settings};
 use crate::config::{Config, Url};
+use crate::member::admin::{AdminService, parse_limits};
+use crate::net::socket;
+use crate::net::socket::SocketFile;
 use crate::net::tls::Lives;
 use crate::peer::inbox::{Inbox, Input};
 use crate::peer::{self, Door, Local, Peers, Requests, Schedule, Snapshots, Stall, StallDetector, handshake};
@@ -42,6 +43,8 @@ use crate::storage::datadir;
 use crate::sys::memory::Budget;
 use crate::sys::systemd;
 use crate::telemetry::metrics::{Disks, Metrics};
+use crate::telemetry::traces::Tracer;
+use crate::telemetry::write_traces::WriteTraces;
 
 /// How long in-flight requests may run during shutdown. Streams are closed immediately.
 const STOP_GRACE: Duration = Duration::from_secs(2);
@@ -133,7 +136,7 @@ impl Early {
         let server = Server::new(settings(config), metrics.clone());
         let pages = Arc::new(Pages::new(Arc::new(LifecycleProbe(lifecycle.clone())), metrics.clone()));
         let client = lifecycle.planes().client.as_ref();
-        for url in listen::in_order(&config.listen_metrics_urls) {
+        for url in socket::in_order(&config.listen_metrics_urls) {
             let listener = Listener::bind(url, client, config.socket_reuse_port).await?;
             server.serve(listener, Service::pages(pages.clone(), Surface::Metrics));
         }
@@ -141,7 +144,7 @@ impl Early {
             let service = AdminServer::new(AdminService::new(lifecycle.clone()));
             let router = Router::new(metrics.clone(), Box::new(|_, _| Ok(())), config.warning_unary).with(service);
             let router = Arc::new(router);
-            for url in listen::in_order(&admin.urls) {
+            for url in socket::in_order(&admin.urls) {
                 let listener = Listener::bind(url, lifecycle.planes().admin.as_ref(), false).await?;
                 server.serve(listener, Service::rpc(router.clone()));
             }
@@ -293,7 +296,7 @@ impl Serving {
         };
         // Requests that are still pending after the grace period fail in any case.
         let _ = tokio::time::timeout(STOP_GRACE, no_leader_comes).await;
-        self.store.0.stop_waiting();
+        self.store.stop_waiting();
         std::future::pending().await
     }
 
@@ -324,10 +327,13 @@ impl Serving {
             () = self.server.stop(STOP_GRACE + CLOSE_GRACE) => {}
             () = self.fail_pending_requests() => {}
         }
-        self.store.0.inbox.push(Input::Stop);
+        self.store.inbox().push(Input::Stop);
         let ended = self.driver.await.map_err(|_| Error::Panicked("the driver's thread could not be joined"))?;
         self.peers.iter().for_each(tokio::task::JoinHandle::abort);
         self.store.peers().leave_all();
+        if let Some(traces) = self.store.traces() {
+            traces.tracer().shutdown().await;
+        }
         Ok(ended)
     }
 }
@@ -362,10 +368,14 @@ fn build(
     });
     let runtime = DriverRuntime::new().map_err(Error::Thread)?;
     let (peers, requests) = Peers::with_lines_in(runtime.handle(), local, Handle::current());
+    let traces = config.traces.as_ref().map(|settings| Arc::new(WriteTraces::new(Tracer::start(settings))));
+    if let Some(traces) = &traces {
+        peers.trace_into(traces.clone());
+    }
     peers.update(&membership);
     metrics.server.identify(identity.member_id, identity.cluster_id);
     let limits = match &member.limits {
-        Some(pushed) => grpc::parse_limits(&pushed.value),
+        Some(pushed) => parse_limits(&pushed.value),
         None => Limits {
             quota_bytes: config.quota_bytes,
             request_bytes_max: config.max_request_bytes as usize,
@@ -424,6 +434,7 @@ fn build(
         budget,
         metrics,
         runtime: Handle::current(),
+        traces,
         identity,
     });
     let snapshots = Snapshots::new(directory.clone(), peers, inbox.clone(), Handle::current(), schedule);
@@ -444,7 +455,7 @@ fn build(
         heartbeat: timers.heartbeat,
         catch_up_entries: config.snapshot_catchup_entries,
     };
-    Ok((Store(inner), driver, runtime, requests))
+    Ok((Store::from(inner), driver, runtime, requests))
 }
 
 async fn listen_for_peers(
@@ -457,11 +468,11 @@ async fn listen_for_peers(
         tokio::spawn(store.clone().answer_calls(requests.calls)),
         tokio::spawn(snapshots.clone().receive_all(requests.snapshots)),
     ];
-    for url in listen::in_order(&config.listen_peer_urls) {
+    for url in socket::in_order(&config.listen_peer_urls) {
         let failed = |source| Error::PeerListen { url: url.to_string(), source };
         let door = match url.socket_file() {
             Some(path) => Door::File(SocketFile::bind(path).map_err(failed)?),
-            None => Door::Port(listen::bind_port(url, false).await.map_err(failed)?),
+            None => Door::Port(socket::bind_port(url, false).await.map_err(failed)?),
         };
         tracing::info!(%url, "listening for peers");
         tasks.push(tokio::spawn(peer::serve(door, url.is_tls(), store.peers().clone())));

@@ -1,4 +1,5 @@
 //! Sockets and TLS, for clients and peers alike.
 
 pub(crate) mod rewrite;
+pub mod socket;
 pub mod tls;

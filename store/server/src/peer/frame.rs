@@ -97,6 +97,11 @@ pub enum Frame {
         sent: u64,
         for_ms: Vec<u32>,
     },
+    /// Announces that a command is traced, with the W3C `traceparent` of its spans. Since protocol 6.
+    Trace {
+        id: CommandId,
+        traceparent: String,
+    },
 }
 
 impl Frame {
@@ -116,6 +121,7 @@ impl Frame {
             | Frame::Reachable(_)
             | Frame::Pong { .. }
             | Frame::FetchSnapshot
+            | Frame::Trace { .. }
             | Frame::Patience { .. } => 0,
         }
     }
@@ -146,6 +152,7 @@ const REACHABLE: u8 = 7;
 const PONG: u8 = 8;
 const FETCH_SNAPSHOT: u8 = 9;
 const PATIENCE: u8 = 10;
+const TRACE: u8 = 11;
 
 const COMMAND: u8 = 1;
 const CHANGE: u8 = 2;
@@ -198,6 +205,11 @@ impl Frame {
                 out.put_u32(length(for_ms.len()));
                 for_ms.iter().for_each(|ms| out.put_u32(*ms));
             }
+            Frame::Trace { id, traceparent } => {
+                out.put_u8(TRACE);
+                put_id(out, id);
+                put_bytes(out, traceparent.as_bytes());
+            }
         }
     }
 
@@ -222,9 +234,20 @@ impl Frame {
                 sent: u64(data)?,
                 for_ms: (0..count(data)?).map(|_| Ok(take(data, 4)?.get_u32())).collect::<Result<_, DecodeError>>()?,
             },
+            TRACE => Frame::Trace { id: take_id(data)?, traceparent: text(data)? },
             kind => return Err(DecodeError::Kind(kind)),
         })
     }
+}
+
+fn put_id(out: &mut BytesMut, id: &CommandId) {
+    out.put_u64(id.member);
+    out.put_u64(id.boot);
+    out.put_u64(id.counter);
+}
+
+fn take_id(data: &mut Bytes) -> Result<CommandId, DecodeError> {
+    Ok(CommandId { member: u64(data)?, boot: u64(data)?, counter: u64(data)? })
 }
 
 fn length(length: usize) -> u32 {
@@ -239,9 +262,7 @@ fn put_bytes(out: &mut BytesMut, bytes: &[u8]) {
 fn put_proposals(out: &mut BytesMut, proposals: &[Proposal]) {
     out.put_u32(length(proposals.len()));
     for Proposal { id, payload, .. } in proposals {
-        out.put_u64(id.member);
-        out.put_u64(id.boot);
-        out.put_u64(id.counter);
+        put_id(out, id);
         match payload {
             Payload::Command(data) => {
                 out.put_u8(COMMAND);
@@ -350,7 +371,7 @@ fn take_proposals(data: &mut Bytes) -> Result<Vec<Proposal>, DecodeError> {
     let count = count(data)?;
     let mut proposals = Vec::with_capacity(count.min(1024) as usize);
     for _ in 0..count {
-        let id = CommandId { member: u64(data)?, boot: u64(data)?, counter: u64(data)? };
+        let id = take_id(data)?;
         let kind = u8(data)?;
         let payload = bytes(data)?;
         let payload = match kind {
@@ -463,6 +484,15 @@ mod tests {
                 assert!(Frame::decode(data.slice(..cut)).is_err(), "{cut} bytes of {frame:?} were taken for a frame");
             }
         }
+    }
+
+    #[test]
+    fn the_trace_frame_of_protocol_6_has_these_bytes() {
+        let frame = Frame::Trace { id: CommandId { member: 1, boot: 2, counter: 3 }, traceparent: "00-a".to_owned() };
+        let mut data = BytesMut::new();
+        frame.encode(&mut data);
+        assert_eq!(hex::encode(&data), "0b0000000000000001000000000000000200000000000000030000000430302d61");
+        assert_eq!(Frame::decode(data.freeze()).unwrap(), frame);
     }
 
     #[test]

@@ -8,9 +8,9 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 /// The lowest peer protocol version that this binary supports.
 pub const PROTOCOL_MIN: u16 = 1;
-/// The highest version. 2 added the `Integrity` call, 3 the `Reachable` frame, 4 bidirectional connections, and 5 the
-/// `DiskRoom` call.
-pub const PROTOCOL_MAX: u16 = 5;
+/// The highest version. 2 added the `Integrity` call, 3 the `Reachable` frame, 4 bidirectional connections, 5 the
+/// `DiskRoom` call, and 6 the `Trace` frame.
+pub const PROTOCOL_MAX: u16 = 6;
 /// The first version in which a peer can be asked for its hashes.
 pub const PROTOCOL_INTEGRITY: u16 = 2;
 /// The first version in which a caller announces its peer URLs.
@@ -19,6 +19,8 @@ pub const PROTOCOL_REACHABLE: u16 = 3;
 pub const PROTOCOL_BOTH_WAYS: u16 = 4;
 /// The first version in which a peer can be asked whether its disk has free space.
 pub const PROTOCOL_DISK_ROOM: u16 = 5;
+/// The first version with `Frame::Trace`.
+pub(super) const PROTOCOL_TRACE: u16 = 6;
 /// The highest version assumed for an acceptor that states none. Acceptors state theirs since version 3.
 const PROTOCOL_ASSUMED: u16 = 2;
 /// Highest feature level that this binary can apply.
@@ -353,7 +355,7 @@ mod tests {
             (hello(), Ok(())),
             (Hello { cluster_id: 8, ..hello() }, Err(Refusal::Cluster { ours: 7, theirs: 8 })),
             (Hello { to: 9, ..hello() }, Err(Refusal::Member { ours: 1, wanted: 9 })),
-            (Hello { protocol_min: 6, protocol_max: 7, ..hello() }, Err(Refusal::Protocol { min: 6, max: 7 })),
+            (Hello { protocol_min: 7, protocol_max: 8, ..hello() }, Err(Refusal::Protocol { min: 7, max: 8 })),
             (Hello { feature_level: 0, ..hello() }, Err(Refusal::FeatureLevel { required: 1, theirs: 0 })),
             (Hello { from: 3, ..hello() }, Err(Refusal::Removed(3))),
             (

@@ -25,7 +25,7 @@ use quorate_core::node::{Event, Proposal};
 use quorate_core::replica::Progress;
 use tokio::sync::oneshot;
 
-use crate::state::store::Timers;
+use crate::config::Timers;
 use crate::storage::rocksdb::Troubles;
 
 /// An external producer.

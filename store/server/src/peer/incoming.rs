@@ -20,8 +20,9 @@ use super::line::Line;
 use super::receive::{self, Sender};
 use super::socket::Socket;
 use super::{Hangup, IncomingSnapshot, Local, Peers, Stream, lifeline};
-use crate::api::listen::{self, SocketFile};
-use crate::telemetry::logging::RateLimit;
+use crate::net::socket;
+use crate::net::socket::SocketFile;
+use crate::sys::rate_limit::RateLimit;
 
 /// Timeout for TLS and the peer handshake together.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -43,7 +44,7 @@ impl Door {
         Ok(match self {
             Door::Port(listener) => {
                 let (tcp, remote) = listener.accept().await?;
-                (Caller::Tcp(tcp), listen::canonical(remote).to_string())
+                (Caller::Tcp(tcp), socket::canonical(remote).to_string())
             }
             Door::File(file) => (Caller::File(file.accept().await?), "unix".to_owned()),
         })

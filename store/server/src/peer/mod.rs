@@ -29,6 +29,7 @@ mod stall;
 mod tests;
 mod transit;
 
+pub use crate::telemetry::link::Link;
 pub use connection::{Error as ConnectError, Stream, connect, discover};
 pub use frame::{Call, DecodeError, DiskRoom, Frame, Reply};
 pub use incoming::{Door, serve};
@@ -39,19 +40,22 @@ pub use stall::{Stall, StallDetector};
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
 use quorate_api::Error as ApiError;
+use quorate_core::command::CommandId;
 use quorate_core::log::{MemberId, Term};
 use quorate_core::membership::{Membership, Reach, Word};
 use quorate_core::node::{Event, Proposal};
 use quorate_core::replica::Message;
+use quorate_trace::TraceContext;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::peer::inbox::Input;
+use crate::telemetry::write_traces::WriteTraces;
 use queue::Queue;
 use route::Route;
 
@@ -95,21 +99,6 @@ fn baseline(estimate: Duration, sample: Duration) -> Duration {
     if estimate.is_zero() { sample } else { sample.min(estimate * 9 / 8) }
 }
 
-/// The state of the connection to one peer.
-#[derive(Debug, Clone, Copy, Default)]
-pub struct Link {
-    /// Since when frames can be sent to the peer.
-    pub connected_since: Option<Instant>,
-    /// Round trip of the network, without queueing; zero before the first response.
-    pub round_trip: Duration,
-    pub sent_bytes: u64,
-    pub received_bytes: u64,
-    /// The highest feature level that the peer supported at its last handshake; 0 before the first.
-    pub feature_level: u32,
-    /// The highest protocol version that the peer supported at its last handshake; 0 before the first.
-    pub protocol: u16,
-}
-
 struct Peer {
     /// The URLs to use for the next connection attempt.
     urls: watch::Sender<Vec<String>>,
@@ -145,6 +134,8 @@ struct Shared {
     fetches: Mutex<HashMap<MemberId, oneshot::Sender<Stream>>>,
     /// Notified when the set of peers changes.
     changed: watch::Sender<()>,
+    /// Receives the traces that peers announce. Unset while tracing is off.
+    traces: OnceLock<Arc<WriteTraces>>,
 }
 
 /// Links by member, written by the connections' tasks.
@@ -188,6 +179,7 @@ impl Peers {
             request_senders: RequestSenders { calls: call_sender, snapshots: snapshot_sender },
             fetches: Mutex::default(),
             changed: watch::Sender::new(()),
+            traces: OnceLock::new(),
         }));
         (peers, Requests { calls, snapshots })
     }
@@ -320,6 +312,19 @@ impl Peers {
     /// Returns proposals to the member that forwarded them. If this frame is lost, their clients time out.
     pub fn refuse(&self, to: MemberId, proposals: Vec<Proposal>) {
         let _ = self.queue(to, Frame::Refused { proposals });
+    }
+
+    /// Passes the traces that peers announce to `traces`. Only the first call has an effect.
+    pub(crate) fn trace_into(&self, traces: Arc<WriteTraces>) {
+        self.0.traces.get_or_init(|| traces);
+    }
+
+    /// Notifies all peers that a command is traced. Call this before the command is proposed.
+    pub(crate) fn announce_trace(&self, id: CommandId, context: &TraceContext) {
+        for peer in self.0.peers.read().unwrap_or_else(PoisonError::into_inner).values() {
+            // A dropped announcement only loses that peer's spans.
+            let _ = peer.queue.push(Frame::Trace { id, traceparent: context.traceparent() }, &self.0.local.budget);
+        }
     }
 
     fn calls(&self) -> MutexGuard<'_, Calls> {

@@ -15,7 +15,7 @@ use super::line::Line;
 use super::receive::{self, Sender};
 use super::route::Route;
 use super::{Hangup, Peers};
-use crate::telemetry::logging::RateLimit;
+use crate::sys::rate_limit::RateLimit;
 
 /// Delay between connection attempts.
 const RETRY: Duration = Duration::from_millis(100);

@@ -8,6 +8,7 @@ use bytes::BytesMut;
 use quorate_core::log::MemberId;
 use quorate_core::membership::Membership;
 use quorate_core::node::{Event, Proposal};
+use quorate_trace::TraceContext;
 use tokio::io::AsyncReadExt;
 use tokio::sync::oneshot;
 
@@ -120,6 +121,14 @@ pub(super) async fn frames(
             }
             Frame::Pong { sent } => {
                 peers.measured(from.id, line.pong_came(sent));
+                continue;
+            }
+            Frame::Trace { id, traceparent } => {
+                if let Some(traces) = peers.0.traces.get()
+                    && let Some(parent) = TraceContext::parse(&traceparent)
+                {
+                    traces.announced(id, parent);
+                }
                 continue;
             }
             Frame::FetchSnapshot => {

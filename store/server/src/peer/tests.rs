@@ -253,8 +253,8 @@ async fn a_call_fails_when_its_connection_closes_or_there_is_none() {
 
 /// This happens during a rolling upgrade.
 #[tokio::test(flavor = "multi_thread")]
-async fn members_of_protocols_3_to_5_send_to_each_other_over_the_connections_that_they_open() {
-    for (one, other) in [(3, 4), (4, 3), (3, 3), (3, 5), (5, 3), (4, 5), (5, 4), (5, 5)] {
+async fn members_of_protocols_3_to_6_send_to_each_other_over_the_connections_that_they_open() {
+    for (one, other) in [(3, 4), (4, 3), (3, 3), (3, 5), (5, 3), (4, 5), (5, 4), (5, 5), (5, 6), (6, 5), (6, 6)] {
         let ((one_listener, one_url), (other_listener, other_url)) = (listen(), listen());
         let membership = membership(&[one_url, other_url]);
         let members =
@@ -264,9 +264,9 @@ async fn members_of_protocols_3_to_5_send_to_each_other_over_the_connections_tha
         members.iter().for_each(|peers| peers.update(&membership));
         for (peers, (to, own, theirs)) in members.iter().zip([(2, one, other), (1, other, one)]) {
             until("it is dialled", || path(peers, to) == Some(Path::Dialled)).await;
-            if own == 5 {
+            if own >= 5 {
                 until("it has said what it speaks", || peers.all_links()[&to].protocol == theirs).await;
-                assert_eq!(peers.tells_disk_room(to), theirs == 5, "an older one would hang up");
+                assert_eq!(peers.tells_disk_room(to), theirs >= 5, "an older one would hang up");
             }
             assert!(peers.queue(to, frame()));
             until("the round trip is known", || !peers.all_links()[&to].round_trip.is_zero()).await;
@@ -276,6 +276,26 @@ async fn members_of_protocols_3_to_5_send_to_each_other_over_the_connections_tha
             assert_eq!(tokio::task::spawn_blocking(move || arrived(&inbox, 1)).await.unwrap(), 1);
         }
     }
+}
+
+/// An older member would close the connection, and lose the frames that follow.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_trace_is_announced_only_to_members_of_protocol_6() {
+    let received_bytes = async |protocol| {
+        let ((_reserved, own_url), (listener, url)) = (nowhere(), listen());
+        let membership = membership(&[own_url, url]);
+        let (new, other) = (peers(1, &membership, Inbox::default()), speaking(protocol, 2, &membership, Inbox::default()));
+        accept(listener, other.clone());
+        [&new, &other].iter().for_each(|peers| peers.update(&membership));
+        until("it is dialled", || path(&new, 2) == Some(Path::Dialled)).await;
+        assert!(new.queue(2, Frame::Trace { id: Default::default(), traceparent: "0".repeat(FRAME_BYTES) }));
+        assert!(new.queue(2, frame()));
+        let inbox = other.local().inbox.clone();
+        assert_eq!(tokio::task::spawn_blocking(move || arrived(&inbox, 1)).await.unwrap(), 1);
+        other.all_links()[&1].received_bytes
+    };
+    assert_eq!(received_bytes(5).await / FRAME_BYTES as u64, 1);
+    assert_eq!(received_bytes(6).await / FRAME_BYTES as u64, 2);
 }
 
 /// During an upgrade, commands that the member does not support must not be proposed.

@@ -12,8 +12,6 @@ use quorate_core::log::Index;
 use quorate_core::mvcc::{self, HashKv};
 use tokio::sync::watch;
 
-use crate::state::store::Store;
-use crate::state::throttle::Paced;
 use crate::storage::rocksdb::{Backend, Snapshot};
 
 /// The maximum number of queued compactions. With more, the oldest hash would not stay in the list anyway.
@@ -56,10 +54,10 @@ impl Witness {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Queues compactions that the entry at `index` has just written. Call it before any of their rows are swept.
-    pub fn compacted(&self, store: &Store, index: Index, compactions: &[Compaction], backend: &Backend) {
+    /// Queues compactions. Returns true if the caller must start a task that hashes them.
+    pub(super) fn enqueue(&self, index: Index, compactions: &[Compaction], backend: &Backend) -> bool {
         if compactions.is_empty() || index <= self.replayed {
-            return;
+            return false;
         }
         let view = Arc::new(backend.snapshot().past_the_cache());
         let mut state = self.state();
@@ -67,41 +65,36 @@ impl Witness {
         state.waiting.extend(waiting);
         let surplus = state.waiting.len().saturating_sub(WAITING_MAX);
         state.waiting.drain(..surplus);
-        if !std::mem::replace(&mut state.runs, true) {
-            let store = store.clone();
-            store.0.runtime.clone().spawn_blocking(move || store.0.witness.run(&store));
-        }
+        !std::mem::replace(&mut state.runs, true)
     }
 
-    fn run(&self, store: &Store) {
-        loop {
-            let next = {
-                let mut state = self.state();
-                let next = state.waiting.front().cloned().filter(|_| !store.0.inbox.is_closed());
-                state.runs = next.is_some();
-                next
-            };
-            let Some(Waiting { compaction, view }) = next else { return };
-            let Compaction { previous, revision } = compaction;
-            let paced = Paced::new(&view, store, |store| store.0.witness.rest());
-            let hash = mvcc::hash_compaction(&paced, previous, revision);
-            let is_over = paced.is_over();
-            drop(view);
-            let mut state = self.state();
-            // The compaction may have been dropped from the queue while it was hashed.
-            if state.waiting.pop_front_if(|first| first.compaction == compaction).is_some() {
-                match hash {
-                    Ok(hash) => state.kept.keep(hash),
-                    Err(error) => {
-                        drop(state);
-                        if !is_over && !store.report_damage_of(&error) {
-                            tracing::warn!(%error, revision, "cannot hash a compaction");
-                        }
-                    }
+    /// The next compaction to hash, and its snapshot. The task must exit on `None`.
+    pub(super) fn next(&self, is_stopping: bool) -> Option<(Compaction, Arc<Snapshot>)> {
+        let mut state = self.state();
+        let next = state.waiting.front().cloned().filter(|_| !is_stopping);
+        state.runs = next.is_some();
+        next.map(|Waiting { compaction, view }| (compaction, view))
+    }
+
+    /// Stores the result for a compaction, and wakes the clients that wait for it. `failed` is called first if hashing
+    /// failed. A compaction that was dropped from the queue while it was hashed is ignored.
+    pub(super) fn finish(
+        &self,
+        compaction: Compaction,
+        hash: Result<HashKv, mvcc::Error>,
+        failed: impl FnOnce(mvcc::Error),
+    ) {
+        let mut state = self.state();
+        if state.waiting.pop_front_if(|first| first.compaction == compaction).is_some() {
+            match hash {
+                Ok(hash) => state.kept.keep(hash),
+                Err(error) => {
+                    drop(state);
+                    failed(error);
                 }
             }
-            self.hashed.send_replace(());
         }
+        self.hashed.send_replace(());
     }
 
     /// The hash of the compaction at this revision, if it is recent enough. Waits until the hash is computed.
@@ -121,7 +114,7 @@ impl Witness {
     }
 
     /// The current length of a sleep, as a multiple of the preceding work.
-    fn rest(&self) -> u32 {
+    pub(super) fn sleep_factor(&self) -> u32 {
         if self.hashed.receiver_count() > 0 { SLEEP_FACTOR_AWAITED } else { SLEEP_FACTOR }
     }
 
@@ -147,12 +140,12 @@ mod tests {
         let witness = Witness::new(0);
         let compaction = Compaction { previous: -1, revision: 7 };
         witness.state().waiting.push_back(Waiting { compaction, view: Arc::new(backend.snapshot()) });
-        assert_eq!(witness.rest(), SLEEP_FACTOR);
+        assert_eq!(witness.sleep_factor(), SLEEP_FACTOR);
         {
             let mut hash = std::pin::pin!(witness.at(7));
             assert!(futures::poll!(&mut hash).is_pending());
-            assert_eq!(witness.rest(), SLEEP_FACTOR_AWAITED);
+            assert_eq!(witness.sleep_factor(), SLEEP_FACTOR_AWAITED);
         }
-        assert_eq!(witness.rest(), SLEEP_FACTOR, "nobody waits any more");
+        assert_eq!(witness.sleep_factor(), SLEEP_FACTOR, "nobody waits any more");
     }
 }

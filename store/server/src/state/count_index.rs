@@ -32,14 +32,14 @@ fn limits(budget: &Budget) -> CountLimits {
 
 /// Starts a refresh if it is now worth its cost. Call it after reads that may have counted.
 pub fn renew_if_worth(store: &Store) {
-    let backend = store.0.backend.load();
+    let backend = store.backend();
     let counts = backend.counts();
     let missed = counts.missed();
     if missed < RENEWAL_ROWS {
         return;
     }
-    let keys = store.0.metrics.mvcc.keys.get().map_or(0, to_rows);
-    let newer = counts.index().map(|index| to_rows(store.0.status.load().revision - index.revision()));
+    let keys = store.metrics().mvcc.keys.get().map_or(0, to_rows);
+    let newer = counts.index().map(|index| to_rows(store.status_ref().revision - index.revision()));
     if missed >= cost(keys, newer) && counts.take() {
         start(store, &backend);
     }
@@ -83,7 +83,7 @@ pub fn compacted(store: &Store, backend: &Arc<Backend>, compactions: &[Compactio
         counts.set(None, store.budget());
         counts.end();
         // Clients wait for this thread, and the index may have millions of blocks to free.
-        store.0.runtime.spawn_blocking(move || drop(index));
+        store.runtime().spawn_blocking(move || drop(index));
     }
 }
 
@@ -91,7 +91,7 @@ fn start(store: &Store, backend: &Arc<Backend>) {
     let (store, backend) = (store.clone(), Arc::clone(backend));
     // The snapshot is taken here and not on the other thread, because the sweep may start immediately.
     let rows = backend.snapshot().past_the_cache();
-    store.0.runtime.clone().spawn_blocking(move || run(&store, &backend, &rows));
+    store.runtime().clone().spawn_blocking(move || run(&store, &backend, &rows));
 }
 
 fn run(store: &Store, backend: &Backend, rows: &Snapshot) {

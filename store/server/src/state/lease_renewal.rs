@@ -183,7 +183,7 @@ async fn ask<T, F: Future<Output = Result<T, Error>>>(
                 Ok(known) => return Ok(known),
                 // Give up only if this member is stopping. A stopping leader returns the same error, but soon has a
                 // successor.
-                Err(_) if store.0.read_waiters.is_closed() => return Err(Error::Stopped),
+                Err(_) if store.read_waiters().is_closed() => return Err(Error::Stopped),
                 Err(_) => tokio::time::sleep(RETRY_INTERVAL).await,
             }
         }

@@ -2,10 +2,12 @@
 //! holds (`auth`, `watch`, `lease`, `compaction_hashes`, `waiters`) do not depend on it.
 
 pub mod auth;
+mod compaction_hasher;
 pub mod compaction_hashes;
 pub mod count_index;
+pub mod downgrade;
 pub mod lease;
-pub(crate) mod lease_renewal;
+mod lease_renewal;
 pub mod reconfig;
 pub mod store;
 pub mod throttle;

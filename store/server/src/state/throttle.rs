@@ -29,7 +29,7 @@ impl<'a> Paced<'a> {
 
     /// Whether the result is no longer needed, because the member is stopping or the database was replaced.
     pub fn is_over(&self) -> bool {
-        self.store.0.inbox.is_closed() || self.view.is_replaced()
+        self.store.is_stopping() || self.view.is_replaced()
     }
 }
 
@@ -39,54 +39,53 @@ impl View for Paced<'_> {
     }
 
     fn cursor(&self, family: Family, lower: &[u8], upper: Option<&[u8]>) -> Result<Box<dyn Cursor + '_>, Error> {
-        let rows = self.view.cursor(family, lower, upper)?;
-        Ok(Box::new(PacedRows { rows, family, view: self, left: ROWS, since: Instant::now() }))
-    }
-}
-
-struct PacedRows<'a> {
-    rows: Box<dyn Cursor + 'a>,
-    family: Family,
-    view: &'a Paced<'a>,
-    /// Rows until the next sleep.
-    left: u32,
-    since: Instant,
-}
-
-impl PacedRows<'_> {
-    fn pace(&mut self) -> Result<(), Error> {
-        self.left -= 1;
-        if self.left == 0 {
-            let rest = self.since.elapsed() * (self.view.rest)(self.view.store);
-            std::thread::sleep(rest.min(SLEEP_MAX));
-            (self.left, self.since) = (ROWS, Instant::now());
-            if self.view.is_over() {
-                let reason = "the member is stopping, or its database was replaced".to_owned();
-                return Err(Error { operation: "cursor", family: self.family.name(), reason });
+        let (mut left, mut since) = (ROWS, Instant::now());
+        Ok(throttled(self.view.cursor(family, lower, upper)?, move |_| {
+            left -= 1;
+            if left == 0 {
+                std::thread::sleep((since.elapsed() * (self.rest)(self.store)).min(SLEEP_MAX));
+                (left, since) = (ROWS, Instant::now());
+                if self.is_over() {
+                    let reason = "the member is stopping, or its database was replaced".to_owned();
+                    return Err(Error { operation: "cursor", family: family.name(), reason });
+                }
             }
-        }
-        Ok(())
+            Ok(())
+        }))
     }
 }
 
-impl Cursor for PacedRows<'_> {
+/// Wraps a cursor so that `after_move` sees each row. `after_move` may sleep, or cancel the scan with an error.
+pub(crate) fn throttled<'a>(
+    rows: Box<dyn Cursor + 'a>,
+    after_move: impl FnMut(Option<Row<'_>>) -> Result<(), Error> + 'a,
+) -> Box<dyn Cursor + 'a> {
+    Box::new(ThrottledRows { rows, after_move })
+}
+
+struct ThrottledRows<'a, F> {
+    rows: Box<dyn Cursor + 'a>,
+    after_move: F,
+}
+
+impl<F: FnMut(Option<Row<'_>>) -> Result<(), Error>> Cursor for ThrottledRows<'_, F> {
     fn seek(&mut self, key: &[u8]) -> Result<Option<Row<'_>>, Error> {
-        self.pace()?;
-        self.rows.seek(key)
+        let row = self.rows.seek(key)?;
+        (self.after_move)(row).map(|()| row)
     }
 
     fn seek_back(&mut self, key: &[u8]) -> Result<Option<Row<'_>>, Error> {
-        self.pace()?;
-        self.rows.seek_back(key)
+        let row = self.rows.seek_back(key)?;
+        (self.after_move)(row).map(|()| row)
     }
 
     fn next(&mut self) -> Result<Option<Row<'_>>, Error> {
-        self.pace()?;
-        self.rows.next()
+        let row = self.rows.next()?;
+        (self.after_move)(row).map(|()| row)
     }
 
     fn back(&mut self) -> Result<Option<Row<'_>>, Error> {
-        self.pace()?;
-        self.rows.back()
+        let row = self.rows.back()?;
+        (self.after_move)(row).map(|()| row)
     }
 }

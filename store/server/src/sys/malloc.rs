@@ -1,5 +1,5 @@
-//! Tunes glibc's malloc, to limit how much memory it retains after RocksDB frees it. Rust code uses a separate
-//! allocator.
+//! Locks the process in RAM (`--memory-mlock`), and limits how much memory glibc's malloc retains after RocksDB frees
+//! it. Rust code uses a separate allocator.
 //!
 //! By default glibc creates up to eight arenas per CPU. One thread reads a block into the cache and another frees it,
 //! so every arena fragments, and the process grows well beyond what it uses. Memtables would also be allocated from
@@ -26,6 +26,18 @@ pub fn limit() -> bool {
     ];
     // SAFETY: `mallopt` takes only integers, no pointers.
     settings.into_iter().all(|(setting, value)| unsafe { libc::mallopt(setting, value) } == 1)
+}
+
+/// Locks the process's memory, so that no page is swapped out once it has been touched.
+///
+/// # Errors
+/// The process is not allowed to lock this much memory.
+pub fn lock() -> std::io::Result<()> {
+    // SAFETY: the call takes only flags, no pointers.
+    match unsafe { libc::mlockall(libc::MCL_CURRENT | libc::MCL_FUTURE | libc::MCL_ONFAULT) } {
+        0 => Ok(()),
+        _ => Err(std::io::Error::last_os_error()),
+    }
 }
 
 #[cfg(test)]

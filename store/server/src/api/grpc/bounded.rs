@@ -9,7 +9,7 @@ use tonic::server::NamedService;
 use tower_service::Service;
 
 use super::inbound::Inbound;
-use super::router::Answer;
+use super::wire::Answer;
 use crate::state::store::Store;
 
 /// How far a message may exceed the request size limit, as in etcd: an allowance for names, IDs and framing.

@@ -29,13 +29,11 @@ use super::bounded::{Bounded, message_bytes_max};
 use super::held::{Built, Read};
 use super::inbound::Inbound;
 use super::kv::Kv;
-use super::router::Answer;
+use super::wire::Answer;
+use super::wire::{PREFIX_BYTES, failure, prefix, success};
 use super::{GZIP, held, list, list_tail};
 use crate::state::store::Store;
 use crate::sys::memory::{Budget, Part};
-
-/// Each message starts with a flag and its length.
-pub(super) const PREFIX_BYTES: usize = 5;
 
 /// Larger responses are encoded on a blocking thread. Encoding them takes more than 0.1 ms, during which the
 /// connection's thread could serve no other request.
@@ -285,27 +283,6 @@ async fn read<Q: Message + Default>(body: &mut Inbound, bytes_max: usize) -> Res
     let mut message = received.into_bytes();
     message.advance(PREFIX_BYTES);
     Q::decode(message).map_err(|error| Status::internal(error.to_string()))
-}
-
-/// The gRPC prefix of a message of this length.
-pub(super) fn prefix(bytes: usize) -> Result<[u8; PREFIX_BYTES], Status> {
-    let length = u32::try_from(bytes).map_err(|_| {
-        Status::resource_exhausted(format!("Cannot return body with more than 4GB of data but got {bytes} bytes"))
-    })?;
-    let [a, b, c, d] = length.to_be_bytes();
-    Ok([0, a, b, c, d])
-}
-
-/// The trailers of a call that has succeeded.
-pub(super) fn success() -> HeaderMap {
-    HeaderMap::from_iter([(Status::GRPC_STATUS, HeaderValue::from_static("0"))])
-}
-
-/// The trailers of a call that has failed after its headers were sent.
-pub(super) fn failure(status: &Status) -> HeaderMap {
-    let mut trailers = HeaderMap::new();
-    status.add_header(&mut trailers).expect("the status message is percent-encoded");
-    trailers
 }
 
 /// A message with its prefix.

@@ -6,7 +6,7 @@ use quorate_core::apply;
 use quorate_core::command::Request;
 use quorate_core::feature;
 
-use crate::member::cancel_downgrade;
+use crate::state::downgrade::cancel_downgrade;
 use crate::state::store::Store;
 use crate::version;
 

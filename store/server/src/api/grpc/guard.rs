@@ -10,7 +10,7 @@ use http::Response;
 use quorate_api::Error;
 use tonic::body::Body;
 
-use super::router::Answer;
+use super::wire::Answer;
 use crate::state::auth::Credentials;
 use crate::state::store::Store;
 

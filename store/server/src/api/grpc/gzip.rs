@@ -8,7 +8,7 @@ use bytes::{Bytes, BytesMut};
 use flate2::bufread::GzDecoder;
 use tonic::Status;
 
-use super::direct::{PREFIX_BYTES, prefix};
+use super::wire::{PREFIX_BYTES, prefix};
 
 /// The received part of a compressed request.
 pub(super) struct Compressed {

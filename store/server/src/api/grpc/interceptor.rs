@@ -30,7 +30,7 @@ pub fn gate(store: Store) -> Gate {
         Some(reason) if store.has_others() => Err(elsewhere::refuse(call.uri.path(), reason)),
         Some(reason) => Err(tonic::Status::unavailable(reason)),
         None => {
-            let status = store.0.status.load();
+            let status = store.status_ref();
             if store.is_quarantined() && serves_data(call.uri.path()) {
                 return Err(match call.uri.path() {
                     WATCH => leader_loss::corrupt_here(),

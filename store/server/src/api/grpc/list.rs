@@ -15,9 +15,9 @@ use quorate_core::mvcc::List;
 use tonic::Status;
 use tonic::body::Body;
 
-use super::direct::{PREFIX_BYTES, failure, prefix, success};
 use super::held::Read;
 use super::list_tail::Tail;
+use super::wire::{PREFIX_BYTES, failure, prefix, success};
 use crate::sys::memory::Charge;
 
 /// Shorter responses are joined, because one HTTP/2 frame per piece would cost more. This includes all reads that are

@@ -35,6 +35,7 @@ mod renewals;
 mod repair;
 mod router;
 mod watch;
+mod wire;
 
 use std::sync::Arc;
 
@@ -49,7 +50,6 @@ use quorate_api::v3electionpb::election_server::ElectionServer;
 use quorate_api::v3lockpb::lock_server::LockServer;
 use tonic::codec::CompressionEncoding;
 
-pub use crate::member::admin::{AdminService, parse_limits};
 pub use bounded::message_bytes_max;
 pub use health::Health;
 pub use held::Sent;
@@ -64,7 +64,6 @@ use bounded::Bounded;
 use crate::config::Config;
 use crate::state::store::Store;
 use crate::telemetry::metrics::Metrics;
-use crate::telemetry::traces::Tracer;
 
 /// The compression that some clients use for requests. Their responses are then also compressed (`router`), except
 /// those of Maintenance, which can be as large as the database.
@@ -83,7 +82,7 @@ pub fn client_router(store: &Store, metrics: &Arc<Metrics>, health: Health, conf
     let lock = LockServer::new(lock::Lock::new(queues.clone())).accept_compressed(GZIP).send_compressed(GZIP);
     let election = ElectionServer::new(election::Election::new(queues)).accept_compressed(GZIP).send_compressed(GZIP);
     Router::new(metrics.clone(), interceptor::gate(store.clone()), config.warning_unary)
-        .traced_by(config.traces.as_ref().map(Tracer::start))
+        .traced_by(store.traces().map(|traces| traces.tracer().clone()))
         .within(store.budget().clone())
         .guarded_by(store.clone())
         .with(kv)

@@ -267,7 +267,7 @@ impl Body for Outbound {
 
 /// The body that ends a stream whose deadline has passed.
 fn late() -> tonic::body::Body {
-    let trailers = super::direct::failure(&super::router::late());
+    let trailers = super::wire::failure(&super::wire::late());
     let last: Result<Frame<Bytes>, Status> = Ok(Frame::trailers(trailers));
     tonic::body::Body::new(StreamBody::new(tokio_stream::once(last)))
 }

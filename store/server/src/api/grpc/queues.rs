@@ -379,7 +379,7 @@ impl Drop for Place {
         }
         let (store, key, put) = (self.store.clone(), std::mem::take(&mut self.key), self.put);
         let user = std::mem::take(&mut self.user);
-        self.store.0.runtime.spawn(async move {
+        self.store.runtime().spawn(async move {
             for _ in 0..LEAVING_TRIES {
                 match leave(&store, Some(store.known(&user)), &key, put_at(&key, put)).await {
                     Ok(_) | Err(Error::Stopped) => return,

@@ -4,7 +4,6 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::BoxFuture;
 use http::request::Parts;
 use http::{HeaderMap, Request, Response};
 use quorate_api::Error;
@@ -18,11 +17,12 @@ use super::held::Held;
 use super::inbound::Inbound;
 use super::named::Named;
 use super::observe::{Call, Observation, Requests};
+use super::wire::{Answer, late};
 use crate::state::auth::Credentials;
 use crate::state::store::{Store, within};
 use crate::sys::memory::{Budget, Share};
 use crate::telemetry::metrics::{Kind, Metrics};
-use crate::telemetry::traces::Tracer;
+use crate::telemetry::traces::{Span, Tracer};
 
 /// Path prefixes of the calls that the memory budget never rejects. They are small, and rejecting them would make an
 /// overload worse: leases would expire, and the member would be considered dead. Go clients cancel their watches
@@ -70,9 +70,6 @@ pub struct Router {
 trait Rpc: Send + Sync {
     fn call(&self, request: Request<Inbound>) -> Answer;
 }
-
-/// The future of a service's response.
-pub(super) type Answer = BoxFuture<'static, Result<Response<Body>, Infallible>>;
 
 impl<S> Rpc for S
 where
@@ -153,6 +150,7 @@ impl Router {
             return unknown(format!("unknown method {method} for service {name}"));
         }
         let span = self.tracer.as_ref().and_then(|tracer| tracer.span(path, &parts.headers));
+        let traced = span.as_ref().map(Span::scope);
         let observation = counters.map(|counters| Observation::start(counters.clone(), self.warning_unary, span));
         let has_one_request = counters.is_none_or(|method| method.kind() != Kind::BidiStream);
         let refuse = |observation, status: &Status, requests: Requests| {
@@ -199,6 +197,9 @@ impl Router {
             share.inspect(|share| store.classify(share, credentials.as_ref()));
             answer = guard::guarded(store, need, answer);
         }
+        if let Some(traced) = traced {
+            answer = Box::pin(traced.run(answer));
+        }
         if let Some(credentials) = credentials {
             answer = Box::pin(credentials.scope(answer));
         }
@@ -222,11 +223,6 @@ fn is_compressed(headers: &HeaderMap) -> bool {
 /// call.
 async fn with_timeout(timeout: Duration, answer: Answer) -> Result<Response<Body>, Infallible> {
     within(timeout, answer).await.unwrap_or_else(|| Ok(late().into_http()))
-}
-
-/// The error for a call whose deadline has passed, with Go's text.
-pub(super) fn late() -> Status {
-    Status::deadline_exceeded("context deadline exceeded")
 }
 
 /// Parses the client's `grpc-timeout`: up to eight digits and a unit. `None` if it is missing or malformed.

@@ -2,30 +2,16 @@
 //! rebinding, where a website resolves its own name to this member's address and reads the responses through its
 //! visitors' browsers (CVE-2018-5702).
 
-use std::collections::BTreeSet;
-
 use http::header::{CONNECTION, HOST};
 use http::{HeaderMap, HeaderValue, StatusCode, Version};
 
 use super::{Page, error, text};
-
-/// The allowed host names, without ports; `None` allows any host.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Hosts(Option<BTreeSet<String>>);
+use crate::config::Hosts;
 
 impl Hosts {
-    /// An empty list, or one that contains `*`, allows any host.
-    pub fn new(names: Vec<String>) -> Hosts {
-        let is_any = names.is_empty() || names.iter().any(|name| name == "*");
-        Hosts((!is_any).then(|| names.into_iter().collect()))
-    }
-
     /// Returns etcd's error response if this host is not allowed.
     pub fn refuse(&self, host: &str) -> Option<Page> {
-        let (allowed, name) = (self.0.as_ref()?, without_port(host));
-        if allowed.contains(name) {
-            return None;
-        }
+        let name = self.disallowed(host)?;
         tracing::warn!(host, "rejecting HTTP request from untrusted host");
         let text = format!(
             "\netcd received your request, but the Host header was unrecognized.\n\n\
@@ -59,16 +45,6 @@ pub fn refuse_unnamed(version: Version, headers: &HeaderMap) -> Option<Page> {
 /// The characters that RFC 3986 allows in hosts and ports.
 fn may_name_host(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || b"!$%&'()*+,-.:;=[]_~".contains(&byte)
-}
-
-/// Strips the port as Go does. A value without a port, or that is not a valid `host:port`, is returned unchanged.
-fn without_port(host: &str) -> &str {
-    let Some((name, _)) = host.rsplit_once(':') else { return host };
-    match name.strip_prefix('[') {
-        Some(inner) => inner.strip_suffix(']').unwrap_or(host),
-        None if name.contains(':') => host,
-        None => name,
-    }
 }
 
 #[cfg(test)]

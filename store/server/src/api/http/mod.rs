@@ -27,8 +27,7 @@ use quorate_api::etcdserverpb::AlarmType;
 use crate::telemetry::metrics::{self, Metrics};
 use crate::version;
 
-pub use crate::config::origins::Origins;
-pub use hosts::{Hosts, refuse_unnamed};
+pub use hosts::refuse_unnamed;
 pub use paths::{moved, unescape};
 pub use unread::discard;
 

@@ -28,7 +28,7 @@ use tokio_util::task::TaskTracker;
 pub use client_threads::ClientThreads;
 pub use drain::Drain;
 pub use service::Service;
-pub use socket::{Listener, SocketFile, bind_port, canonical, in_order};
+pub use socket::Listener;
 
 use crate::config::{Keepalive, Url};
 use crate::net::rewrite::Rewritten;
@@ -218,7 +218,7 @@ impl Acceptor {
         let (plain, tls) = (listener.serves_plain(), listener.tls().cloned().map(TlsAcceptor::from));
         loop {
             if self.connections.available_permits() == 0
-                && crate::telemetry::logging::allows_client("", "connection limit")
+                && crate::sys::rate_limit::allows_client("", "connection limit")
             {
                 let limit = fd_limit::connections();
                 tracing::warn!(limit, "too many client connections: new connections must wait; {}", fd_limit::REMEDY);
@@ -370,7 +370,7 @@ impl Acceptor {
 }
 
 fn log_rejection(remote: &str, reason: &str) {
-    if crate::telemetry::logging::allows_client(remote, reason) {
+    if crate::sys::rate_limit::allows_client(remote, reason) {
         tracing::warn!(remote, reason, "rejected connection");
     }
 }

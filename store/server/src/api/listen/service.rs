@@ -17,7 +17,8 @@ use super::half_close::HalfClose;
 use super::stream::Begun;
 use crate::api::gateway::{Gateway, Json, websocket};
 use crate::api::grpc::{Call, Outbound, Router, Sent};
-use crate::api::http::{Hosts, Origins, Page, Pages, Surface, discard, error, moved, refuse_unnamed, unescape};
+use crate::api::http::{Page, Pages, Surface, discard, error, moved, refuse_unnamed, unescape};
+use crate::config::{Hosts, Origins};
 use crate::state::auth::CommonName;
 use crate::sys::memory::Budget;
 
@@ -138,7 +139,7 @@ impl Service {
 
     fn reject(&self, request: Request<Incoming>, page: Page, reason: &str) -> Answering {
         let (remote, delay) = (self.remote.as_deref().unwrap_or_default(), self.half_close.delay());
-        if crate::telemetry::logging::allows_client(remote, reason) {
+        if crate::sys::rate_limit::allows_client(remote, reason) {
             tracing::warn!(remote, reason, "rejected request");
         }
         Answering::Http(Box::pin(async move {

@@ -13,7 +13,7 @@ use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::{TcpStream, UnixStream};
 
 use super::half_close::HalfClose;
-use super::socket::canonical;
+use crate::net::socket::canonical;
 use crate::net::tls::server_name::Accepted;
 use crate::state::auth::CommonName;
 use crate::sys::memory::{Counter, Share};

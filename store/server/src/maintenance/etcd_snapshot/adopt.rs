@@ -15,7 +15,7 @@ use quorate_core::changes;
 use quorate_core::membership::Founding;
 use quorate_core::mvcc::{self, Revision};
 
-use super::{handed, interrupt};
+use super::interrupt;
 use crate::storage::rocksdb::Backend;
 use crate::version;
 
@@ -32,7 +32,7 @@ pub enum Error {
     #[error("the snapshot has no bucket {0:?}: it is not an etcd database")]
     BucketMissing(&'static str),
     #[error(transparent)]
-    Handed(#[from] handed::Error),
+    Handed(#[from] StdinError),
     #[error(
         "the restored keys have the hash {found:08x} at revision {revision}, but the cluster had {expected:08x} \
          when the backup was made: use another backup"
@@ -325,4 +325,16 @@ impl From<mvcc::Error> for Error {
     fn from(error: mvcc::Error) -> Error {
         Error::State(error.into())
     }
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum StdinError {
+    #[error("the state on standard input is incomplete: see the error of the process that sent it")]
+    Ended,
+    #[error("cannot read the state from standard input: {0}")]
+    Read(std::io::Error),
+    #[error("standard input is not a state from `quoratectl backup restore`, or is from a newer version: {0}")]
+    Block(&'static str),
+    #[error("rows of bucket {0:?} are out of order in the state on standard input")]
+    Order(String),
 }

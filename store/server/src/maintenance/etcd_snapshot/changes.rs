@@ -55,7 +55,7 @@ impl ChangeStreams {
         after: &Position,
     ) -> Result<impl Stream<Item = Result<ChangeBatch, Status>> + use<>, Status> {
         let slot = self.0.acquire()?;
-        let compacted = store.0.compacted_views.subscribe();
+        let compacted = store.compacted_views().subscribe();
         let reader = Reader::open(&store.served_view()?, after).map_err(|error| status(store, error))?;
         let (batches, waiting) = mpsc::channel(BATCHES_WAITING_MAX);
         let (alive, canceled): (SyncSender<()>, _) = sync_channel(0);
@@ -85,11 +85,11 @@ impl ChangeStream {
         send(client, ChangeBatch { after: Some(self.reader.position()), changes: Vec::new() })?;
         let mut confirmed = Instant::now();
         loop {
-            if self.store.0.read_waiters.is_closed() {
+            if self.store.read_waiters().is_closed() {
                 return Err(ApiError::Stopped.into());
             }
             if confirmed.elapsed() >= QUORUM_INTERVAL {
-                self.store.0.runtime.block_on(self.store.linearizable())?;
+                self.store.runtime().block_on(self.store.linearizable())?;
                 confirmed = Instant::now();
             }
             // The current view is taken first: the view of every compaction that it may have swept is in the queue by then.

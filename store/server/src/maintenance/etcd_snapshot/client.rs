@@ -26,7 +26,7 @@ pub(super) struct Client<T> {
 
 impl<T> Client<T> {
     pub fn new(messages: mpsc::Sender<Result<T, Status>>, store: &Store, slot: Arc<Slot>) -> Client<T> {
-        Client { messages, runtime: store.0.runtime.clone(), slot, silence_max: SILENCE_MAX }
+        Client { messages, runtime: store.runtime().clone(), slot, silence_max: SILENCE_MAX }
     }
 
     pub fn is_there(&self) -> bool {

@@ -9,24 +9,12 @@ use prost::Message;
 use quorate_api::admin::state_block::Content;
 use quorate_api::admin::{Position, StateBegin, StateBlock, StateCheck, StateEnd, StateRow, StateRows};
 
-use super::adopt::{self, Expected, Source};
+use super::adopt::{self, Expected, Source, StdinError};
 
 /// Larger than the longest row in etcd's file format. A larger length means corruption.
 const BLOCK_BYTES_MAX: u64 = 1 << 30;
 /// These buckets come first, because they are read by key.
 const SMALL: [&str; 2] = ["meta", "auth"];
-
-#[derive(Debug, thiserror::Error)]
-pub enum Error {
-    #[error("the state on standard input is incomplete: see the error of the process that sent it")]
-    Ended,
-    #[error("cannot read the state from standard input: {0}")]
-    Read(io::Error),
-    #[error("standard input is not a state from `quoratectl backup restore`, or is from a newer version: {0}")]
-    Block(&'static str),
-    #[error("rows of bucket {0:?} are out of order in the state on standard input")]
-    Order(String),
-}
 
 /// A state that arrives on standard input.
 pub struct Handed<R> {
@@ -48,8 +36,10 @@ impl<R: BufRead> Handed<R> {
     ///
     /// # Errors
     /// The input has the wrong format or is truncated.
-    pub fn open(mut input: R) -> Result<Handed<R>, Error> {
-        let Content::Begin(begin) = read(&mut input)? else { return Err(Error::Block("the first block is missing")) };
+    pub fn open(mut input: R) -> Result<Handed<R>, StdinError> {
+        let Content::Begin(begin) = read(&mut input)? else {
+            return Err(StdinError::Block("the first block is missing"));
+        };
         let mut handed = Handed {
             input,
             begin,
@@ -70,9 +60,9 @@ impl<R: BufRead> Handed<R> {
         }
     }
 
-    fn fetch(&mut self) -> Result<(), Error> {
+    fn fetch(&mut self) -> Result<(), StdinError> {
         match read(&mut self.input)? {
-            Content::Begin(_) => return Err(Error::Block("the first block is repeated")),
+            Content::Begin(_) => return Err(StdinError::Block("the first block is repeated")),
             Content::Rows(StateRows { bucket, rows }) => (self.bucket, self.rows) = (bucket, rows.into_iter()),
             Content::End(end) => self.end = Some(end),
         }
@@ -81,7 +71,7 @@ impl<R: BufRead> Handed<R> {
 }
 
 /// The next block.
-fn read(input: &mut impl BufRead) -> Result<Content, Error> {
+fn read(input: &mut impl BufRead) -> Result<Content, StdinError> {
     let mut length = 0;
     // The length is a varint: seven bits in each byte, the lowest first; the eighth bit is set if more bytes follow.
     for shift in (0..35).step_by(7) {
@@ -93,20 +83,20 @@ fn read(input: &mut impl BufRead) -> Result<Content, Error> {
         }
     }
     if length > BLOCK_BYTES_MAX {
-        return Err(Error::Block("a block is too long"));
+        return Err(StdinError::Block("a block is too long"));
     }
     // The buffer grows with the data that arrives, regardless of the declared length.
     let mut block = Vec::new();
     input.take(length).read_to_end(&mut block).map_err(failed)?;
     if (block.len() as u64) < length {
-        return Err(Error::Ended);
+        return Err(StdinError::Ended);
     }
-    let block = StateBlock::decode(Bytes::from(block)).map_err(|_| Error::Block("a block cannot be decoded"))?;
-    block.content.ok_or(Error::Block("a block has no known content"))
+    let block = StateBlock::decode(Bytes::from(block)).map_err(|_| StdinError::Block("a block cannot be decoded"))?;
+    block.content.ok_or(StdinError::Block("a block has no known content"))
 }
 
-fn failed(error: io::Error) -> Error {
-    if error.kind() == io::ErrorKind::UnexpectedEof { Error::Ended } else { Error::Read(error) }
+fn failed(error: io::Error) -> StdinError {
+    if error.kind() == io::ErrorKind::UnexpectedEof { StdinError::Ended } else { StdinError::Read(error) }
 }
 
 impl<R: BufRead> Source for Handed<R> {
@@ -150,7 +140,7 @@ impl<R: BufRead> Source for Handed<R> {
 
     fn end(&mut self) -> Result<Option<Expected>, adopt::Error> {
         let Some(StateEnd { hash_revision, hash, .. }) = self.end else {
-            return Err(Error::Order(self.bucket.clone()).into());
+            return Err(StdinError::Order(self.bucket.clone()).into());
         };
         Ok((hash_revision > 0).then_some(Expected { revision: hash_revision, hash }))
     }

@@ -16,7 +16,8 @@ use tokio::sync::mpsc;
 use tonic::Status;
 
 use crate::state::store::{ReadView, Store};
-use crate::sys::priority::on_thread_with_lower_priority;
+use crate::state::throttle::throttled;
+use crate::sys::sched::on_thread_with_lower_priority;
 
 /// A sleep lasts this many times as long as the preceding work.
 const SLEEP_FACTOR: u32 = 4;
@@ -101,7 +102,7 @@ impl<'a> ThrottledView<'a> {
         let status = store.status();
         let pace = Pace::new(status.db_size_in_use, timeout, status.applied, Instant::now());
         let look = move || MemberState { applied: store.status().applied, free_bytes: store.backend().free_bytes() };
-        let is_wanted = move || is_there() && !view.is_replaced() && !store.0.read_waiters.is_closed();
+        let is_wanted = move || is_there() && !view.is_replaced() && !store.read_waiters().is_closed();
         ThrottledView::of(view, pace, look, is_wanted)
     }
 
@@ -143,38 +144,7 @@ impl View for ThrottledView<'_> {
     }
 
     fn cursor(&self, family: Family, lower: &[u8], upper: Option<&[u8]>) -> Result<Box<dyn Cursor + '_>, Error> {
-        Ok(Box::new(Rows { rows: self.view.cursor(family, lower, upper)?, view: self }))
-    }
-}
-
-struct Rows<'a> {
-    rows: Box<dyn Cursor + 'a>,
-    view: &'a ThrottledView<'a>,
-}
-
-impl Cursor for Rows<'_> {
-    fn seek(&mut self, key: &[u8]) -> Result<Option<Row<'_>>, Error> {
-        let row = self.rows.seek(key)?;
-        self.view.count_row(row)?;
-        Ok(row)
-    }
-
-    fn seek_back(&mut self, key: &[u8]) -> Result<Option<Row<'_>>, Error> {
-        let row = self.rows.seek_back(key)?;
-        self.view.count_row(row)?;
-        Ok(row)
-    }
-
-    fn next(&mut self) -> Result<Option<Row<'_>>, Error> {
-        let row = self.rows.next()?;
-        self.view.count_row(row)?;
-        Ok(row)
-    }
-
-    fn back(&mut self) -> Result<Option<Row<'_>>, Error> {
-        let row = self.rows.back()?;
-        self.view.count_row(row)?;
-        Ok(row)
+        Ok(throttled(self.view.cursor(family, lower, upper)?, |row| self.count_row(row)))
     }
 }
 

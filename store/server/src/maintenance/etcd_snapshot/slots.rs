@@ -39,7 +39,7 @@ impl Slots {
             let slowest = taken.iter().filter_map(Weak::upgrade).max_by_key(|slot| slot.waited(now));
             let Some(stalled) = slowest.filter(|slot| slot.waited(now) >= STALL_TIMEOUT) else {
                 let reason = "too many concurrent snapshots or backups";
-                if crate::telemetry::logging::allows_client("", reason) {
+                if crate::sys::rate_limit::allows_client("", reason) {
                     tracing::warn!(reason, limit = self.max, "rejected request");
                 }
                 return Err(Error::RequestTooManyRequests);

@@ -91,7 +91,7 @@ fn send(
         Err(buckets::Error::State(apply::Error::Rows(error))) if store.report_damage_of(&error) => {
             Some(ApiError::Corrupt.into())
         }
-        Err(_) if store.0.read_waiters.is_closed() => Some(ApiError::Stopped.into()),
+        Err(_) if store.read_waiters().is_closed() => Some(ApiError::Stopped.into()),
         Err(_) if !client.is_there() => None,
         Err(error) => {
             tracing::error!(%error, "cannot send the state for a backup");

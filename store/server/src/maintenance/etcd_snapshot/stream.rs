@@ -72,7 +72,7 @@ fn send(store: &Store, view: ReadView, timeout: Option<Duration>, client: Client
         Err(buckets::Error::State(apply::Error::Rows(error))) if store.report_damage_of(&error) => {
             Some(ApiError::Corrupt.into())
         }
-        Err(_) if store.0.read_waiters.is_closed() => Some(ApiError::Stopped.into()),
+        Err(_) if store.read_waiters().is_closed() => Some(ApiError::Stopped.into()),
         Err(_) if !client.is_there() => {
             tracing::info!("client canceled the database snapshot");
             None

@@ -9,7 +9,8 @@ use tonic::Status;
 
 use super::{AdminService, blocking, disk, refused};
 use crate::config;
-use crate::state::store::{Store, Timers};
+use crate::config::Timers;
+use crate::state::store::Store;
 use crate::storage::datadir::{self, Member, Setting};
 
 /// How long a leader that is being fenced waits for the leadership transfer. The fence is applied either way.

@@ -16,8 +16,9 @@ use quorate_core::membership::{Member, Membership};
 use quorate_core::replica::Role;
 use tonic::{Request, Response, Status};
 
+use crate::config::Timers;
 use crate::member::{Lifecycle, Phase, Planes};
-use crate::state::store::{Limits, Store, Timers};
+use crate::state::store::{Limits, Store};
 use crate::storage::datadir::{self, Owner, Seed, Setting};
 use crate::sys::clock::{millis, unix_seconds};
 use crate::version;

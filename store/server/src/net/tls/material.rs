@@ -14,6 +14,7 @@ use rustls::sign::CertifiedKey;
 use sha2::{Digest, Sha256};
 
 use super::Error;
+use super::read;
 use super::revoked::Revoked;
 use crate::config::tls::{Files, Pair};
 
@@ -65,10 +66,6 @@ impl Material {
         let (server, client, ca_sha256) = (self.server.clone(), self.client.clone(), self.ca_sha256.clone());
         Some(Material { server, client, verifiers: Some(verifiers), ca_sha256 })
     }
-}
-
-pub(super) fn read(what: &'static str, path: &Path) -> Result<Vec<u8>, Error> {
-    std::fs::read(path).map_err(|source| Error::Read { what, path: path.to_owned(), source })
 }
 
 /// Reads a certificate with its intermediate CAs, and its key.

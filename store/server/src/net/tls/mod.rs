@@ -149,5 +149,9 @@ fn provider(protocol: &Protocol) -> CryptoProvider {
     provider
 }
 
+fn read(what: &'static str, path: &std::path::Path) -> Result<Vec<u8>, Error> {
+    std::fs::read(path).map_err(|source| Error::Read { what, path: path.to_owned(), source })
+}
+
 #[cfg(test)]
 mod tests;

@@ -8,7 +8,8 @@ use rustls::ClientConfig;
 use rustls::sign::SingleCertAndKey;
 
 use super::Error;
-use super::material::{certificates, load_pair, read, roots};
+use super::material::{certificates, load_pair, roots};
+use super::read;
 use crate::config::tls::Pair;
 
 /// The configuration of a gRPC client that verifies servers against `ca`, or accepts any certificate if `any_server` is

@@ -16,7 +16,7 @@ use x509_parser::x509::X509Name;
 use x509_parser::{parse_x509_certificate, parse_x509_crl};
 
 use super::Error;
-use super::material::read;
+use super::read;
 
 const WHAT: &str = "revocation list";
 

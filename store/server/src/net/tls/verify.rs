@@ -52,7 +52,7 @@ fn check_names(files: &Files, certificate: &CertificateDer<'_>) -> Result<(), Er
     if files.allowed_common_names.contains(&common_name) || hostname {
         return Ok(());
     }
-    if crate::telemetry::logging::allows_client("", &common_name) {
+    if crate::sys::rate_limit::allows_client("", &common_name) {
         tracing::warn!(common_name, "rejected a certificate that has none of the allowed names");
     }
     Err(CertificateError::ApplicationVerificationFailure.into())

@@ -29,7 +29,7 @@ use crate::storage::rocksdb::Backend;
 use crate::storage::snapshot::{
     self, CHUNK_BYTES_MAX, Chunk, Incoming, MANIFEST_BYTES_MAX, Manifest, Outgoing, Progress, Received,
 };
-use crate::telemetry::logging::RateLimit;
+use crate::sys::rate_limit::RateLimit;
 
 /// Delay before retrying a failed snapshot build, for example on a full disk.
 const BUILD_RETRY: Duration = Duration::from_secs(1);

@@ -14,7 +14,6 @@ use super::{Storage, Work, describe};
 use crate::peer::inbox::Input;
 use crate::raft::fatal::Fatal;
 use crate::state::count_index;
-use crate::state::store::Store;
 use crate::storage::rocksdb::FLUSHED_FROM_DELETED_KEYS;
 
 /// The result of applied entries that is not yet written to the database.
@@ -50,9 +49,9 @@ impl Storage {
     /// Applies entries in memory and returns the batch to write. Parts of a very large request may already be written,
     /// but no reader sees them.
     fn apply_in_memory(&mut self, entries: &[Entry], parts: &mut Writer) -> Result<Applied, apply::Error> {
-        let (identity, budget) = (&self.inner.identity, &self.inner.budget);
+        let (identity, budget) = (&self.store.identity(), &self.store.budget());
         let limits = Limits {
-            quota_bytes: self.inner.limits.load().quota_bytes,
+            quota_bytes: self.store.limits().quota_bytes,
             answer_bytes: Some(budget.left_for_answers()),
             answers_to: Some((identity.member_id, identity.boot)),
         };
@@ -67,11 +66,11 @@ impl Storage {
     /// Stops applying because rows in the database are corrupt. The process keeps running, because a restart would find
     /// the same corruption. It serves no data, keeps the committed entries in the log, and waits to be repaired.
     fn halt(&mut self, error: apply::Error, entries: Vec<Entry>) -> Result<(), Fatal> {
-        if !Store(self.inner.clone()).report_damage_to_apply(&error) {
+        if !self.store.report_damage_to_apply(&error) {
             return Err(error.into());
         }
         self.give_back(entries)?;
-        self.inner.access.repair().begin();
+        self.store.access().repair().begin();
         tracing::error!(
             applied = self.machine.applied().index,
             "no further entries are applied until this member is rebuilt"
@@ -112,7 +111,7 @@ impl Storage {
         assert!(self.held.is_none(), "the node passes new entries only after the previous ones are applied");
         let Applied { size_peak_bytes, compact_revision, revision, keys_change, ref mut batch, .. } = held.applied;
         self.note_size(size_peak_bytes, compact_revision, batch);
-        if revision > self.inner.status.load().revision {
+        if revision > self.store.status_ref().revision {
             self.key_counter.note(keys_change, revision, batch);
         }
         self.held = Some(held);
@@ -132,7 +131,7 @@ impl Storage {
         let Some(mut held) = self.held.take() else { return Ok(()) };
         // Set the new permissions before the rows become visible, so that no client reads them with older permissions.
         if let Some(auth) = held.applied.auth.take() {
-            self.inner.access.set(auth);
+            self.store.access().set(auth);
         }
         fail::fail_point!("apply::before_write");
         let began = Instant::now();
@@ -143,12 +142,12 @@ impl Storage {
         self.backend.end_parts();
         fail::fail_point!("apply::after_write");
         let now = Instant::now();
-        self.inner.metrics.disk.committed(now - began);
+        self.store.metrics().disk.committed(now - began);
         self.pace.wrote(held.applied.batch.bytes(), &self.backend, now);
         self.sweeper.note_work();
         let Held { mut applied, change, began, entries } = held;
         let index = applied.at.index;
-        self.inner.metrics.server.applied(&applied.outcomes, began.elapsed());
+        self.store.metrics().server.applied(&applied.outcomes, began.elapsed());
         let deleted_keys = -applied.keys_change;
         match change {
             None => {
@@ -157,9 +156,9 @@ impl Storage {
             }
             Some(index) => {
                 let outcome = applied.change.take().expect("a turn with a membership change has its outcome");
-                let before = self.inner.membership.load_full();
+                let before = self.store.membership();
                 self.finish(applied, began.elapsed());
-                let change = describe::changes(&before, &self.inner.membership.load());
+                let change = describe::changes(&before, &self.store.membership());
                 let refused = outcome.result.as_ref().err().map(ToString::to_string);
                 tracing::info!(index, change, refused, "applied a membership change");
                 self.reports.push(Input::ChangeApplied { index, outcome });
@@ -172,7 +171,7 @@ impl Storage {
         }
         let took = began.elapsed();
         if took > self.warning_apply {
-            self.inner.metrics.server.slow_apply.inc();
+            self.store.metrics().server.slow_apply.inc();
             let bytes = entries.iter().map(|entry| entry.data.len()).sum::<usize>();
             let (largest, entries) = (describe::largest(&entries), entries.len());
             tracing::warn!(entries, bytes, largest, took = ?took, "apply request took too long");
@@ -203,33 +202,30 @@ impl Storage {
             keys_change,
             no_space,
         } = applied;
-        let inner = &self.inner;
+        let store = &self.store;
         self.key_counter.changed(keys_change);
-        let store = Store(inner.clone());
-        inner.witness.compacted(&store, at.index, &compactions, &self.backend);
+        store.witness().compacted(store, at.index, &compactions, &self.backend);
         if !compactions.is_empty() {
             // This fails while no stream of the change log is open.
-            let _ = inner.compacted_views.send(Arc::new(self.backend.snapshot().past_the_cache()));
+            let _ = store.compacted_views().send(Arc::new(self.backend.snapshot().past_the_cache()));
         }
-        count_index::compacted(&store, &self.backend, &compactions, revision);
-        inner.metrics.mvcc.applied(&outcomes);
-        inner.metrics.mvcc.put_bytes.add(i64::try_from(put_bytes).unwrap_or(i64::MAX));
-        inner.metrics.lease.applied(&leases);
+        count_index::compacted(store, &self.backend, &compactions, revision);
+        store.metrics().mvcc.applied(&outcomes);
+        store.metrics().mvcc.put_bytes.add(i64::try_from(put_bytes).unwrap_or(i64::MAX));
+        store.metrics().lease.applied(&leases);
         if members_changed {
-            let membership = self.machine.membership().clone();
-            inner.peers.update(&membership);
-            inner.membership.store(Arc::new(membership));
+            store.publish_membership(self.machine.membership().clone());
         }
-        inner.lessor.apply(&leases, took);
-        inner.access.apply(tokens);
-        inner.watch_hub.publish(revision, compact_revision, events, &left_out);
-        let level_changed = inner.status.load().feature_level != self.machine.feature_level();
+        store.lessor().apply(&leases, took);
+        store.access().apply(tokens);
+        store.watch_hub().publish(revision, compact_revision, events, &left_out);
+        let level_changed = store.status_ref().feature_level != self.machine.feature_level();
         self.publish(at.index);
         if alarms_changed || members_changed || level_changed {
-            inner.tell_changes();
+            store.notify_changes();
         }
-        inner.proposals.answer(inner.identity.member_id, inner.identity.boot, outcomes);
-        inner.read_waiters.applied(at.index);
+        store.proposals().answer(store.identity().member_id, store.identity().boot, outcomes);
+        store.read_waiters().applied(at.index);
         if no_space {
             store.raise_no_space();
         }

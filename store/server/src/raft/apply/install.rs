@@ -41,7 +41,7 @@ impl Storage {
                 Err(RecvTimeoutError::Disconnected) => return Ok(()),
             }
         }
-        let backend = Arc::new(received.install(rocksdb::Options::for_budget(self.inner.budget.bytes_max()))?);
+        let backend = Arc::new(received.install(rocksdb::Options::for_budget(self.store.budget().bytes_max()))?);
         fail::fail_point!("snapshot::before_removing_the_old");
         self.machine = Machine::open(&backend.live())?;
         assert_eq!(self.machine.applied().index, meta.index, "the installed database must be at the snapshot's index");
@@ -51,27 +51,26 @@ impl Storage {
             "the installed database must have the snapshot's configuration"
         );
         self.peak = Peak::load(&backend.live(), self.machine.size_in_use_bytes()).map_err(apply::Error::from)?;
-        self.inner.access.reset(self.machine.auth().clone());
-        self.inner.watch_hub.prepare_reset(self.machine.revision(), self.machine.compact_revision());
-        self.inner.backend.store(backend.clone());
+        self.store.access().reset(self.machine.auth().clone());
+        self.store.watch_hub().prepare_reset(self.machine.revision(), self.machine.compact_revision());
+        self.store.publish_backend(backend.clone());
         let old = std::mem::replace(&mut self.backend, backend);
         old.remove_when_closed();
         old.leave_parts();
         // Closing the old database and deleting its files takes seconds, which would delay newer entries.
-        self.inner.runtime.spawn_blocking(move || drop(old));
+        self.store.runtime().spawn_blocking(move || drop(old));
         self.key_counter.move_to(&self.backend);
-        let (inner, machine) = (&self.inner, &self.machine);
+        let (store, machine) = (&self.store, &self.machine);
         let membership = machine.membership().clone();
-        inner.peers.update(&membership);
-        inner.membership.store(Arc::new(membership));
-        inner.lessor.reset(machine.leases().iter().map(|(id, lease)| (*id, lease.ttl_seconds, lease.grant_index)));
+        store.publish_membership(membership);
+        store.lessor().reset(machine.leases().iter().map(|(id, lease)| (*id, lease.ttl_seconds, lease.grant_index)));
         // Logged before publishing, so that the log already explains the new revision when a client sees it.
         tracing::info!(index = meta.index, revision = machine.revision(), "applied snapshot");
         self.publish(meta.index);
-        inner.witness.reset();
-        inner.watch_hub.reset(machine.revision(), machine.compact_revision());
-        inner.read_waiters.applied(meta.index);
-        inner.tell_changes();
+        store.witness().reset();
+        store.watch_hub().reset(machine.revision(), machine.compact_revision());
+        store.read_waiters().applied(meta.index);
+        store.notify_changes();
         (self.sweeper.swept, self.notes_peak) = (None, false);
         self.pace = super::pace::Pace::default();
         self.reports.push(Input::Installed { number, troubles: self.backend.troubles() });

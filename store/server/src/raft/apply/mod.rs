@@ -32,7 +32,7 @@ use tokio::sync::oneshot;
 
 use crate::peer::inbox::Input;
 use crate::raft::fatal::Fatal;
-use crate::state::store::Inner;
+use crate::state::store::{Inner, Store};
 use crate::storage::rocksdb::Backend;
 
 pub use install::Install;
@@ -58,7 +58,7 @@ pub enum Work {
 
 /// Everything that the thread owns.
 pub struct Storage {
-    inner: Arc<Inner>,
+    store: Store,
     machine: Machine,
     /// The highest size in use since the last defragmentation, which etcd's `Status` shows as `dbSize`.
     peak: Peak,
@@ -94,9 +94,10 @@ impl Storage {
         backend: Arc<Backend>,
         warning_apply: Duration,
     ) -> Storage {
-        let key_counter = key_count::KeyCounter::begin(&backend, &inner.metrics.mvcc.keys);
+        let store = Store::from(inner);
+        let key_counter = key_count::KeyCounter::begin(&backend, &store.metrics().mvcc.keys);
         let storage = Storage {
-            inner,
+            store,
             machine,
             peak,
             notes_peak: false,
@@ -114,7 +115,7 @@ impl Storage {
             reports: Vec::new(),
         };
         storage.publish(storage.machine.applied().index);
-        storage.inner.read_waiters.applied(storage.machine.applied().index);
+        storage.store.read_waiters().applied(storage.machine.applied().index);
         storage
     }
 
@@ -161,16 +162,16 @@ impl Storage {
 
     /// Whether the driver has stopped. Then nothing waits for a disk any more.
     fn is_stopping(&self) -> bool {
-        self.inner.inbox.is_closed()
+        self.store.is_stopping()
     }
 
     /// Publishes the applied state. This happens before clients get their responses, so that each client sees at least
     /// its own revision in every later header.
     fn publish(&self, applied: Index) {
-        let (machine, this) = (&self.machine, self.inner.identity.member_id);
+        let (machine, this) = (&self.machine, self.store.identity().member_id);
         let membership = machine.membership();
-        self.inner.peers.local().feature_level.store(u64::from(machine.feature_level()), Ordering::Relaxed);
-        self.inner.update_status(|status| {
+        self.store.peers().local().feature_level.store(u64::from(machine.feature_level()), Ordering::Relaxed);
+        self.store.update_status(|status| {
             status.applied = applied;
             // The driver publishes the commit index only after its turn.
             status.committed = status.committed.max(applied);
@@ -184,9 +185,6 @@ impl Storage {
             status.db_size_in_use = machine.size_in_use_bytes();
             status.db_size = self.peak.bytes();
         });
-        let report = machine.integrity().report();
-        if **self.inner.integrity.load() != report {
-            self.inner.integrity.store(Arc::new(report));
-        }
+        self.store.publish_integrity(machine.integrity().report());
     }
 }

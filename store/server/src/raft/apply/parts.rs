@@ -12,7 +12,7 @@ use quorate_core::node::Event;
 use super::Storage;
 use super::pace::Pace;
 use crate::peer::inbox::Input;
-use crate::state::store::Inner;
+use crate::state::store::Store;
 use crate::storage::rocksdb::{Backend, WRITE_AGAIN};
 
 /// How much one turn may hold in memory before it writes a part. A usual turn is made of 1 MiB of entries and writes less than three times
@@ -34,7 +34,7 @@ pub(super) enum GivenUp {
 }
 
 pub(super) struct Writer {
-    inner: Arc<Inner>,
+    store: Store,
     backend: Arc<Backend>,
     snapshot_waits: Arc<AtomicBool>,
     may_wait: bool,
@@ -46,7 +46,7 @@ pub(super) struct Writer {
 impl Writer {
     pub fn new(storage: &Storage) -> Writer {
         Writer {
-            inner: storage.inner.clone(),
+            store: storage.store.clone(),
             backend: storage.backend.clone(),
             snapshot_waits: storage.snapshot_waits.clone(),
             may_wait: storage.may_wait,
@@ -62,7 +62,7 @@ impl Writer {
     }
 
     fn wait(&mut self, pause: Duration) -> Result<(), Error> {
-        if self.inner.inbox.is_closed() {
+        if self.store.is_stopping() {
             return Err(self.give_up(GivenUp::Stopped));
         }
         if self.snapshot_waits.load(Ordering::Acquire) {
@@ -95,7 +95,7 @@ impl Parts for Writer {
             self.wait(WRITE_AGAIN)?;
             self.backend.flush_again(&mut tried)?;
         }
-        self.inner.inbox.push(Input::Event(Event::Applying));
+        self.store.inbox().push(Input::Event(Event::Applying));
         fail::fail_point!("apply::between_parts");
         self.pace.wrote(part.bytes(), &self.backend, Instant::now());
         while let Some(left) = self.pace.left(Instant::now()) {

@@ -108,9 +108,9 @@ impl Storage {
     /// derived after a restart.
     pub(super) fn note_size(&mut self, size_peak_bytes: u64, compact_revision: i64, batch: &mut WriteBatch) {
         self.peak.raise(size_peak_bytes);
-        let compacts = compact_revision > self.inner.status.load().compact_revision;
+        let compacts = compact_revision > self.store.status_ref().compact_revision;
         if compacts {
-            self.inner.metrics.mvcc.compaction.last.set(i64::try_from(unix_seconds()).unwrap_or(i64::MAX));
+            self.store.metrics().mvcc.compaction.last.set(i64::try_from(unix_seconds()).unwrap_or(i64::MAX));
             self.sweeper.note_compaction(Instant::now());
         }
         if std::mem::take(&mut self.notes_peak) || compacts {
@@ -190,13 +190,13 @@ impl Storage {
             Ok(step) => step,
             // As when an applied command finds corruption: the member serves no data, and the sweep stops until the
             // rows are replaced.
-            Err(error) if Store(self.inner.clone()).report_damage_of(&error) => {
+            Err(error) if self.store.report_damage_of(&error) => {
                 self.sweeper.swept = Some(state.compact_revision);
                 return Ok(false);
             }
             Err(error) => return Err(quorate_core::apply::Error::from(error).into()),
         };
-        let metrics = &self.inner.metrics.mvcc;
+        let metrics = &self.store.metrics().mvcc;
         if !step.batch.is_empty() {
             fail::fail_point!("sweep::before_write");
             if !self.backend.try_write(&step.batch)? {

@@ -9,8 +9,8 @@ use quorate_core::log::Index;
 use quorate_core::node::{Event, FlushPolicy};
 
 use super::{Fatal, Loop};
+use crate::config::Timers;
 use crate::peer::inbox::{Inbox, Input};
-use crate::state::store::Timers;
 use crate::storage::rocksdb::Backend;
 use crate::storage::wal;
 use crate::telemetry::metrics::Metrics;
@@ -71,7 +71,7 @@ impl Loop {
     /// Handles a finished flush: the database is durable up to `applied`. The node responds with the part of the log
     /// that can be deleted.
     pub(super) fn flushed(&mut self, applied: Index) {
-        let status = self.driver.inner.status.load();
+        let status = self.store.status_ref();
         let unreadable = status.enabled_downgrade().map_or(0, |downgrade| downgrade.unreadable);
         let within_bytes = (applied + 1).saturating_sub(self.driver.log.first_within(CATCH_UP_BYTES_MAX));
         let keep_entries = kept(self.driver.catch_up_entries.min(within_bytes), applied, unreadable);

@@ -42,7 +42,7 @@ impl Loop {
             self.offered.remove(at);
         }
         tracing::info!(index = meta.index, term = meta.term, "applying snapshot");
-        self.driver.inner.metrics.server.snapshot_applying.set(1);
+        self.store.metrics().server.snapshot_applying.set(1);
         let marked = self.driver.log.persist_marker(number, hard_state, entries, received.marker())?;
         self.driver.storage.hand_over(Work::Install(Box::new(Install { number, meta, received, marked })));
         Ok(())
@@ -50,7 +50,7 @@ impl Loop {
 
     pub(super) fn installed(&mut self, number: u64, troubles: Troubles) {
         self.driver.troubles = troubles;
-        self.driver.inner.metrics.server.snapshot_applying.set(0);
+        self.store.metrics().server.snapshot_applying.set(0);
         self.events.push(Event::Installed { number });
         self.changes += 1;
         self.rebuilt();

@@ -1,13 +1,10 @@
 //! Settings that the operator changes while the driver runs: raft's timers, and the fence.
 
-use std::sync::Arc;
-use std::sync::atomic::Ordering;
-
 use quorate_core::node::Event;
 use tokio::sync::oneshot;
 
 use super::{Fatal, Loop};
-use crate::state::store::Timers;
+use crate::config::Timers;
 
 impl Loop {
     /// Changes heartbeat interval and election timeout in one turn. The next tick uses the new interval.
@@ -17,9 +14,7 @@ impl Loop {
         self.driver.heartbeat = heartbeat;
         let (tick_ms, election_ticks) = (timers.tick_ms(), timers.election_ticks());
         self.events.push(Event::Timers { tick_ms, election_ticks });
-        let inner = &self.driver.inner;
-        inner.timers.store(Arc::new(timers));
-        inner.lessor.set_election_timeout(election);
+        self.store.publish_timers(timers);
         // The caller may have stopped waiting.
         let _ = done.send(());
     }
@@ -27,21 +22,21 @@ impl Loop {
     /// Sets or lifts the fence, and responds once the node has done so. By then all earlier Raft messages have been
     /// sent.
     pub(super) fn fence(&mut self, fenced: bool, done: oneshot::Sender<bool>) -> Result<(), Fatal> {
-        let inner = self.driver.inner.clone();
+        let store = self.store.clone();
         if fenced {
             tracing::warn!(
                 "this member is fenced: it does not participate in raft or serve clients until the fence is lifted"
             );
-            inner.fenced.store(true, Ordering::Release);
+            store.publish_fenced(true);
         }
         self.events.push(Event::Fence { fenced });
         self.turn()?;
         if !fenced {
             tracing::info!("the fence is lifted");
-            inner.fenced.store(false, Ordering::Release);
+            store.publish_fenced(false);
         }
         // Notify even if neither role nor leader changed, because this signal closes the clients' streams.
-        inner.tell_changes();
+        store.notify_changes();
         let _ = done.send(self.driver.node.is_leaderless());
         Ok(())
     }

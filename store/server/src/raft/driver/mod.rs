@@ -18,6 +18,7 @@ mod rebuild;
 mod removal;
 mod remover;
 mod runtime;
+mod trace;
 
 pub use flush::{Flusher, flush_policy};
 pub use log_reads::LogReads;
@@ -26,7 +27,6 @@ pub use runtime::DriverRuntime;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -82,6 +82,7 @@ pub struct Driver {
 /// The state of the driver's loop.
 struct Loop {
     driver: Driver,
+    store: Store,
     /// Results of effects, for the next turn of the node.
     events: Vec<Event>,
     /// Snapshots that have arrived, until raft has decided on them.
@@ -115,10 +116,11 @@ impl Driver {
     /// The system cannot start another thread.
     pub fn spawn_in(self, runtime: DriverRuntime) -> std::io::Result<JoinHandle<Ended>> {
         std::thread::Builder::new().name("driver".into()).spawn(move || {
-            let inner = self.inner.clone();
+            let store = Store::from(self.inner.clone());
             let full = full::Full::open(&self.directory);
             let mut driver_loop = Loop {
                 driver: self,
+                store: store.clone(),
                 events: Vec::new(),
                 offered: Vec::new(),
                 read_token: 0,
@@ -135,10 +137,10 @@ impl Driver {
             let ended = runtime.block_on(driver_loop.run()).unwrap_or_else(Ended::Failed);
             // Write the frames of the last turn now, because a connection closes when the inbox rejects its input.
             runtime.block_on(tokio::task::yield_now());
-            inner.inbox.close();
-            inner.read_waiters.set_alone(0);
+            store.inbox().close();
+            store.read_waiters().set_alone(0);
             runtime.linger();
-            inner.stop_waiting();
+            store.stop_waiting();
             if !matches!(ended, Ended::Failed(_))
                 && let Err(error) = driver_loop.close()
             {
@@ -154,19 +156,19 @@ impl Loop {
     /// indefinitely.
     fn close(self) -> Result<(), Fatal> {
         let is_full = self.disk_full().is_some();
-        let Driver { inner, storage, log, .. } = self.driver;
+        let Loop { store, driver: Driver { storage, log, .. }, .. } = self;
         if is_full {
             // The storage thread may be blocked inside RocksDB on a compaction that lacks space.
-            inner.backend.load().abandon();
+            store.backend().abandon();
         }
         storage.close();
         log.close();
-        let backend = inner.backend.load_full();
+        let backend = store.backend();
         if is_full {
             backend.abandon();
             return Ok(());
         }
-        if inner.status.load().is_downgrading()
+        if store.status_ref().is_downgrading()
             && let Err(error) = backend.take_back_unfinished()
         {
             tracing::warn!(%error, "cannot roll back a partially applied large request: start this version once more before the older \
@@ -181,13 +183,13 @@ impl Loop {
     }
 
     async fn run(&mut self) -> Result<Ended, Fatal> {
-        if self.driver.inner.fenced.load(Ordering::Acquire) {
+        if self.store.is_fenced() {
             self.events.push(Event::Fence { fenced: true });
         }
         // Committed entries that are not applied are replayed before the first tick.
         self.turn()?;
         let mut next_tick = Instant::now() + self.driver.heartbeat;
-        let (inner, mut waiter) = (self.driver.inner.clone(), runtime::Waiter::new());
+        let (store, mut waiter) = (self.store.clone(), runtime::Waiter::new());
         let mut has_ticked_early = false;
         loop {
             // Only once, so that the node's clock stays right if something else keeps this member from leading.
@@ -195,10 +197,12 @@ impl Loop {
                 (next_tick, has_ticked_early) = (Instant::now(), true);
             }
             // A member that is not serving yet waits until its log is applied.
-            let applied = self.driver.node.awaits_applied() || !inner.open.load(Ordering::Acquire);
+            let applied = self.driver.node.awaits_applied()
+                || !store.is_open()
+                || store.traces().is_some_and(|traces| traces.is_applying());
             let awaited = Awaited { read_after: self.read_token, applied };
-            waiter.wait(next_tick, |context| inner.inbox.poll_filled(context, awaited)).await;
-            let drained = inner.inbox.take();
+            waiter.wait(next_tick, |context| store.inbox().poll_filled(context, awaited)).await;
+            let drained = store.inbox().take();
             // One timestamp for the whole iteration. The next iteration detects a pause that starts later.
             let now = Instant::now();
             let paused_ms = pause::pause_length_ms(next_tick, self.driver.heartbeat, now);
@@ -243,15 +247,15 @@ impl Loop {
     /// Counts heartbeats that a leader sends a whole interval too late, as etcd does: the member is overloaded.
     fn note_late_heartbeat(&self, late: Duration) {
         if late >= self.driver.heartbeat && self.driver.node.status().role == Role::Leader {
-            self.driver.inner.metrics.server.heartbeats_late.inc();
+            self.store.metrics().server.heartbeats_late.inc();
         }
     }
 
     fn take(&mut self, input: Input) -> Result<(), Fatal> {
         match input {
             Input::Event(Event::Refused { mut proposals }) => {
-                let inner = &self.driver.inner;
-                inner.proposals.keep_wanted(inner.identity.member_id, inner.identity.boot, &mut proposals);
+                let store = &self.store;
+                store.proposals().keep_wanted(store.identity().member_id, store.identity().boot, &mut proposals);
                 self.events.push(Event::Refused { proposals });
             }
             Input::Event(event) => {
@@ -264,15 +268,15 @@ impl Loop {
             Input::LogFull(shortage) => self.log_full(shortage),
             Input::Failed(reason) => return Err(Fatal::Told(reason)),
             Input::Inspect(reply) => {
-                let inner = &self.driver.inner;
+                let store = &self.store;
                 let inspection = Inspection {
-                    membership: inner.membership.load().as_ref().clone(),
+                    membership: store.membership().as_ref().clone(),
                     progress: self.driver.node.progress(),
                     hears: self.driver.node.hears(),
                     last_index: self.driver.node.last_index(),
                     last_term: self.driver.node.last_term(),
                     leaderless: self.driver.node.is_leaderless(),
-                    integrity: inner.integrity.load().as_ref().clone(),
+                    integrity: store.integrity_report(),
                 };
                 // The caller may have stopped waiting.
                 let _ = reply.send(inspection);
@@ -292,9 +296,9 @@ impl Loop {
     fn change_applied(&mut self, index: Index, outcome: ChangeOutcome) {
         let ChangeOutcome { id, result } = outcome;
         self.events.push(Event::ChangeApplied { index, accepted: result.as_ref().ok().cloned() });
-        let inner = &self.driver.inner;
-        if id.member == inner.identity.member_id && id.boot == inner.identity.boot {
-            inner.proposals.answer_change(id.counter, result.map(|_| ()));
+        let store = &self.store;
+        if id.member == store.identity().member_id && id.boot == store.identity().boot {
+            store.proposals().answer_change(id.counter, result.map(|_| ()));
         }
     }
 
@@ -302,10 +306,12 @@ impl Loop {
     fn turn(&mut self) -> Result<(), Fatal> {
         loop {
             let events = std::mem::take(&mut self.events);
-            self.driver.node.set_clock(unix_millis(), self.driver.inner.status.load().feature_level);
+            self.trace_events(&events);
+            self.driver.node.set_clock(unix_millis(), self.store.status_ref().feature_level);
             let mut effects: VecDeque<Effect> = self.driver.node.turn(events).into();
             self.publish_term();
             while let Some(effect) = effects.pop_front() {
+                self.trace_effect(&effect);
                 self.perform(effect)?;
             }
             if self.events.is_empty() {
@@ -313,24 +319,25 @@ impl Loop {
             }
         }
         self.discard_rejected_snapshots();
+        self.trace_replication();
         self.publish();
         Ok(())
     }
 
     fn perform(&mut self, effect: Effect) -> Result<(), Fatal> {
-        let inner = self.driver.inner.clone();
+        let store = self.store.clone();
         match effect {
             Effect::Send(message) => match message.snapshot() {
                 Some(_) => self.driver.snapshots.send(message),
-                None => inner.peers.send(message),
+                None => store.peers().send(message),
             },
             Effect::Forward { to, sequence, term, mut proposals } => {
-                inner.proposals.keep_wanted(inner.identity.member_id, inner.identity.boot, &mut proposals);
+                store.proposals().keep_wanted(store.identity().member_id, store.identity().boot, &mut proposals);
                 if !proposals.is_empty() {
-                    inner.peers.forward(to, sequence, term, proposals);
+                    store.peers().forward(to, sequence, term, proposals);
                 }
             }
-            Effect::Refuse { to, proposals } => inner.peers.refuse(to, proposals),
+            Effect::Refuse { to, proposals } => store.peers().refuse(to, proposals),
             Effect::Persist { number, hard_state, entries, snapshot } => {
                 if let Some(meta) = snapshot {
                     return self.install(number, meta, hard_state, entries);
@@ -345,16 +352,16 @@ impl Loop {
                 self.hand_to_storage(Work::ApplyChange { entry, payload }, true)?
             }
             Effect::ReadReady { token, index, term, leads } => {
-                inner.read_waiters.confirm(token, index, Confirmed { term, leads });
+                store.read_waiters().confirm(token, index, Confirmed { term, leads });
             }
             Effect::Overloaded(id) => {
-                inner.proposals.refuse(id.counter, quorate_api::Error::RequestTooManyRequests);
+                store.proposals().refuse(id.counter, quorate_api::Error::RequestTooManyRequests);
             }
             Effect::ReadLog(range) => self.driver.log_reads.read(range)?,
             Effect::CutLog { below, wanted_from } => self.driver.log.cut(below, wanted_from)?,
-            Effect::BuildSnapshot => self.driver.snapshots.build(inner.backend.load_full()),
+            Effect::BuildSnapshot => self.driver.snapshots.build(store.backend()),
             Effect::DropSnapshot => self.driver.snapshots.drop_built(),
-            Effect::Flush => self.driver.flusher.begin(inner.backend.load_full())?,
+            Effect::Flush => self.driver.flusher.begin(store.backend())?,
             Effect::End(loss) => return Err(loss.into()),
         }
         Ok(())
@@ -393,11 +400,6 @@ impl Loop {
         }
     }
 
-    /// The handle that RPCs use, for operations that the driver shares with them.
-    fn store(&self) -> Store {
-        Store(self.driver.inner.clone())
-    }
-
     /// Milliseconds since this process started; never decreases.
     fn now_ms(&self) -> u64 {
         millis(self.began.elapsed())
@@ -405,9 +407,9 @@ impl Loop {
 
     /// The most caught-up other voter, when this member leads.
     fn successor(&self) -> Option<MemberId> {
-        let inner = &self.driver.inner;
-        let (membership, status) = (inner.membership.load(), inner.status.load());
-        let this = inner.identity.member_id;
+        let store = &self.store;
+        let (membership, status) = (store.membership(), store.status_ref());
+        let this = store.identity().member_id;
         membership::successor(&self.driver.node.progress(), &membership, this, |id| status.alarms.is_corrupt(id))
     }
 
@@ -419,7 +421,7 @@ impl Loop {
                 return Some(Ended::Stopped);
             }
         }
-        let peers = self.driver.inner.peers.local();
+        let peers = self.store.peers().local();
         if let Some(refusal) = peers.other_disk() {
             return Some(Ended::Failed(Fatal::OtherDisk { refusal, member: peers.member_id }));
         }

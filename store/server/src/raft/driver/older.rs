@@ -18,15 +18,14 @@ pub(super) struct Older(Option<Instant>);
 impl Loop {
     /// Called at every tick.
     pub(super) fn prepare_for_older(&mut self) -> Result<(), Fatal> {
-        let status = self.driver.inner.status.load_full();
+        let status = self.store.status();
         let last = status.enabled_downgrade().map(|downgrade| downgrade.unreadable);
         let is_log_ready = last.is_some_and(|last| self.driver.log.begins_at() > last);
         // `member/upkeep.rs` creates the links that the previous version needs.
-        let is_ready = is_log_ready
-            && !self.driver.inner.backend.load().is_in_parts()
-            && self.driver.directory.is_readable_as_flat();
+        let is_ready =
+            is_log_ready && !self.store.backend().is_in_parts() && self.driver.directory.is_readable_as_flat();
         if is_ready != status.is_downgradable {
-            self.driver.inner.update_status(|status| status.is_downgradable = is_ready);
+            self.store.update_status(|status| status.is_downgradable = is_ready);
         }
         if is_ready && !status.is_downgradable {
             tracing::info!("The server is ready to downgrade");

@@ -28,17 +28,17 @@ fn age(proposals: &mut Vec<Proposal>, ms: u64) -> Vec<Proposal> {
 impl Loop {
     /// What remains of an event that may have waited during a pause of `ms`; `None` if nothing does.
     pub(super) fn after_pause(&self, event: Event, ms: u64) -> Option<Event> {
-        let inner = &self.driver.inner;
+        let store = &self.store;
         match event {
             Event::Propose(proposal) => {
                 let mut wanted = vec![proposal];
-                inner.proposals.keep_wanted(inner.identity.member_id, inner.identity.boot, &mut wanted);
+                store.proposals().keep_wanted(store.identity().member_id, store.identity().boot, &mut wanted);
                 wanted.pop().map(Event::Propose)
             }
             Event::Forwarded { from, boot, sequence, term, mut proposals } => {
                 let expired = age(&mut proposals, ms);
                 if !expired.is_empty() {
-                    inner.peers.refuse(from, expired);
+                    store.peers().refuse(from, expired);
                 }
                 (!proposals.is_empty()).then_some(Event::Forwarded { from, boot, sequence, term, proposals })
             }

@@ -14,10 +14,10 @@ impl Loop {
     /// voter must stop confirming reads locally before other members see the result of the turn.
     pub(super) fn publish_term(&mut self) {
         let now = self.driver.node.status();
-        self.driver.inner.read_waiters.withdraw_alone(now.alone);
+        self.store.read_waiters().withdraw_alone(now.alone);
         let known = |before: NodeStatus| (before.role, before.leader, before.term);
         if self.published.map(known) != Some(known(now)) {
-            self.driver.inner.update_status(|status| {
+            self.store.update_status(|status| {
                 (status.role, status.leader, status.term) = (now.role, now.leader, now.term);
             });
         }
@@ -27,7 +27,7 @@ impl Loop {
     pub(super) fn publish(&mut self) {
         self.publish_changes();
         // The lessor already knows the term.
-        self.driver.inner.read_waiters.set_alone(self.driver.node.status().alone);
+        self.store.read_waiters().set_alone(self.driver.node.status().alone);
     }
 
     /// Publishes the state if it changed, and wakes all tasks that wait for a change.
@@ -45,11 +45,11 @@ impl Loop {
             self.leader_lost = Some(Instant::now());
         }
         if now.leader != 0 && before.is_none_or(|before| before.leader != now.leader) {
-            self.driver.inner.metrics.server.leader_changes.inc();
+            self.store.metrics().server.leader_changes.inc();
         }
-        let inner = self.driver.inner.clone();
+        let store = self.store.clone();
         let disk_full = self.disk_full();
-        inner.update_status(|status| {
+        store.update_status(|status| {
             (status.role, status.leader, status.term) = (now.role, now.leader, now.term);
             // Entries that were applied concurrently are committed too.
             status.committed = now.commit.max(status.applied);
@@ -67,17 +67,17 @@ impl Loop {
             tracing::info!(role = ?now.role, term = now.term, leader = id(now.leader), "raft state changed");
         }
         if moved || self.changes > 0 || before.is_none_or(|before| before.applied != now.applied) {
-            inner.tell_changes();
+            store.notify_changes();
         }
         self.changes = 0;
     }
 
     /// Leases expire only on a leader that knows the commit index. A new leader gives every lease its full TTL again.
     fn notify_lessor(&self, before: Option<NodeStatus>, now: NodeStatus) {
-        let inner = &self.driver.inner;
+        let store = &self.store;
         match Duty::after(before.as_ref(), &now) {
-            Duty::Promote { term } => inner.lessor.promote(term, inner.timers.load().election),
-            Duty::Demote => inner.lessor.demote(),
+            Duty::Promote { term } => store.lessor().promote(term, store.timers().election),
+            Duty::Demote => store.lessor().demote(),
             Duty::Unchanged => {}
         }
     }

@@ -24,7 +24,7 @@ impl Loop {
 
     /// Called at every tick.
     pub(super) fn rebuild_step(&mut self) {
-        let store = self.store();
+        let store = self.store.clone();
         let status = store.status();
         let leader = Leader::of(&self.driver.node.status(), &status.alarms);
         let corrupt = status.alarms.is_corrupt(store.identity().member_id);
@@ -39,7 +39,7 @@ impl Loop {
                 }
             }
             Some(Step::TakeAlarmBack) => {
-                self.driver.inner.runtime.spawn(async move {
+                self.store.runtime().spawn(async move {
                     if let Err(error) = store.set_corrupt(false).await {
                         tracing::warn!(%error, "cannot disarm the CORRUPT alarm; will retry");
                     }
@@ -54,10 +54,10 @@ impl Loop {
         if !self.rebuild.steps.installed() {
             return;
         }
-        let status = self.driver.inner.status.load();
+        let status = self.store.status_ref();
         let rebuilt = Rebuilt { index: status.applied, revision: status.revision };
         tracing::info!(index = rebuilt.index, revision = rebuilt.revision, "this member's data was replaced");
-        let store = self.store();
+        let store = self.store.clone();
         store.damage_is_healed();
         store.set_rebuilding(false);
         if let Some(caller) = self.rebuild.caller.take() {

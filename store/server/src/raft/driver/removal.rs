@@ -35,7 +35,7 @@ fn grace(removal: Removal, has_leader: bool) -> Option<Duration> {
 impl Loop {
     /// The reason to exit, if this member was removed and the grace period is over.
     pub(super) fn removed(&mut self) -> Option<Ended> {
-        let (status, local) = (self.driver.inner.status.load(), self.driver.inner.peers.local());
+        let (status, local) = (self.store.status_ref(), self.store.peers().local());
         let removal = if status.removed { Some(Removal::Certain) } else { local.removal(Instant::now()) };
         let Some(grace) = removal.and_then(|removal| grace(removal, status.leader != 0)) else {
             self.removed_at = None;

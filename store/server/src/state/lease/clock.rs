@@ -5,7 +5,7 @@
 use nix::time::{ClockId, clock_gettime};
 
 /// Milliseconds since boot, excluding time spent suspended.
-pub(super) fn now_ms() -> u64 {
+pub(crate) fn now_ms() -> u64 {
     let time = clock_gettime(ClockId::CLOCK_MONOTONIC).expect("Linux always has CLOCK_MONOTONIC");
     let (seconds, nanoseconds) = (time.tv_sec(), time.tv_nsec());
     u64::try_from(seconds).unwrap_or(0) * 1000 + u64::try_from(nanoseconds).unwrap_or(0) / 1_000_000

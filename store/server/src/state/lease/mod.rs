@@ -19,7 +19,7 @@ use tokio::sync::{Notify, oneshot};
 use tokio_util::sync::CancellationToken;
 
 use crate::sys::clock::millis;
-use clock::now_ms;
+pub(crate) use clock::now_ms;
 
 /// How much of the time spent applying one batch counts against leases, at most. Some renewals wait during that time,
 /// unless the cluster has a single member (`renewal`), so without this limit a long batch would expire leases that were
@@ -53,10 +53,10 @@ struct Shared {
 }
 
 #[derive(Default)]
-struct State {
-    leases: Leases,
+pub(crate) struct State {
+    pub leases: Leases,
     /// Waiters for the outcome of a proposed expiry, by lease. Dropping a sender wakes its waiter.
-    waiting: HashMap<i64, Vec<oneshot::Sender<()>>>,
+    pub waiting: HashMap<i64, Vec<oneshot::Sender<()>>>,
 }
 
 impl Lessor {
@@ -169,7 +169,12 @@ impl Lessor {
         self.len() == 0
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    /// Completes when this member has become the leader.
+    pub(crate) async fn promoted(&self) {
+        self.0.promoted.notified().await;
+    }
+
+    pub(crate) fn lock(&self) -> MutexGuard<'_, State> {
         // A panic exits the process. Until then, the guarded state remains usable.
         self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -6,7 +6,8 @@ use std::sync::atomic::Ordering;
 use quorate_api::Error as ApiError;
 use tokio::sync::oneshot;
 
-use super::{Store, Timers};
+use super::Store;
+use crate::config::Timers;
 use crate::peer::inbox::Input;
 
 /// The error for every request to a fenced member.

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, Guard};
 use quorate_api::Error as ApiError;
 use quorate_api::etcdserverpb as pb;
 use quorate_core::apply::Response;
@@ -20,6 +20,7 @@ use quorate_core::node::{Event, Payload, Proposal};
 use tokio::runtime::Handle;
 use tokio::sync::{Mutex, broadcast, watch};
 
+use crate::config::Timers;
 use crate::peer::Peers;
 use crate::peer::inbox::{Inbox, Input, Offered};
 use crate::state::auth::Access;
@@ -30,6 +31,7 @@ use crate::state::watch::WatchHub;
 use crate::storage::rocksdb::{Backend, Snapshot};
 use crate::sys::memory::{Budget, Room};
 use crate::telemetry::metrics::Metrics;
+use crate::telemetry::write_traces::{TracedWrite, WriteTraces};
 
 mod access;
 mod calls;
@@ -40,6 +42,7 @@ mod deadline;
 mod live;
 mod no_space;
 mod overdue;
+mod publish;
 mod quota;
 mod reclaim;
 mod standing;
@@ -51,7 +54,7 @@ pub use live::FENCED;
 pub use no_space::NoSpaceAlarm;
 use overdue::Begun;
 pub use standing::Standing;
-pub use state::{DiskFull, Identity, Limits, ReadView, Status, Timers};
+pub use state::{DiskFull, Identity, Limits, ReadView, Status};
 
 /// How much longer than two election timeouts a proposal may take (etcd's `ReqTimeout`).
 const REQUEST_TIMEOUT_BASE: Duration = Duration::from_secs(5);
@@ -59,7 +62,7 @@ const REQUEST_TIMEOUT_BASE: Duration = Duration::from_secs(5);
 /// Maximum number of views queued for change log streams. Each one keeps compacted rows on disk.
 pub(crate) const COMPACTED_VIEWS_MAX: usize = 4;
 
-/// The state behind the handle, created once by `member`.
+/// The state behind the handle. `member` creates it once; all other modules use the methods of [`Store`].
 pub struct Inner {
     pub identity: Identity,
     pub inbox: Arc<Inbox>,
@@ -102,29 +105,19 @@ pub struct Inner {
     pub budget: Arc<Budget>,
     pub metrics: Arc<Metrics>,
     pub runtime: Handle,
-}
-
-impl Inner {
-    /// Updates part of the status: the driver reports the raft state, and the storage thread the applied state.
-    pub(crate) fn update_status(&self, change: impl Fn(&mut Status)) {
-        self.status.rcu(|before| {
-            let mut status = Status::clone(before);
-            change(&mut status);
-            status
-        });
-    }
-
-    /// Fails all current and future raft waiters because this member is stopping. Their proposals may still take
-    /// effect.
-    pub(crate) fn stop_waiting(&self) {
-        self.proposals.close();
-        self.read_waiters.close();
-    }
+    /// `None` while tracing is off.
+    pub(crate) traces: Option<Arc<WriteTraces>>,
 }
 
 /// The handle that RPCs use to propose and to read. Cheap to clone.
 #[derive(Clone)]
-pub struct Store(pub(crate) Arc<Inner>);
+pub struct Store(Arc<Inner>);
+
+impl From<Arc<Inner>> for Store {
+    fn from(inner: Arc<Inner>) -> Store {
+        Store(inner)
+    }
+}
 
 impl Store {
     pub fn identity(&self) -> &Identity {
@@ -265,6 +258,26 @@ impl Store {
         self.propose_unchecked(caller, request).await
     }
 
+    /// The status, for a caller that does not keep it. Cheaper than [`Store::status`].
+    pub(crate) fn status_ref(&self) -> Guard<Arc<Status>> {
+        self.0.status.load()
+    }
+
+    /// Whether the driver has stopped.
+    pub(crate) fn is_stopping(&self) -> bool {
+        self.0.inbox.is_closed()
+    }
+
+    /// The runtime for background tasks.
+    pub(crate) fn runtime(&self) -> &Handle {
+        &self.0.runtime
+    }
+
+    /// `None` while tracing is off.
+    pub(crate) fn traces(&self) -> Option<&Arc<WriteTraces>> {
+        self.0.traces.as_ref()
+    }
+
     pub(crate) fn metrics(&self) -> &Metrics {
         &self.0.metrics
     }
@@ -299,6 +312,7 @@ impl Store {
     }
 
     async fn replicate(&self, id: CommandId, data: bytes::Bytes) -> Result<Response, ApiError> {
+        let _traced = self.trace(id);
         let turn = self.while_applying(self.0.budget.proposal_turn(data.len())).await?;
         if turn.is_some() {
             // The member may have been fenced during the wait.
@@ -318,6 +332,13 @@ impl Store {
             Ok(Err(_)) => Err(ApiError::Stopped),
             Err(_) => Err(begun.overdue(&self.0.status.load())),
         }
+    }
+
+    /// If the current call is traced, starts the spans of its command here and on the peers.
+    fn trace(&self, id: CommandId) -> Option<Box<TracedWrite>> {
+        let write = self.traces()?.propose(id)?;
+        self.0.peers.announce_trace(id, write.context());
+        Some(write)
     }
 
     fn next_id(&self) -> CommandId {

@@ -2,7 +2,7 @@
 //! database.
 
 use std::ops::Deref;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use bytes::Bytes;
 use quorate_core::alarms::Alarms;
@@ -11,10 +11,9 @@ use quorate_core::backend::{self, Cursor, Family, View};
 use quorate_core::feature;
 use quorate_core::log::{Index, MemberId, Term};
 use quorate_core::mvcc;
-use quorate_core::replica::{ELECTION_TICKS_MAX, Role};
+use quorate_core::replica::Role;
 
 use crate::storage::rocksdb::Snapshot;
-use crate::sys::clock::millis;
 use crate::sys::memory::{Charge, Room};
 use crate::version;
 
@@ -35,28 +34,6 @@ pub struct Limits {
     pub quota_bytes: Option<u64>,
     pub request_bytes_max: usize,
     pub txn_ops_max: usize,
-}
-
-/// The timers of raft; they may change while the server runs.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Timers {
-    /// The leader's heartbeat interval, which is also raft's tick.
-    pub heartbeat: Duration,
-    /// At least five heartbeats.
-    pub election: Duration,
-}
-
-impl Timers {
-    /// Milliseconds between two ticks.
-    pub fn tick_ms(&self) -> u64 {
-        millis(self.heartbeat)
-    }
-
-    /// The election timeout in whole ticks, never less than raft requires.
-    pub fn election_ticks(&self) -> usize {
-        let ticks = self.election.as_millis() / self.heartbeat.as_millis().max(1);
-        usize::try_from(ticks).unwrap_or(usize::MAX).clamp(2, ELECTION_TICKS_MAX)
-    }
 }
 
 /// What a full disk means to clients and to the cluster.

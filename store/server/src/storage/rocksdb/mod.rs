@@ -8,6 +8,7 @@ mod merges;
 mod metrics;
 mod options;
 mod parts;
+mod pinned;
 mod shared;
 #[cfg(test)]
 mod tests;

@@ -8,7 +8,7 @@ use rocksdb::{BlockBasedIndexType, BlockBasedOptions, Cache, DBCompressionType, 
 
 use super::merges;
 use super::trouble::Troubles;
-use crate::sys::priority::on_thread_with_lower_priority;
+use crate::sys::sched::on_thread_with_lower_priority;
 use crate::sys::{fd_limit, memory};
 
 /// The resources that the database may use.

@@ -10,7 +10,7 @@ use arc_swap::ArcSwapOption;
 use quorate_core::apply::Unfinished;
 use quorate_core::backend::Error;
 
-use super::view::Pinned;
+use super::pinned::Pinned;
 use super::{Backend, OpenError, Trouble, WRITE_AGAIN};
 
 /// The number of key changes rolled back in one batch.

@@ -8,7 +8,7 @@ use arc_swap::ArcSwapOption;
 use quorate_core::backend::View;
 use quorate_core::mvcc::{Error, State};
 
-use super::view::Pinned;
+use super::pinned::Pinned;
 
 /// The current shared snapshot.
 #[derive(Default)]

@@ -9,7 +9,6 @@ use nix::errno::Errno;
 use nix::fcntl::{FallocateFlags, PosixFadviseAdvice, fallocate, posix_fadvise};
 use quorate_core::wal_format::{self as format, SegmentName, SegmentStart, Tail};
 
-use super::spares::Spare;
 use super::{Error, pad_to_page};
 
 /// How much of a new file is filled with zeros at a time.
@@ -151,4 +150,11 @@ fn forget(file: &File, offset: u64, length: usize) {
     if let (Ok(offset), Ok(length)) = (i64::try_from(offset), i64::try_from(length)) {
         let _ = posix_fadvise(file, offset, length, PosixFadviseAdvice::POSIX_FADV_DONTNEED);
     }
+}
+
+/// A file of `bytes` bytes with written blocks. Its content does not matter.
+pub(super) struct Spare {
+    pub path: PathBuf,
+    pub file: File,
+    pub bytes: u64,
 }

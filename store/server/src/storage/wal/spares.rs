@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use nix::errno::Errno;
 
+use super::segment::Spare;
 use super::segment::{self, SegmentFile, create_filled};
 use super::{Error, Options, SPARES};
 use crate::sys::fd_limit;
@@ -24,13 +25,6 @@ const FIRST_BYTES: u64 = 4 << 20;
 
 /// How long to wait for the helper before a file with merely reserved blocks is used instead. Syncs of such a file take longer.
 const HELPER_TIMEOUT: Duration = Duration::from_millis(100);
-
-/// A file of `bytes` bytes with written blocks. Its content does not matter.
-pub(super) struct Spare {
-    pub path: PathBuf,
-    pub file: File,
-    pub bytes: u64,
-}
 
 pub(super) struct Spares {
     directory: PathBuf,

@@ -157,7 +157,7 @@ impl Connections {
             self.evictions.fetch_add(1, Ordering::Relaxed);
             share.evicted.cancel();
             let (remote, part) = (&*share.remote, part.label());
-            if crate::telemetry::logging::allows_client(remote, part) {
+            if crate::sys::rate_limit::allows_client(remote, part) {
                 tracing::warn!(
                     remote,
                     held_bytes,

@@ -238,7 +238,7 @@ impl Share {
     }
 
     pub(super) fn log_rejection(&self, reason: &str) {
-        if crate::telemetry::logging::allows_client(&self.remote, reason) {
+        if crate::sys::rate_limit::allows_client(&self.remote, reason) {
             let (remote, largest) = (&*self.remote, self.budget.connections.describe_largest());
             tracing::warn!(remote, reason, held_bytes = self.held_bytes(), largest, "rejected request");
         }

@@ -18,7 +18,7 @@ use tracing_subscriber::layer::{Context, SubscriberExt};
 use tracing_subscriber::{Layer, Registry, reload};
 
 use crate::config::{Log, LogFormat, LogLevel, LogOutput};
-pub(crate) use crate::sys::rate_limit::{RateLimit, allows_client};
+use crate::sys::rate_limit::allows_client;
 use format::Line;
 use sink::Sinks;
 

@@ -2,27 +2,18 @@
 //!
 //! Each component gets its handles here and updates them. Gauges that only mirror the member's state are set at scrape
 //! time (`http`). Every registered metric is updated somewhere, except the stubs for events that cannot happen in
-//! Quorate (`never`).
+//! Quorate (`stubs`).
 
-mod alarms;
-mod clients;
-mod cpu;
-mod disks;
+mod buffered;
+mod disk;
 mod grpc;
-mod keys;
-mod lease;
-mod memory;
-mod never;
-mod noted;
-mod outcomes;
-mod parts;
-mod peers;
+mod mvcc;
+mod network;
 mod process;
 mod registry;
-mod rocksdb;
-mod streams;
-mod transfers;
-mod under_way;
+mod requests;
+mod server;
+mod stubs;
 
 use prometheus::core::{Collector, Desc};
 use prometheus::{
@@ -31,18 +22,13 @@ use prometheus::{
 };
 use tokio::runtime::Handle;
 
-pub use alarms::Alarms;
-pub use disks::Disks;
+pub use disk::{Disk, Disks, Rocksdb};
 pub use grpc::{Grpc, Kind, Method};
-pub use keys::Keys;
-pub use lease::Lease;
-pub use memory::Memory;
-pub use parts::{Disk, Health, Mvcc, Network, Scrapes, SendLoop, Server, Watch};
-pub use peers::Peers;
+pub use mvcc::{Keys, Lease, Mvcc, SendLoop, Watch};
+pub use network::{Network, Peers, Streams, Transfers};
+pub use process::Memory;
 use registry::Registry;
-pub use rocksdb::Rocksdb;
-pub use streams::Streams;
-pub use transfers::Transfers;
+pub use server::{Alarms, Health, Scrapes, Server};
 
 /// All metrics of one server.
 pub struct Metrics {
@@ -69,8 +55,8 @@ impl Metrics {
     /// `extensive` adds a histogram of every gRPC method (`--metrics=extensive`).
     pub fn new(extensive: bool) -> Metrics {
         let registry = Registry::default();
-        register(&registry, cpu::ThisProcess::new());
-        never::register(&registry);
+        register(&registry, process::ThisProcess::new());
+        stubs::register(&registry);
         Metrics {
             server: Server::new(&registry),
             alarms: Alarms::new(&registry),

@@ -1,14 +1,19 @@
-//! Process metrics that the Prometheus library does not export itself. They are read from the OS at scrape time.
+//! Metrics of the process: CPU time, file descriptors and the memory budget.
 
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use nix::sys::resource::{Resource, getrlimit};
-use prometheus::{Gauge, IntCounter, IntGauge};
+use nix::sys::resource::{Resource, UsageWho, getrlimit, getrusage};
+use nix::sys::time::TimeVal;
+use prometheus::core::{Collector, Desc};
+use prometheus::process_collector::ProcessCollector;
+use prometheus::proto::{Counter, MetricFamily};
+use prometheus::{Gauge, IntCounter, IntGauge, IntGaugeVec, Opts};
 use tokio::runtime::Handle;
 
 use super::registry::Registry;
-use super::{counter, float_gauge, gauge};
+use super::{counter, float_gauge, gauge, register};
+use crate::sys::memory::{Budget, Part};
 
 pub(super) struct Process {
     fds_used: IntGauge,
@@ -109,6 +114,88 @@ fn octets(text: &str) -> Option<(u64, u64)> {
     Some((value("InOctets")?, value("OutOctets")?))
 }
 
+const CPU_SECONDS: &str = "process_cpu_seconds_total";
+
+/// The Prometheus library counts CPU time in whole seconds, which makes its rate jump. This collector has microseconds.
+pub(super) struct ThisProcess(ProcessCollector);
+
+impl ThisProcess {
+    pub fn new() -> ThisProcess {
+        ThisProcess(ProcessCollector::for_self())
+    }
+}
+
+impl Collector for ThisProcess {
+    fn desc(&self) -> Vec<&Desc> {
+        self.0.desc()
+    }
+
+    fn collect(&self) -> Vec<MetricFamily> {
+        let mut families = self.0.collect();
+        let family = families.iter_mut().find(|family| family.name() == CPU_SECONDS);
+        if let (Some(family), Ok(usage)) = (family, getrusage(UsageWho::RUSAGE_SELF)) {
+            let mut counter = Counter::default();
+            counter.set_value(seconds(usage.user_time()) + seconds(usage.system_time()));
+            family.mut_metric().iter_mut().for_each(|metric| metric.set_counter(counter.clone()));
+        }
+        families
+    }
+}
+
+fn seconds(time: TimeVal) -> f64 {
+    time.tv_sec() as f64 + time.tv_usec() as f64 / 1e6
+}
+
+pub struct Memory {
+    bytes_max: IntGauge,
+    charged: IntGaugeVec,
+    refused: IntCounter,
+    largest_connection: IntGauge,
+    evictions: IntCounter,
+    waiting: IntGauge,
+}
+
+impl Memory {
+    pub(super) fn new(r: &Registry) -> Memory {
+        let charged = Opts::new("quorate_memory_charged_bytes", "Bytes charged to the memory budget, by component.");
+        let charged = IntGaugeVec::new(charged, &["part"]).expect("the names are well-formed");
+        register(r, charged.clone());
+        Memory {
+            bytes_max: gauge(r, "quorate_memory_budget_bytes", "The memory budget (--memory-budget-bytes)."),
+            charged,
+            refused: counter(r, "quorate_memory_refused_total", "Requests rejected by the memory budget."),
+            largest_connection: gauge(
+                r,
+                "quorate_memory_largest_connection_bytes",
+                "Request and response bytes held by the client connection that uses the most memory.",
+            ),
+            waiting: gauge(
+                r,
+                "quorate_memory_waiting_requests",
+                "Large requests waiting for memory before being read or proposed.",
+            ),
+            evictions: counter(
+                r,
+                "quorate_memory_closed_connections_total",
+                "Stalled client connections that were closed to free memory.",
+            ),
+        }
+    }
+
+    pub fn set(&self, budget: &Budget) {
+        let signed = |bytes: usize| i64::try_from(bytes).unwrap_or(i64::MAX);
+        self.bytes_max.set(signed(budget.bytes_max()));
+        for part in Part::ALL {
+            self.charged.with_label_values(&[part.label()]).set(signed(budget.charged(part)));
+        }
+        // Two concurrent scrapes may both add the same increase. A later scrape corrects a counter that is ahead.
+        self.refused.inc_by(budget.refused().saturating_sub(self.refused.get()));
+        self.evictions.inc_by(budget.evictions().saturating_sub(self.evictions.get()));
+        self.waiting.set(signed(budget.waiting_uploads()));
+        self.largest_connection.set(signed(budget.largest_connection_bytes()));
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -140,5 +227,21 @@ mod tests {
         assert_eq!(octets(text), Some((70, 80)));
         assert_eq!(octets("IpExt: InOctets\nIpExt: 1\n"), None);
         assert_eq!(octets(""), None);
+    }
+
+    #[test]
+    fn cpu_time_has_subsecond_resolution() {
+        let process = ThisProcess::new();
+        let shown = || {
+            let families = process.collect();
+            let family = families.iter().find(|family| family.name() == CPU_SECONDS).unwrap();
+            family.get_metric()[0].get_counter().get_value()
+        };
+        let before = shown();
+        let mut now = before;
+        while now == before {
+            now = shown();
+        }
+        assert!(now > before && now - before < 1.0, "{before} and then {now}");
     }
 }

@@ -17,8 +17,8 @@ use prost::Message as _;
 use quorate_core::watch::Message;
 use tonic::Status;
 
-use crate::api::grpc::direct::{PREFIX_BYTES, prefix};
 use crate::api::grpc::held::COMPRESSED_BYTES_MAX;
+use crate::api::grpc::wire::{PREFIX_BYTES, prefix};
 use crate::state::watch::{Held, Responses};
 
 /// Maximum response size: Go clients accept no larger message, and etcd sends none.

@@ -139,9 +139,9 @@ impl Loop {
                 self.claim_alarm(true);
                 // After a restart the log may hold an alarm that cannot be applied until space is freed, so it is
                 // proposed again. An alarm that this process proposed is not repeated.
-                let may_be_missed = self.full.is_stuck && !self.store().no_space_may_come();
+                let may_be_missed = self.full.is_stuck && !self.store.clone().no_space_may_come();
                 if self.full.mark.is_written() && (may_be_missed || !self.is_alarm_raised()) {
-                    self.store().raise_no_space();
+                    self.store.clone().raise_no_space();
                 }
             }
             Some(false) if self.full.raised => self.disarm_alarm(),
@@ -157,13 +157,13 @@ impl Loop {
             Some(Trouble::Full(reason)) => Ok(Some(format!("the database cannot write: {reason}"))),
             // The repair replaces this database. Until then the member serves no data and compacts nothing.
             Some(Trouble::Corrupt(reason)) => {
-                self.store().report_damage(&reason);
+                self.store.clone().report_damage(&reason);
                 Ok(None)
             }
             Some(Trouble::Failed(reason)) => {
                 let remedy = rocksdb::remedy(&reason);
                 // RocksDB does not name the file when the sync of a directory fails.
-                let database = self.driver.inner.backend.load();
+                let database = self.store.backend();
                 let path = database.path().display();
                 Err(Fatal::Told(format!("the database in {path} cannot write: {reason}; {remedy}")))
             }
@@ -183,8 +183,8 @@ impl Loop {
         }
         // Only after this member's own state is published: when two disks are full at the same time, at least one of the members must learn of
         // the other.
-        if self.driver.inner.status.load().disk_full.is_some() {
-            self.full.others.ask(self.store());
+        if self.store.status_ref().disk_full.is_some() {
+            self.full.others.ask(self.store.clone());
         }
         self.others_continue().map(|go_on| !go_on)
     }
@@ -203,16 +203,16 @@ impl Loop {
 
     /// Whether a majority can store writes without this member. `None` until the other voters have responded.
     fn others_continue(&self) -> Option<bool> {
-        let inner = &self.driver.inner;
-        self.full.others.go_on(&inner.membership.load(), inner.identity.member_id)
+        let store = &self.store;
+        self.full.others.go_on(&store.membership(), store.identity().member_id)
     }
 
     /// Whether this member's alarm is raised. A member that cannot apply entries does not see that itself, so it asks the others.
     fn is_alarm_raised(&self) -> bool {
-        let inner = &self.driver.inner;
+        let store = &self.store;
         match self.full.is_stuck {
             true => self.full.others.know_alarm(),
-            false => inner.status.load().alarms.lacks_space(inner.identity.member_id),
+            false => store.status_ref().alarms.lacks_space(store.identity().member_id),
         }
     }
 
@@ -222,7 +222,7 @@ impl Loop {
         let Full { log, database, .. } = &self.full;
         let is_held = log.as_ref().is_some_and(|log| log.is_held);
         let status = self.driver.node.status();
-        let is_stalled = database.is_some() && self.driver.inner.backend.load().is_stuck();
+        let is_stalled = database.is_some() && self.store.backend().is_stuck();
         let is_stuck = is_held || (is_stalled && status.commit > status.applied);
         // A member that was left behind stays behind when the other disks fill up too, because it still lacks their
         // entries.
@@ -251,7 +251,7 @@ impl Loop {
             );
         }
         if was_left && !left_behind {
-            let task = self.driver.inner.runtime.spawn(self.store().until_current());
+            let task = self.store.runtime().spawn(self.store.clone().until_current());
             if let Some(earlier) = self.full.catching_up.replace(task) {
                 earlier.abort();
             }
@@ -267,14 +267,14 @@ impl Loop {
             return;
         }
         if raised {
-            let others = self.full.others.describe(self.driver.inner.identity.member_id);
+            let others = self.full.others.describe(self.store.identity().member_id);
             tracing::error!(
                 others,
                 "no majority has free space without this member: raising NOSPACE, so that all members reject writes"
             );
         }
         self.full.raised = raised;
-        self.full.mark.want(raised, &self.driver.directory, &self.driver.inner.runtime);
+        self.full.mark.want(raised, &self.driver.directory, &self.store.runtime());
     }
 
     fn disk_changed(&mut self, was_full: bool) {
@@ -282,7 +282,7 @@ impl Loop {
         if was_full == reason.is_some() {
             return;
         }
-        self.driver.inner.metrics.disk.full.set(i64::from(reason.is_some()));
+        self.store.metrics().disk.full.set(i64::from(reason.is_some()));
         match reason {
             Some(reason) => {
                 tracing::error!(
@@ -307,7 +307,7 @@ impl Loop {
     /// Whether all entries are applied in which the previous process may have raised the alarm. Clients may be served long before that,
     /// because a member that can store nothing does not wait for the others.
     fn has_replayed(&mut self) -> bool {
-        let store = self.store();
+        let store = self.store.clone();
         let applied = store.status().applied;
         if self.full.heard.is_none() && store.has_heard() {
             self.full.heard = Some(applied + store.known_lag());
@@ -321,13 +321,13 @@ impl Loop {
     /// the next write would raise it again.
     fn disarm_alarm(&mut self) {
         let has_replayed = self.has_replayed();
-        let inner = &self.driver.inner;
-        if !inner.open.load(Ordering::Acquire) {
+        let store = &self.store;
+        if !store.is_open() {
             return;
         }
-        let size = inner.status.load().db_size_in_use;
-        let over_quota = inner.limits.load().quota_bytes.is_some_and(|quota| size >= quota);
-        let store = self.store();
+        let size = store.status_ref().db_size_in_use;
+        let over_quota = store.limits().quota_bytes.is_some_and(|quota| size >= quota);
+        let store = self.store.clone();
         // An alarm that is still in flight is disarmed too: once that has succeeded, the alarm can no longer take
         // effect.
         if over_quota || !(self.is_alarm_raised() || store.no_space_may_come()) {

@@ -37,7 +37,7 @@ impl Others {
         self.asked = Some(Instant::now());
         let membership = store.membership();
         lock(&self.heard).asked(membership.voter_ids());
-        let (heard, runtime) = (self.heard.clone(), store.0.runtime.clone());
+        let (heard, runtime) = (self.heard.clone(), store.runtime().clone());
         runtime.spawn(async move {
             let this = store.identity().member_id;
             let others = membership.voter_ids().filter(|id| *id != this && store.peers().tells_disk_room(*id));

@@ -1,7 +1,7 @@
 //! Stubs for etcd metrics that do not apply to Quorate. They exist so that dashboards find them. They stay at 0, and
 //! their help says why.
 
-use super::parts::DISK;
+use super::disk::DISK;
 use super::registry::Registry;
 use super::{counter, gauge, histogram};
 
