@@ -13,7 +13,7 @@ use crate::crd::backup::{QuorateBackup, QuorateBackupSpec};
 use crate::crd::schedule::QuorateBackupSchedule;
 use crate::desired::restore;
 use crate::kubernetes::{FIELD_MANAGER, parameters};
-use crate::observed::Key;
+use crate::observed::ObjectKey;
 use crate::render::{self, job};
 
 use super::{Context, Error, as_operator, only, volumes};
@@ -33,7 +33,7 @@ pub async fn act(client: &Client, namespace: &str, cluster: Option<&Cluster<'_>>
             }
             patch_object_status::<QuorateBackupSchedule>(client, namespace, schedule, status).await
         }
-        Act::DeleteBackup { backup: Key { name, uid, resource_version } } => {
+        Act::DeleteBackup { backup: ObjectKey { name, uid, resource_version } } => {
             let api: Api<QuorateBackup> = Api::namespaced(client.clone(), namespace);
             api.delete(name, &only(uid, Some(resource_version))).await?;
             Ok(())
@@ -43,7 +43,7 @@ pub async fn act(client: &Client, namespace: &str, cluster: Option<&Cluster<'_>>
             let Cluster { desired, template, sources, .. } = cluster.ok_or(Error::NoMember)?;
             let mut document = job::create(desired, template, backup, destination, sources, *unless_taken);
             if let Some(archive) = archive {
-                job::tell_archive(&mut document, archive);
+                job::set_archive(&mut document, archive);
             }
             create_job(client, namespace, document).await
         }
@@ -108,7 +108,7 @@ async fn create_job(client: &Client, namespace: &str, document: Value) -> Result
 async fn patch_object_status<K: Resource<DynamicType = ()>>(
     client: &Client,
     namespace: &str,
-    Key { name, uid, resource_version }: &Key,
+    ObjectKey { name, uid, resource_version }: &ObjectKey,
     status: Value,
 ) -> Result<(), Error> {
     let api: Api<DynamicObject> = Api::namespaced_with(client.clone(), namespace, &ApiResource::erase::<K>(&()));

@@ -201,7 +201,7 @@ mod tests {
 
     use super::*;
     use crate::observe::{self, Credentials, Extras, Observation};
-    use crate::observed::RecordSeen;
+    use crate::observed::ObservedRecord;
     use crate::plan::fixture;
     use crate::record::Work;
     use crate::tls::{Plane, SecretKind};
@@ -278,7 +278,7 @@ mod tests {
         for volume in observed.volumes.values_mut() {
             (volume.request, volume.capacity) = ("2Gi".to_owned(), Some("2Gi".to_owned()));
         }
-        let RecordSeen::Present { record, .. } = &mut observed.record else { panic!("no record") };
+        let ObservedRecord::Present { record, .. } = &mut observed.record else { panic!("no record") };
         record.operation = Some(fixture::operation(2, Work::Join { disk: None }));
         let mut observation = observation(&client, &desired).await;
         observation.observed = observed;

@@ -23,6 +23,7 @@ use crate::observed::Tracked;
 use crate::plan::Action;
 use crate::{member_client, tls};
 
+pub use crate::compat::in_act::*;
 pub use secrets::replaced;
 
 /// Parameters of a write that makes the operator the owner of the written fields.
@@ -83,7 +84,7 @@ impl Error {
 
     /// Whether the request to the API server timed out. It may still have been applied.
     pub fn is_unanswered(&self) -> bool {
-        matches!(self, Self::Kubernetes(error) if kubernetes::is_unanswered(error))
+        matches!(self, Self::Kubernetes(error) if kubernetes::is_timeout(error))
     }
 
     /// Label for metrics.

@@ -6,7 +6,7 @@ use kube::api::{DeleteParams, Preconditions};
 use serde_json::json;
 
 use crate::observe::RECORD_KEY;
-use crate::observed::RecordSeen;
+use crate::observed::ObservedRecord;
 use crate::record::Record;
 use crate::render;
 
@@ -30,12 +30,12 @@ pub async fn replace(context: &Context<'_>, record: &Record, resource_version: &
 /// Rewrites the record unchanged with the desired labels, which drops the GitOps tracking label.
 pub async fn untrack(context: &Context<'_>) -> Result<(), Error> {
     match &context.observation.observed.record {
-        RecordSeen::Present { record, resource_version } => {
+        ObservedRecord::Present { record, resource_version } => {
             let (name, version) = (context.desired.record_name(), Some(resource_version.as_str()));
             let live = api(context).replace(&name, &parameters(), &document(context, record, version)).await?;
             check_untracked(context.desired, &live)
         }
-        RecordSeen::Absent | RecordSeen::Unusable { .. } => Ok(()),
+        ObservedRecord::Absent | ObservedRecord::Unusable { .. } => Ok(()),
     }
 }
 

@@ -6,7 +6,7 @@ use crate::status::rejection::{FAILING, NO_ANSWER, NOT_SUPPORTED, OVERRULED, REF
 use super::Error;
 
 /// The user-facing text of an error.
-pub fn said(error: &Error) -> String {
+pub fn message(error: &Error) -> String {
     match error {
         Error::Kubernetes(kube::Error::Api(status)) => status.message.clone(),
         error => error.to_string(),
@@ -27,7 +27,7 @@ pub fn stall(action: &'static str, error: &Error, tries: u32) -> Option<Stall> {
         error if error.is_unanswered() => {
             format!("{error}: check for a hanging admission webhook, and see the API server's log")
         }
-        error => said(error),
+        error => message(error),
     };
     Some(Stall { reason, message: format!("{action}: {said}") })
 }

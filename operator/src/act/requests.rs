@@ -8,8 +8,8 @@ use serde_json::json;
 
 use crate::crd::operation::{OperationPhase, QuorateOperation, QuorateOperationStatus};
 use crate::crd::{GROUP, whole_seconds};
-use crate::observed::OrderStatus;
-use crate::plan::order_without_cluster;
+use crate::observed::OperationRequestStatus;
+use crate::plan::request_without_cluster;
 
 use super::{Context, Error, as_operator, only};
 
@@ -28,7 +28,7 @@ pub async fn write_status(
     name: &str,
     uid: &str,
     resource_version: &str,
-    status: &OrderStatus,
+    status: &OperationRequestStatus,
 ) -> Result<(), Error> {
     patch_operation_status(&api(context), name, uid, resource_version, status).await?;
     Ok(())
@@ -36,10 +36,10 @@ pub async fn write_status(
 
 /// Reports in the status of a `QuorateOperation` that its cluster does not exist, conditional on the version that was
 /// read.
-pub async fn tell_of_no_cluster(client: &Client, namespace: &str, order: &DynamicObject) -> Result<(), kube::Error> {
+pub async fn report_no_cluster(client: &Client, namespace: &str, order: &DynamicObject) -> Result<(), kube::Error> {
     let cluster = order.data["spec"]["cluster"].as_str().unwrap_or_default();
     let (uid, resource_version) = (order.uid().unwrap_or_default(), order.resource_version().unwrap_or_default());
-    let (api, status) = (orders(client, namespace), order_without_cluster(cluster));
+    let (api, status) = (orders(client, namespace), request_without_cluster(cluster));
     patch_operation_status(&api, &order.name_any(), &uid, &resource_version, &status).await
 }
 
@@ -48,7 +48,7 @@ async fn patch_operation_status(
     name: &str,
     uid: &str,
     resource_version: &str,
-    status: &OrderStatus,
+    status: &OperationRequestStatus,
 ) -> Result<(), kube::Error> {
     let metadata = json!({"uid": uid, "resourceVersion": resource_version});
     let document = json!({"metadata": metadata, "status": to_status(status, Timestamp::now())});
@@ -61,7 +61,7 @@ pub async fn delete(context: &Context<'_>, name: &str, uid: &str, resource_versi
     Ok(())
 }
 
-fn to_status(status: &OrderStatus, now: Timestamp) -> QuorateOperationStatus {
+fn to_status(status: &OperationRequestStatus, now: Timestamp) -> QuorateOperationStatus {
     let kind = match status.phase {
         OperationPhase::Complete => Some("Complete"),
         OperationPhase::Failed => Some("Failed"),
@@ -104,7 +104,7 @@ mod tests {
     #[test]
     fn finished_operation_has_a_condition_and_times_are_whole_seconds() {
         let at = |time: &str| -> Timestamp { time.parse().unwrap() };
-        let status = |phase, finished_at| OrderStatus {
+        let status = |phase, finished_at| OperationRequestStatus {
             phase,
             reason: "QuorumAtRisk".to_owned(),
             message: "main-1 is not ready".to_owned(),

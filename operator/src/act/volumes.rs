@@ -11,7 +11,7 @@ use crate::crd::{
     ANNOTATION_CLAIM_UID, ANNOTATION_CLUSTER_ID, ANNOTATION_DISK_ID, ANNOTATION_MEMBER_ID, ANNOTATION_RESIZED_AT,
     whole_seconds,
 };
-use crate::observed::VolumeMark;
+use crate::observed::VolumeAnnotations;
 
 use super::{Context, Error, as_operator, only};
 use crate::kubernetes::parameters;
@@ -35,7 +35,7 @@ pub async fn mark(
     claim: &str,
     uid: &str,
     resource_version: &str,
-    mark: &VolumeMark,
+    mark: &VolumeAnnotations,
 ) -> Result<(), Error> {
     let patch = json!({
         "metadata": {

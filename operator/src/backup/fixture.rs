@@ -8,7 +8,7 @@ use crate::crd::whole_seconds;
 use crate::desired::Desired;
 
 use super::Cluster;
-use crate::observed::{BackupSeen, JobSeen, JobState};
+use crate::observed::{JobState, ObservedBackup, ObservedJob};
 
 /// Midnight on a day of January 2026.
 pub fn time(day: i64) -> Timestamp {
@@ -17,8 +17,8 @@ pub fn time(day: i64) -> Timestamp {
 }
 
 /// A newly created backup.
-pub fn backup(name: &str) -> BackupSeen {
-    BackupSeen {
+pub fn backup(name: &str) -> ObservedBackup {
+    ObservedBackup {
         name: name.to_owned(),
         uid: format!("uid-{name}"),
         resource_version: "1".to_owned(),
@@ -29,7 +29,7 @@ pub fn backup(name: &str) -> BackupSeen {
 }
 
 /// A verified backup taken on the given day.
-pub fn complete(name: &str, day: i64) -> BackupSeen {
+pub fn complete(name: &str, day: i64) -> ObservedBackup {
     let at = Some(whole_seconds(time(day)));
     let status = QuorateBackupStatus {
         phase: BackupPhase::Complete,
@@ -43,7 +43,7 @@ pub fn complete(name: &str, day: i64) -> BackupSeen {
         finished_at: at,
         ..QuorateBackupStatus::default()
     };
-    BackupSeen { status, ..backup(name) }
+    ObservedBackup { status, ..backup(name) }
 }
 
 /// `spec.backup` with a schedule and a bucket.
@@ -58,7 +58,7 @@ pub fn cluster(desired: &Desired) -> Cluster<'_> {
 }
 
 /// A Job of a backup.
-pub fn job(backup: &BackupSeen, state: JobState) -> JobSeen {
+pub fn job(backup: &ObservedBackup, state: JobState) -> ObservedJob {
     let (uid, owner_uid) = ("job".to_owned(), backup.uid.clone());
-    JobSeen { uid, owner_uid, deleting: false, made_of: String::new(), state }
+    ObservedJob { uid, owner_uid, deleting: false, made_of: String::new(), state }
 }

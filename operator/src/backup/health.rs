@@ -6,7 +6,7 @@ use crate::crd::backup::BackupPhase;
 use crate::crd::status::LastBackupStatus;
 use crate::crd::whole_seconds;
 use crate::desired::Desired;
-use crate::observed::{BackupSeen, Failure, Observed, Unread};
+use crate::observed::{BackupListError, Failure, Observed, ObservedBackup};
 
 use super::{continuous, inventory, run, schedule, status};
 
@@ -28,7 +28,7 @@ pub fn health(desired: &Desired, observed: &Observed, now: Timestamp) -> Option<
         (lost.status.phase, lost.status.reason) = (BackupPhase::Deleted, inventory::MISSING.to_owned());
     }
     let health = of_backups(desired, &made, now)?;
-    if let Some(Unread { why: Failure { reason, message }, .. }) = observed.unread_backups.clone() {
+    if let Some(BackupListError { why: Failure { reason, message }, .. }) = observed.unread_backups.clone() {
         return Some(Health { is_good: false, reason, message, ..health });
     }
     if let Some(Failure { reason, message }) = observed.refused_backup.clone() {
@@ -47,10 +47,10 @@ pub fn health(desired: &Desired, observed: &Observed, now: Timestamp) -> Option<
     })
 }
 
-fn of_backups(desired: &Desired, made: &[BackupSeen], now: Timestamp) -> Option<Health> {
+fn of_backups(desired: &Desired, made: &[ObservedBackup], now: Timestamp) -> Option<Health> {
     let place = desired.backup.as_ref()?.destination.place();
-    let is_here = |one: &BackupSeen| one.status.place.as_ref().is_none_or(|its| *its == place);
-    let own: Vec<&BackupSeen> = made.iter().filter(|one| one.is_of(desired) && is_here(one)).collect();
+    let is_here = |one: &ObservedBackup| one.status.place.as_ref().is_none_or(|its| *its == place);
+    let own: Vec<&ObservedBackup> = made.iter().filter(|one| one.is_of(desired) && is_here(one)).collect();
     let good = own.iter().filter(|one| one.is_complete()).filter_map(|one| {
         let (name, time) = (one.status.name.clone()?, whole_seconds(one.status.time.as_ref()?.0));
         Some(LastBackupStatus { name, time, revision: one.status.revision? })
@@ -93,7 +93,7 @@ fn of_backups(desired: &Desired, made: &[BackupSeen], now: Timestamp) -> Option<
 }
 
 /// Explains why there is no successful backup yet.
-fn none_yet(desired: &Desired, own: &[&BackupSeen]) -> String {
+fn none_yet(desired: &Desired, own: &[&ObservedBackup]) -> String {
     let has_schedule = desired.backup.as_ref().is_some_and(|backup| backup.schedule.is_some());
     match own.iter().find(|one| !one.status.phase.is_over()) {
         Some(first) => format!("{} is not complete yet{}", first.name, run::stuck(first)),
@@ -107,7 +107,7 @@ mod tests {
     use super::*;
     use crate::backup::fixture::{asks, backup, complete, time};
     use crate::crd::backup::OF_CLUSTER;
-    use crate::observed::ContinuousSeen;
+    use crate::observed::ObservedContinuousBackup;
     use crate::plan::fixture;
 
     #[test]
@@ -161,7 +161,8 @@ mod tests {
         let expected = "cannot create the next backup: it may not be created; the newest good backup is good-stored";
         assert_eq!(said(&observed), (false, "Refused".to_owned(), expected.to_owned()));
         observed.backups.clear();
-        observed.unread_backups = Some(Unread { why: failure("NotPermitted", "it may not list"), may_pass: false });
+        observed.unread_backups =
+            Some(BackupListError { why: failure("NotPermitted", "it may not list"), may_pass: false });
         assert_eq!(said(&observed), (false, "NotPermitted".to_owned(), "it may not list".to_owned()));
     }
 
@@ -176,7 +177,7 @@ mod tests {
             (said.is_good, said.reason, said.message)
         };
         assert_eq!(said(&observed).2, "the newest good backup is good-stored");
-        observed.continuous = Some(ContinuousSeen::default());
+        observed.continuous = Some(ObservedContinuousBackup::default());
         assert!(said(&observed).2.ends_with("good-stored, and continuous backup is up to date"));
         observed.continuous.as_mut().unwrap().behind = jiff::SignedDuration::from_secs(11);
         assert_eq!(said(&observed), (true, "Verified".to_owned(), "the newest good backup is good-stored".to_owned()));
@@ -194,7 +195,7 @@ mod tests {
         desired.backup = Some(asks("0 0 * * *"));
         let good = complete("good", 2);
         let last =
-            |desired: &_, one: &BackupSeen| of_backups(desired, std::slice::from_ref(one), time(3)).unwrap().last;
+            |desired: &_, one: &ObservedBackup| of_backups(desired, std::slice::from_ref(one), time(3)).unwrap().last;
         assert!(last(&desired, &good).is_some());
         let (mut elsewhere, mut deleted) = (good.clone(), good.clone());
         elsewhere.status.place = Some("gs://b".to_owned());

@@ -4,7 +4,7 @@
 use jiff::{SignedDuration, Timestamp};
 
 use crate::crd::backup::BackupPhase;
-use crate::observed::{BackupSeen, Failure, Inventory, Observed};
+use crate::observed::{Failure, Inventory, Observed, ObservedBackup};
 
 use super::{Act, status};
 
@@ -15,7 +15,7 @@ const MARGIN: SignedDuration = SignedDuration::from_secs(5);
 
 impl Inventory {
     /// Whether this inventory of `destination` proves that a backup is gone which was complete before the listing.
-    pub(super) fn lacks(&self, destination: &str, backup: &BackupSeen) -> bool {
+    pub(super) fn lacks(&self, destination: &str, backup: &ObservedBackup) -> bool {
         let name = backup.status.name.as_ref().filter(|_| backup.is_complete() && backup.is_stored_in(destination));
         name.is_some_and(|name| {
             let omitted = self.oldest.as_ref().zip(self.newest.first());
@@ -26,7 +26,7 @@ impl Inventory {
 
 /// UIDs of the complete backups that the continuous backup pod does not find.
 pub(crate) fn missing(observed: &Observed) -> Vec<String> {
-    let is_missing = |backup: &BackupSeen| {
+    let is_missing = |backup: &ObservedBackup| {
         let pod = observed.continuous.as_ref()?;
         let inventory = pod.report.as_ref()?.inventory.as_ref()?;
         let age = SignedDuration::from_secs(inventory.age_seconds.into());
@@ -47,11 +47,11 @@ pub(super) fn taken(observed: &Observed) -> Option<Failure> {
 }
 
 /// Records that a backup is gone.
-pub(super) fn mark(backup: &BackupSeen, now: Timestamp) -> Option<(Act, String)> {
-    status::tell(backup, BackupPhase::Deleted, MISSING, message(backup), now, |_| {})
+pub(super) fn mark(backup: &ObservedBackup, now: Timestamp) -> Option<(Act, String)> {
+    status::write_status(backup, BackupPhase::Deleted, MISSING, message(backup), now, |_| {})
 }
 
-pub(super) fn message(backup: &BackupSeen) -> String {
+pub(super) fn message(backup: &ObservedBackup) -> String {
     let [name, destination] =
         [&backup.status.name, &backup.status.place].map(|text| text.as_deref().unwrap_or_default());
     format!("backup {name} is missing from {destination}: check the lifecycle rules and who can delete objects there")
@@ -63,16 +63,17 @@ mod tests {
     use super::*;
     use crate::backup::fixture::{asks, complete, time};
     use crate::desired::Desired;
-    use crate::observed::{ContinuousSeen, Shipped};
+    use crate::observed::{FollowReport, ObservedContinuousBackup};
     use crate::plan::fixture;
 
     fn listed(destination: &str, inventory: &str) -> Observed {
-        let report = Some(Shipped { inventory: serde_json::from_str(inventory).unwrap(), ..Shipped::default() });
-        let pod = ContinuousSeen {
+        let report =
+            Some(FollowReport { inventory: serde_json::from_str(inventory).unwrap(), ..FollowReport::default() });
+        let pod = ObservedContinuousBackup {
             destination: Some(destination.to_owned()),
             asked_at: time(6),
             report,
-            ..ContinuousSeen::default()
+            ..ObservedContinuousBackup::default()
         };
         let backups = (1..=5).map(|day| complete(&day.to_string(), day)).collect();
         Observed { continuous: Some(pod), backups, ..fixture::nothing() }

@@ -23,10 +23,11 @@ use crate::crd::backup::{BackupPhase, QuorateBackupSpec, QuorateBackupStatus};
 use crate::crd::destination::DestinationSpec;
 use crate::crd::schedule::QuorateBackupScheduleStatus;
 use crate::desired::{Desired, Template, quantity_bytes};
-use crate::observed::{BackupSeen, JobSeen, Key, Observed, ScheduleSeen};
-use crate::plan::{Facts, sleeps};
+use crate::observed::{ObjectKey, Observed, ObservedBackup, ObservedJob, ObservedSchedule};
+use crate::plan::{Facts, is_hibernating};
 use crate::reason::NewEvent;
 
+pub use crate::compat::in_backup::*;
 pub use health::{Health, health};
 pub(crate) use inventory::missing;
 pub use run::refused;
@@ -35,17 +36,17 @@ pub use run::refused;
 #[derive(Clone, Debug, Default)]
 pub struct Backups {
     /// The oldest first.
-    pub made: Vec<BackupSeen>,
-    pub schedules: Vec<ScheduleSeen>,
+    pub made: Vec<ObservedBackup>,
+    pub schedules: Vec<ObservedSchedule>,
     /// By name.
-    pub jobs: BTreeMap<String, JobSeen>,
+    pub jobs: BTreeMap<String, ObservedJob>,
     /// The live continuous backup Deployment.
     pub continuous: Option<Value>,
 }
 
 impl Backups {
     /// The backup that is running or being verified.
-    pub fn under_way(&self) -> Option<&BackupSeen> {
+    pub fn under_way(&self) -> Option<&ObservedBackup> {
         self.made.iter().find(|backup| matches!(backup.status.phase, BackupPhase::Running | BackupPhase::Verifying))
     }
 }
@@ -76,7 +77,7 @@ impl<'a> Cluster<'a> {
         let template = observed.record.record().map_or(&desired.template, |record| &record.template).clone();
         let sizes = observed.volumes.values().map(|volume| &volume.request).chain([&desired.storage.size]);
         let room = sizes.max_by_key(|size| quantity_bytes(size).unwrap_or(0)).cloned().unwrap_or_default();
-        Self { desired, template, sources, sleeps: sleeps(desired, observed), room, missing: missing(observed) }
+        Self { desired, template, sources, sleeps: is_hibernating(desired, observed), room, missing: missing(observed) }
     }
 }
 
@@ -86,18 +87,23 @@ pub enum Act {
     /// Creates a `QuorateBackup`.
     Ask { name: String, spec: Box<QuorateBackupSpec> },
     /// Writes the status of a `QuorateBackup`.
-    WriteStatus { backup: Key, status: Box<QuorateBackupStatus> },
+    WriteStatus { backup: ObjectKey, status: Box<QuorateBackupStatus> },
     /// Runs `quoratectl backup create` in a Job. With `unless_taken`, it fails if the destination holds only other
     /// clusters' backups. `archive` is the name under which this cluster's backups are stored there, if it has any.
-    Create { backup: Box<BackupSeen>, destination: Box<DestinationSpec>, unless_taken: bool, archive: Option<String> },
+    Create {
+        backup: Box<ObservedBackup>,
+        destination: Box<DestinationSpec>,
+        unless_taken: bool,
+        archive: Option<String>,
+    },
     /// Runs `quoratectl backup verify` in a Job, which checks the backup by restoring it.
-    Verify { backup: Box<BackupSeen>, destination: Box<DestinationSpec>, stored: String },
+    Verify { backup: Box<ObservedBackup>, destination: Box<DestinationSpec>, stored: String },
     /// Deletes a Job whose result is lost or that cannot make progress. It is recreated when it can run.
     DeleteJob { job: String, uid: String },
     /// Deletes a `QuorateBackup`.
-    DeleteBackup { backup: Key },
+    DeleteBackup { backup: ObjectKey },
     /// Writes the status of a `QuorateBackupSchedule`.
-    WriteScheduleStatus { schedule: Key, status: Box<QuorateBackupScheduleStatus> },
+    WriteScheduleStatus { schedule: ObjectKey, status: Box<QuorateBackupScheduleStatus> },
     /// Creates or updates the continuous backup Deployment.
     Ship { document: Box<Value> },
     /// Deletes the continuous backup Deployment.
@@ -144,7 +150,7 @@ pub fn event(
     seen: &Backups,
     act: &Act,
     why: &str,
-) -> Option<(&'static str, Key, NewEvent)> {
+) -> Option<(&'static str, ObjectKey, NewEvent)> {
     let event = |warning, reason, subject: &str| NewEvent {
         warning,
         reason,
@@ -166,7 +172,7 @@ pub fn event(
         }
         Act::Ship { .. } | Act::StopShipping { .. } => {
             let Desired { name, uid, .. } = cluster?.desired;
-            let key = Key { name: name.clone(), uid: uid.clone(), resource_version: String::new() };
+            let key = ObjectKey { name: name.clone(), uid: uid.clone(), resource_version: String::new() };
             let is_shipped = matches!(act, Act::Ship { .. });
             let reason = if is_shipped { "ContinuousBackup" } else { "ContinuousBackupStopped" };
             Some(("QuorateCluster", key, event(false, reason, "")))
@@ -183,7 +189,7 @@ const JOB_MAX: SignedDuration = SignedDuration::from_secs(30);
 const IDLE_MAX: SignedDuration = SignedDuration::from_mins(10);
 
 /// How long to sleep if nothing changes. A reconcile of the cluster ends a wait for the cluster or for its quorum.
-pub fn rests(cluster: Option<&Cluster<'_>>, seen: &Backups, now: Timestamp) -> SignedDuration {
+pub fn idle_time(cluster: Option<&Cluster<'_>>, seen: &Backups, now: Timestamp) -> SignedDuration {
     let next = cluster.and_then(|cluster| schedule::wakes(cluster, seen, now));
     let until = next.map_or(IDLE_MAX, |next| next.duration_since(now));
     let began = seen.under_way().and_then(|backup| backup.status.started_at.as_ref());

@@ -3,12 +3,12 @@
 
 use crate::crd::backup::{BackupPhase, OF_CLUSTER, OF_HIBERNATION, OF_UPDATE};
 use crate::desired::Desired;
-use crate::observed::BackupSeen;
+use crate::observed::ObservedBackup;
 
 use super::{Act, Backups};
 
 /// The backup with the destination and the verification settings that apply now.
-pub(super) fn current(desired: &Desired, seen: &Backups, backup: &BackupSeen) -> BackupSeen {
+pub(super) fn current(desired: &Desired, seen: &Backups, backup: &ObservedBackup) -> ObservedBackup {
     let (origin, of_cluster) = (backup.spec.schedule.as_deref(), desired.backup.as_ref());
     let schedule = seen.schedules.iter().find(|one| Some(one.name.as_str()) == origin).map(|one| &one.spec);
     let mut current = backup.clone();

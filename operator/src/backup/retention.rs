@@ -10,8 +10,8 @@
 use jiff::{SignedDuration, Timestamp};
 
 use crate::crd::backup::{BackupPhase, OF_CLUSTER, RetentionSpec};
-use crate::observed::BackupSeen;
-use crate::observed::report::Made;
+use crate::observed::ObservedBackup;
+use crate::observed::report::CreateReport;
 
 use super::{Act, Backups, due};
 
@@ -30,28 +30,28 @@ pub(super) fn next(seen: &Backups, now: Timestamp) -> Option<(Act, String)> {
 }
 
 fn expired(seen: &Backups, now: Timestamp) -> Option<(Act, String)> {
-    let has_pruned = |one: &&BackupSeen| is_stored(one) || one.status.reason == FULL;
-    let began = |one: &&BackupSeen| one.status.started_at.as_ref().map(|at| at.0);
+    let has_pruned = |one: &&ObservedBackup| is_stored(one) || one.status.reason == FULL;
+    let began = |one: &&ObservedBackup| one.status.started_at.as_ref().map(|at| at.0);
     let last = seen.made.iter().filter(has_pruned).max_by_key(began)?;
     let RetentionSpec { keep_last, keep_days } = last.spec.retention;
     if keep_last.is_none() && keep_days.is_none() {
         return None;
     }
     // Pruning does not touch other destinations or the backups of other clusters.
-    let is_here = |one: &&BackupSeen| is_stored(one) && one.status.place == last.status.place;
+    let is_here = |one: &&ObservedBackup| is_stored(one) && one.status.place == last.status.place;
     let here = seen.made.iter().filter(is_here).filter_map(|one| Some((time(one)?, one)));
-    let mut stored: Vec<(Timestamp, &BackupSeen)> = here.collect();
+    let mut stored: Vec<(Timestamp, &ObservedBackup)> = here.collect();
     stored.sort_by_key(|(time, _)| std::cmp::Reverse(*time));
     let newest = stored.first().map(|(_, one)| *one);
     let archive = last.status.archive.as_ref().or_else(|| newest?.status.archive.as_ref());
-    let counts = |one: &BackupSeen| one.uid == last.uid || one.status.reason != DAMAGED;
+    let counts = |one: &ObservedBackup| one.uid == last.uid || one.status.reason != DAMAGED;
     stored.retain(|(_, one)| one.status.archive.as_ref() == archive && counts(one));
-    let is_verified = |one: &BackupSeen| {
+    let is_verified = |one: &ObservedBackup| {
         one.is_complete() && one.status.reason != super::status::NOT_VERIFIED || one.status.reason == LOG_DAMAGED
     };
     let verified = stored.iter().map(|(_, one)| *one).find(|one| is_verified(one) && one.uid != last.uid);
     let since = last.finished_at().unwrap_or(now);
-    let is_kept = |index: usize, time: Timestamp, one: &BackupSeen| {
+    let is_kept = |index: usize, time: Timestamp, one: &ObservedBackup| {
         let is_among_last = keep_last.is_some_and(|count| index < usize::try_from(count).unwrap_or(usize::MAX));
         let is_young =
             keep_days.is_some_and(|days| since.duration_since(time) <= SignedDuration::from_hours(24 * days));
@@ -65,8 +65,13 @@ fn expired(seen: &Backups, now: Timestamp) -> Option<(Act, String)> {
 /// Deletes the next object whose backup `quoratectl` reported as pruned after creating `by`. `quoratectl` also counts
 /// backups that have no object: manual ones, and those taken because changes were compacted before continuous backup
 /// stored them.
-pub(super) fn deleted(seen: &Backups, by: &BackupSeen, made: &Made, now: Timestamp) -> Option<(Act, String)> {
-    let is_gone = |one: &&BackupSeen| {
+pub(super) fn deleted(
+    seen: &Backups,
+    by: &ObservedBackup,
+    made: &CreateReport,
+    now: Timestamp,
+) -> Option<(Act, String)> {
+    let is_gone = |one: &&ObservedBackup| {
         let is_here = one.status.place == by.status.place && one.status.archive.as_ref() == Some(&made.cluster);
         is_here && one.is_complete() && one.status.name.as_ref().is_some_and(|name| made.deleted.contains(name))
     };
@@ -74,19 +79,19 @@ pub(super) fn deleted(seen: &Backups, by: &BackupSeen, made: &Made, now: Timesta
 }
 
 /// Deletes an object, or marks it as pruned by the retention of `by`.
-fn forget(seen: &Backups, one: &BackupSeen, by: &BackupSeen, now: Timestamp) -> Option<(Act, String)> {
+fn forget(seen: &Backups, one: &ObservedBackup, by: &ObservedBackup, now: Timestamp) -> Option<(Act, String)> {
     if one.spec.schedule.is_some() && !is_last_run(seen, one, now) {
         let why = format!("expired under spec.retention of {}", by.name);
         return Some((Act::DeleteBackup { backup: one.key() }, why));
     }
     let message = format!("deleted from the destination under spec.retention of {}", by.name);
-    super::status::tell(one, BackupPhase::Deleted, "Retention", message, now, |_| {})
+    super::status::write_status(one, BackupPhase::Deleted, "Retention", message, now, |_| {})
 }
 
 /// Whether this object records the last run of the schedule in `spec.backup`. Deleting it would start another backup
 /// immediately.
-fn is_last_run(seen: &Backups, one: &BackupSeen, now: Timestamp) -> bool {
-    let run = |one: &BackupSeen| {
+fn is_last_run(seen: &Backups, one: &ObservedBackup, now: Timestamp) -> bool {
+    let run = |one: &ObservedBackup| {
         let is_of_cluster = one.spec.schedule.as_deref() == Some(OF_CLUSTER);
         one.spec.scheduled_at.as_ref().filter(|_| is_of_cluster).map(|at| at.0)
     };
@@ -98,7 +103,7 @@ fn obsolete_last_run(seen: &Backups, now: Timestamp) -> Option<(Act, String)> {
     let mut deleted = seen.made.iter().filter(|one| one.status.phase == BackupPhase::Deleted);
     // A loss stays visible until there is a newer backup.
     let is_replaced =
-        |lost: &BackupSeen| seen.made.iter().any(|one| one.is_complete() && one.finished_at() > lost.finished_at());
+        |lost: &ObservedBackup| seen.made.iter().any(|one| one.is_complete() && one.finished_at() > lost.finished_at());
     let one = deleted.find(|one| {
         one.spec.schedule.is_some() && (!one.is_missing() || is_replaced(one)) && !is_last_run(seen, one, now)
     })?;
@@ -106,12 +111,12 @@ fn obsolete_last_run(seen: &Backups, now: Timestamp) -> Option<(Act, String)> {
 }
 
 /// Whether the backup was created and is believed to still exist. It may be corrupt or not yet verified.
-fn is_stored(backup: &BackupSeen) -> bool {
+fn is_stored(backup: &ObservedBackup) -> bool {
     backup.status.name.is_some() && backup.status.phase != BackupPhase::Deleted
 }
 
 /// The time of the cluster state in the backup.
-fn time(backup: &BackupSeen) -> Option<Timestamp> {
+fn time(backup: &ObservedBackup) -> Option<Timestamp> {
     backup.status.time.as_ref().map(|at| at.0)
 }
 
@@ -120,7 +125,7 @@ fn failed(seen: &Backups) -> Option<(Act, String)> {
     let failed = seen.made.iter().enumerate().rev().filter(|(_, one)| one.status.phase == BackupPhase::Failed);
     let mut earlier = failed.filter(|(_, one)| one.spec.schedule.is_some()).skip(FAILED_KEPT);
     // The last finished backup of a schedule determines its health, so it is kept.
-    let is_followed = |index: usize, one: &BackupSeen| {
+    let is_followed = |index: usize, one: &ObservedBackup| {
         let mut later = seen.made.iter().skip(index + 1).filter(|later| later.status.phase.is_over());
         later.any(|later| later.spec.schedule == one.spec.schedule)
     };
@@ -163,7 +168,7 @@ mod tests {
             (Some(1), Some(4), vec!["b1"]),
             (None, Some(1), vec!["b5", "b1"]),
         ] {
-            let mut made: Vec<BackupSeen> = days.iter().map(|day| complete(&format!("b{day}"), *day)).collect();
+            let mut made: Vec<ObservedBackup> = days.iter().map(|day| complete(&format!("b{day}"), *day)).collect();
             for one in &mut made {
                 one.spec.schedule = Some(OF_CLUSTER.to_owned());
                 one.spec.retention = RetentionSpec { keep_last, keep_days };
@@ -175,7 +180,7 @@ mod tests {
     #[test]
     fn user_created_objects_are_marked_deleted_and_other_destinations_are_left_alone() {
         let names = ["of-a-person", "elsewhere", "of-another", "before", "newest"];
-        let mut made: Vec<BackupSeen> = names.iter().zip(1..).map(|(name, day)| complete(name, day)).collect();
+        let mut made: Vec<ObservedBackup> = names.iter().zip(1..).map(|(name, day)| complete(name, day)).collect();
         made[1].status.place = Some("gs://b".to_owned());
         made[2].status.archive = Some("another".to_owned());
         made[4].spec.retention = RetentionSpec { keep_last: Some(1), keep_days: None };
@@ -194,7 +199,7 @@ mod tests {
             (BackupPhase::Failed, "PlaceFull", None, 5, vec!["!b1"]),
             (BackupPhase::Failed, "PlaceRefuses", None, 5, vec![]),
         ] {
-            let mut made: Vec<BackupSeen> = [1, 5, 8].map(|day| complete(&format!("b{day}"), day)).into();
+            let mut made: Vec<ObservedBackup> = [1, 5, 8].map(|day| complete(&format!("b{day}"), day)).into();
             let mut last = complete("b9", 9);
             (last.status.phase, last.status.reason) = (phase, reason.to_owned());
             (last.status.name, last.spec.retention) = (name.map(str::to_owned), keep(keep_days));
@@ -213,7 +218,7 @@ mod tests {
     #[test]
     fn corrupt_backup_does_not_count_towards_keep_last() {
         for (reason, expected) in [("Damaged", vec!["!b1"]), ("NotRestored", vec!["!b5", "!b1"])] {
-            let mut made: Vec<BackupSeen> = [1, 5, 7, 8, 9].map(|day| complete(&format!("b{day}"), day)).into();
+            let mut made: Vec<ObservedBackup> = [1, 5, 7, 8, 9].map(|day| complete(&format!("b{day}"), day)).into();
             (made[3].status.phase, made[3].status.reason) = (BackupPhase::Failed, reason.to_owned());
             made[4].spec.retention = RetentionSpec { keep_last: Some(3), keep_days: None };
             assert_eq!(gone(Backups { made, ..Backups::default() }), expected, "{reason}");

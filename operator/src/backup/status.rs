@@ -5,7 +5,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 
 use crate::crd::backup::{BackupPhase, QuorateBackupStatus};
 use crate::crd::whole_seconds;
-use crate::observed::BackupSeen;
+use crate::observed::ObservedBackup;
 
 use super::Act;
 
@@ -21,8 +21,8 @@ pub(super) const POD_BLOCKED: &str = "PodBlocked";
 const MESSAGE_CHARS_MAX: usize = 1_024;
 
 /// Plans a status write, unless the status is unchanged.
-pub(super) fn tell(
-    backup: &BackupSeen,
+pub(super) fn write_status(
+    backup: &ObservedBackup,
     phase: BackupPhase,
     reason: &str,
     message: String,
@@ -50,6 +50,6 @@ pub(super) fn tell(
     (status != backup.status).then(|| (Act::WriteStatus { backup: backup.key(), status: Box::new(status) }, message))
 }
 
-pub(super) fn since(backup: &BackupSeen, condition: &str) -> Option<Timestamp> {
+pub(super) fn since(backup: &ObservedBackup, condition: &str) -> Option<Timestamp> {
     backup.status.conditions.iter().find(|one| one.type_ == condition).map(|one| one.last_transition_time.0)
 }

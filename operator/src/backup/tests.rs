@@ -47,14 +47,14 @@ impl World {
             };
             let suffix = if matches!(act, Act::Create { .. }) { "create" } else { "verify" };
             match act {
-                Act::Ask { name, spec } => seen.made.push(BackupSeen { spec: *spec, ..backup(&name) }),
+                Act::Ask { name, spec } => seen.made.push(ObservedBackup { spec: *spec, ..backup(&name) }),
                 Act::WriteStatus { backup, status } => {
                     seen.made.iter_mut().find(|one| one.name == backup.name).unwrap().status = *status;
                 }
                 Act::Create { backup, destination, .. } | Act::Verify { backup, destination, .. } => {
                     let made_of = crate::render::job::backup_made_of(&cluster.template, &backup, &destination);
                     let running = job(&backup, JobState::Running { trouble: String::new() });
-                    seen.jobs.insert(format!("{}-{suffix}", backup.name), JobSeen { made_of, ..running });
+                    seen.jobs.insert(format!("{}-{suffix}", backup.name), ObservedJob { made_of, ..running });
                     self.used = *destination;
                 }
                 Act::DeleteJob { job, .. } => drop(seen.jobs.remove(&job)),

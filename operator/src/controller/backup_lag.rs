@@ -12,7 +12,7 @@ use crate::observed::{Failure, Observed};
 
 /// By namespace and name of the cluster. A cluster without an entry has not been reconciled by this process.
 #[derive(Default)]
-pub(super) struct Shipping(Mutex<HashMap<String, Memory>>);
+pub(super) struct BackupLag(Mutex<HashMap<String, Memory>>);
 
 #[derive(Default)]
 struct Memory {
@@ -21,7 +21,7 @@ struct Memory {
     refused: Option<Failure>,
 }
 
-impl Shipping {
+impl BackupLag {
     /// Sets or clears the reason for which Kubernetes rejects the Deployment.
     pub(super) fn note(&self, cluster: &str, refused: Option<Failure>) {
         let mut all = self.all();
@@ -81,14 +81,14 @@ mod tests {
     use super::*;
     use crate::backup;
     use crate::backup::fixture::{asks, complete, time};
-    use crate::observed::{ContinuousSeen, Shipped};
+    use crate::observed::{FollowReport, ObservedContinuousBackup};
     use crate::plan::fixture;
 
     #[test]
     fn new_operator_resumes_from_the_lag_in_the_status() {
         let desired = Desired { backup: Some(asks("0 0 * * *")), ..fixture::desired(3) };
         let now = time(2) + SignedDuration::from_hours(1);
-        let behind = |shipping: &Shipping, shown: Option<i64>, seen: Option<ContinuousSeen>| {
+        let behind = |shipping: &BackupLag, shown: Option<i64>, seen: Option<ObservedContinuousBackup>| {
             let mut observed =
                 Observed { continuous: seen, backups: vec![complete("good", 2)], ..fixture::running(&desired, 3) };
             let shown = shown.map(|behind_seconds| ContinuousBackupStatus { behind_seconds, behind_revisions: None });
@@ -97,26 +97,27 @@ mod tests {
             (observed.continuous.map(|seen| seen.behind.as_secs()), said.is_good)
         };
         let (reason, message) = ("PlaceFull".to_owned(), "no room is left".to_owned());
-        let report = Some(Shipped { behind_revisions: 32, behind_seconds: None, reason, message, inventory: None });
-        let full = || Some(ContinuousSeen { report: report.clone(), ..ContinuousSeen::default() });
-        assert_eq!(behind(&Shipping::default(), Some(4_096), full()), (Some(2_048), false));
-        let ready = Some(ContinuousSeen { is_ready: true, ..ContinuousSeen::default() });
-        assert_eq!(behind(&Shipping::default(), Some(4_096), ready), (Some(0), true));
-        let silent = || Some(ContinuousSeen::default());
+        let report =
+            Some(FollowReport { behind_revisions: 32, behind_seconds: None, reason, message, inventory: None });
+        let full = || Some(ObservedContinuousBackup { report: report.clone(), ..ObservedContinuousBackup::default() });
+        assert_eq!(behind(&BackupLag::default(), Some(4_096), full()), (Some(2_048), false));
+        let ready = Some(ObservedContinuousBackup { is_ready: true, ..ObservedContinuousBackup::default() });
+        assert_eq!(behind(&BackupLag::default(), Some(4_096), ready), (Some(0), true));
+        let silent = || Some(ObservedContinuousBackup::default());
         for (shown, seconds) in [(None, 0), (Some(0), 0), (Some(64), 32)] {
-            let said = behind(&Shipping::default(), shown, silent());
+            let said = behind(&BackupLag::default(), shown, silent());
             assert_eq!(said, (Some(seconds), true), "its pod is started anew, too");
         }
-        let begins = Shipping::default();
+        let begins = BackupLag::default();
         assert_eq!(behind(&begins, None, None), (None, true));
         assert_eq!(behind(&begins, Some(4_096), silent()), (Some(0), true), "this process knows better");
     }
 
     #[test]
     fn lag_grows_while_the_pod_does_not_report_it() {
-        let shipping = Shipping::default();
+        let shipping = BackupLag::default();
         let mut desired = Desired { backup: Some(asks("0 0 * * *")), ..fixture::desired(3) };
-        let behind_of = |desired: &Desired, second: i64, seen: Option<ContinuousSeen>| {
+        let behind_of = |desired: &Desired, second: i64, seen: Option<ObservedContinuousBackup>| {
             let mut observed = Observed { continuous: seen, ..fixture::nothing() };
             shipping.complete(desired, &mut observed, None, Timestamp::from_second(second).unwrap());
             observed.continuous.map(|seen| seen.behind.as_secs())
@@ -124,16 +125,18 @@ mod tests {
         let behind = |second, seen| behind_of(&desired, second, seen);
         let told = |seconds| {
             let (reason, message) = (String::new(), String::new());
-            let report = Shipped { behind_revisions: 0, behind_seconds: seconds, reason, message, inventory: None };
-            Some(ContinuousSeen { report: Some(report), ..ContinuousSeen::default() })
+            let report =
+                FollowReport { behind_revisions: 0, behind_seconds: seconds, reason, message, inventory: None };
+            Some(ObservedContinuousBackup { report: Some(report), ..ObservedContinuousBackup::default() })
         };
-        let silent = || Some(ContinuousSeen::default());
+        let silent = || Some(ObservedContinuousBackup::default());
         assert_eq!(behind(1_000, silent()), Some(0), "nothing is known yet");
         assert_eq!(behind(1_100, silent()), Some(100));
         assert_eq!(behind(1_200, told(Some(3))), Some(3));
         assert_eq!(behind(1_260, silent()), Some(63));
         assert_eq!(behind(1_270, told(None)), Some(73), "it was started again, and has not caught up");
-        let reached_by_its_kubelet = Some(ContinuousSeen { is_ready: true, ..ContinuousSeen::default() });
+        let reached_by_its_kubelet =
+            Some(ObservedContinuousBackup { is_ready: true, ..ObservedContinuousBackup::default() });
         assert_eq!(behind(1_300, reached_by_its_kubelet), Some(0));
         assert_eq!((behind(1_400, None), behind(1_500, silent())), (None, Some(0)), "it began anew");
         let refused = Failure { reason: "Refused".to_owned(), message: "it is forbidden".to_owned() };

@@ -54,14 +54,14 @@ pub(super) struct WorkQueue(Mutex<HashMap<String, Item>>);
 struct Item {
     due: Instant,
     is_busy: bool,
-    seen: Option<Seen>,
+    seen: Option<ClusterSummary>,
     /// Why the next `QuorateBackup` cannot be created. There is no object whose status could hold this.
     refused: Option<Failure>,
 }
 
 /// The cluster state that a backup may be waiting on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Seen {
+pub(super) struct ClusterSummary {
     /// Generation of the cluster's spec.
     pub generation: i64,
     pub has_quorum: bool,
@@ -88,7 +88,7 @@ impl WorkQueue {
     }
 
     /// Records the state that a reconcile observed. `asks` is whether the spec configures backups.
-    pub(super) fn note(&self, cluster: &str, seen: Seen, asks: bool) {
+    pub(super) fn note(&self, cluster: &str, seen: ClusterSummary, asks: bool) {
         let known = self.all().get(cluster).map(|item| item.seen);
         if known.is_none() && !asks || known == Some(Some(seen)) {
             return;
@@ -230,7 +230,7 @@ async fn round(shared: &Shared, name: &str) -> Result<Option<Duration>, Error> {
         let now = Timestamp::now();
         let Some((act, why)) = backup::next(of_cluster.as_ref(), &seen, now) else {
             shared.backups.refuse(name, None);
-            let pause = backup::rests(of_cluster.as_ref(), &seen, now);
+            let pause = backup::idle_time(of_cluster.as_ref(), &seen, now);
             return Ok(Some(pause.unsigned_abs()));
         };
         if let Some(pause) = perform(shared, name, of_cluster.as_ref(), &seen, &act, &why).await? {
@@ -276,7 +276,7 @@ async fn perform(
         let refused = done.as_ref().err().and_then(|error| persistent_rejection(&act, error));
         match act {
             Act::Ask { .. } => shared.backups.refuse(owner, refused.clone()),
-            _ => shared.shipping.note(owner, refused.clone()),
+            _ => shared.backup_lag.note(owner, refused.clone()),
         }
         if let Some(Failure { message, .. }) = refused {
             tracing::warn!(cluster = owner, action = name, error = message, "Kubernetes rejected the action");
@@ -316,7 +316,7 @@ async fn perform(
 /// Why Kubernetes rejects an action, if the rejection will persist. The backup's name is omitted: it changes every
 /// minute, and every status change triggers a reconcile.
 fn persistent_rejection(act: &Act, error: &act::Error) -> Option<Failure> {
-    let said = (error.is_refused() || error.is_overruled()).then(|| act::rejection::said(error))?;
+    let said = (error.is_refused() || error.is_overruled()).then(|| act::rejection::message(error))?;
     let message = match act {
         Act::Ask { name, .. } => said.replace(&format!(" \"{name}\""), ""),
         _ => said,
@@ -347,7 +347,7 @@ mod tests {
     fn clusters_are_processed_when_they_change_or_are_due() {
         let (queue, start) = (WorkQueue::default(), Instant::now());
         let at = |seconds| start + Duration::from_secs(seconds);
-        let seen = |generation, has_quorum| Seen { generation, has_quorum, edition: 0, missing: 0 };
+        let seen = |generation, has_quorum| ClusterSummary { generation, has_quorum, edition: 0, missing: 0 };
         queue.note("team/main", seen(1, true), false);
         assert!(queue.take(8, at(1)).is_empty(), "nobody asks for backups");
         queue.note("team/main", seen(1, true), true);

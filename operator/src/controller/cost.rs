@@ -65,14 +65,14 @@ async fn of_half_an_hour(change: impl FnOnce(&mut Value), kind: &str) -> (u32, S
     let server: Router = Router::new().fallback(answer).with_state(memory.clone());
     let (client, platform) = (Client::new(server, "team"), Platform::default());
     let shared = Shared::new(client, platform, Arc::default(), "counted", OwnLease::unlimited());
-    shared.open_orders.note(None, watcher::Event::InitDone);
+    shared.open_requests.note(None, watcher::Event::InitDone);
     let (start, mut passed, mut before) = (Instant::now(), Duration::ZERO, 0);
     while passed < Duration::from_secs(3_600) {
         if passed < Duration::from_secs(1_800) {
             before = memory.requests.load(Ordering::Relaxed);
         }
         let (object, at) = (memory.object.lock().unwrap().clone(), start + passed);
-        let next = rounds(&serde_json::from_value(object).unwrap(), &shared, at).await.unwrap();
+        let next = reconcile_until_idle(&serde_json::from_value(object).unwrap(), &shared, at).await.unwrap();
         for cluster in shared.backups.take(1, at) {
             let pause = backups::look(&shared, &cluster).await;
             shared.backups.end(&cluster, pause, at);

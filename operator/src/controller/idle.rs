@@ -39,7 +39,7 @@ const DOUBT_EVERY: Duration = Duration::from_secs(30);
 
 /// The idle state of each cluster, by namespace and name.
 #[derive(Default)]
-pub(super) struct Rests(Mutex<HashMap<String, Rest>>);
+pub(super) struct IdleClusters(Mutex<HashMap<String, Rest>>);
 
 #[derive(Default)]
 struct Rest {
@@ -72,7 +72,7 @@ impl Rest {
     }
 }
 
-impl Rests {
+impl IdleClusters {
     /// Called before a full read. Returns the number of known changes.
     pub(super) fn begin(&self, cluster: &str) -> u64 {
         self.all().entry(cluster.to_owned()).or_default().changes
@@ -199,10 +199,10 @@ pub(super) fn conclude(
     at: Instant,
 ) {
     let cluster = name_of(object);
-    let is_quiet = is_idle(&decision.step) && !status::is_news(object.status.as_ref(), status);
-    let Some(version) = object.resource_version().filter(|_| is_quiet) else { return shared.rests.end(&cluster) };
+    let is_quiet = is_idle(&decision.step) && !status::is_significant_change(object.status.as_ref(), status);
+    let Some(version) = object.resource_version().filter(|_| is_quiet) else { return shared.idle.end(&cluster) };
     let awaits = waits(decision) || decision.step.stalled().is_some();
-    shared.rests.note(&cluster, changes, &version, awaits, at);
+    shared.idle.note(&cluster, changes, &version, awaits, at);
     if let Some(version) = written {
         renew(shared, object, status, version);
     }
@@ -210,7 +210,7 @@ pub(super) fn conclude(
 
 /// Records an insignificant status update by the operator, and the resulting resource version.
 fn renew(shared: &Shared, object: &QuorateCluster, status: &QuorateClusterStatus, version: String) {
-    shared.rests.renew(&name_of(object), version);
+    shared.idle.renew(&name_of(object), version);
     shared.clusters.show(&object.uid().unwrap_or_default(), status);
 }
 
@@ -228,7 +228,7 @@ async fn read_unwatched(shared: &Shared, known: &Known, status: &QuorateClusterS
     if let Some(version) = status::write(&shared.client, object, object.status.as_ref(), status).await.ok()? {
         renew(shared, object, status, version);
     }
-    shared.rests.note_unwatched(&name_of(object), at);
+    shared.idle.note_unwatched(&name_of(object), at);
     Some(())
 }
 
@@ -237,8 +237,8 @@ async fn read_unwatched(shared: &Shared, known: &Known, status: &QuorateClusterS
 pub(super) async fn poll_idle(shared: &Shared, trigger: &Trigger, cluster: &str, at: Instant) -> Option<Duration> {
     let version = trigger.resource_version().unwrap_or_default();
     let known = trigger.uid().and_then(|uid| shared.clusters.known(&uid))?;
-    let has_to_read = !shared.rests.lasts(cluster, &version, at);
-    if has_to_read && !shared.rests.is_watched(cluster, &version, at) {
+    let has_to_read = !shared.idle.lasts(cluster, &version, at);
+    if has_to_read && !shared.idle.is_watched(cluster, &version, at) {
         return None;
     }
     let (Known { object, observation, .. }, now) = (&*known, Timestamp::now());
@@ -247,7 +247,7 @@ pub(super) async fn poll_idle(shared: &Shared, trigger: &Trigger, cluster: &str,
         None => Desired { platform: shared.platform.clone(), ..Desired::parse(object).ok()? },
     };
     // A watch event for an operation ends the idle state, so here one can only have become due through time.
-    let orders = &shared.open_orders;
+    let orders = &shared.open_requests;
     let is_due = orders.is_due(&desired.namespace, &desired.name, now) && !observation.has_orders;
     if is_due || !orders.is_complete(&desired.namespace) {
         return None;
@@ -258,7 +258,7 @@ pub(super) async fn poll_idle(shared: &Shared, trigger: &Trigger, cluster: &str,
     let decision = plan::plan(&desired, &observed, now, 0);
     let decided = Decided { decision: &decision, step: &decision.step, refusal: None };
     let status = status_of(&desired, &observed, &observation.secrets, &decided, object, now);
-    let is_same = is_idle(&decision.step) && !status::is_news(object.status.as_ref(), &status);
+    let is_same = is_idle(&decision.step) && !status::is_significant_change(object.status.as_ref(), &status);
     if !is_same {
         return None;
     }
@@ -284,7 +284,7 @@ mod tests {
 
     #[test]
     fn read_interval_grows_while_nothing_changes() {
-        let (rests, start) = (Rests::default(), Instant::now());
+        let (rests, start) = (IdleClusters::default(), Instant::now());
         let at = |seconds| start + Duration::from_secs(seconds);
         let changes = rests.begin("team/main");
         let mut reads = Vec::new();
@@ -300,7 +300,7 @@ mod tests {
 
     #[test]
     fn waiting_cluster_is_read_at_every_poll_at_first() {
-        let (rests, start) = (Rests::default(), Instant::now());
+        let (rests, start) = (IdleClusters::default(), Instant::now());
         let at = |seconds| start + Duration::from_secs(seconds);
         let changes = rests.begin("team/main");
         let mut reads = Vec::new();
@@ -318,7 +318,7 @@ mod tests {
     fn long_idle_cluster_is_fully_read_every_ten_minutes_and_after_a_watch_failure() {
         let start = Instant::now();
         let reads = |awaits: bool, failed_at: Option<u64>| {
-            let (rests, mut all, mut others) = (Rests::default(), Vec::new(), 0);
+            let (rests, mut all, mut others) = (IdleClusters::default(), Vec::new(), 0);
             let changes = rests.begin("team/main");
             for second in (0..3_600).step_by(5) {
                 let now = start + Duration::from_secs(second);
@@ -366,11 +366,11 @@ mod tests {
             let decided = Decided { decision: &decision, step: &decision.step, refusal: None };
             let secrets = Secrets::default();
             let status = status_of(&desired, &observed, &secrets, &decided, object, Timestamp::UNIX_EPOCH);
-            let (changes, at) = (shared.rests.begin("team/main"), start + Duration::from_secs(second));
+            let (changes, at) = (shared.idle.begin("team/main"), start + Duration::from_secs(second));
             conclude(&shared, object, (&decision, &status), written.map(str::to_owned), changes, at);
             status
         };
-        let lasts = |version: &str| shared.rests.lasts("team/main", version, start + Duration::from_secs(210));
+        let lasts = |version: &str| shared.idle.lasts("team/main", version, start + Duration::from_secs(210));
         object.status = Some(round(&object, 900, Some("7"), 0));
         assert!(!lasts("7"), "a new status is news");
         for second in [0, 200] {
@@ -386,7 +386,7 @@ mod tests {
     fn cluster_is_fully_read_twice_a_minute_while_a_watch_of_its_namespace_fails() {
         let start = Instant::now();
         let reads = |scope| {
-            let (rests, mut reads) = (Rests::default(), 0);
+            let (rests, mut reads) = (IdleClusters::default(), 0);
             let changes = rests.begin("team/main");
             for second in (0..3_600).step_by(5) {
                 let now = start + Duration::from_secs(second);
@@ -403,7 +403,7 @@ mod tests {
 
     #[test]
     fn retrying_rejected_pods_keeps_the_cluster_idle() {
-        let (rests, start) = (Rests::default(), Instant::now());
+        let (rests, start) = (IdleClusters::default(), Instant::now());
         for (retried_at, lasts) in
             [(None, false), (Some("1"), false), (Some("2"), true), (Some("2"), false), (Some("3"), true), (None, false)]
         {
@@ -418,7 +418,7 @@ mod tests {
 
     #[test]
     fn change_ends_the_idle_state_even_during_a_full_read() {
-        let (rests, start) = (Rests::default(), Instant::now());
+        let (rests, start) = (IdleClusters::default(), Instant::now());
         let lasts = |version: &str| rests.lasts("team/main", version, start + Duration::from_secs(201));
         let rest = |changes| {
             for second in [0, 200] {

@@ -1,5 +1,5 @@
 //! Sets up the kube-rs controller: the watches that trigger reconciles, and the state that all reconciles share.
-//! `round` has the reconcile itself.
+//! `reconcile` has the reconcile itself.
 
 mod backup_lag;
 mod backups;
@@ -51,19 +51,19 @@ use crate::observe::Credentials;
 use crate::observed::Observed;
 use crate::plan::raft_profile::{self, RoundTrips};
 use crate::telemetry::metrics::Metrics;
-use backup_lag::Shipping;
-use idle::Rests;
-use open_requests::OpenOrders;
+use backup_lag::BackupLag;
+use idle::IdleClusters;
+use open_requests::OpenRequests;
 use probe::Clusters;
-use reconcile::rounds;
-use rejections::Refusals;
+use reconcile::reconcile_until_idle;
+use rejections::Rejections;
 use requeue::Waits;
 
 /// Number of clusters whose objects are read concurrently.
 const READS_MAX: usize = 16;
 /// Number of concurrent reconciles. Most wait for members to respond, which takes seconds if a member is unresponsive.
 const CONCURRENCY: u16 = 1_024;
-/// Initial requeue interval while waiting for something that no watch reports, such as a member catching up. `pace`
+/// Initial requeue interval while waiting for something that no watch reports, such as a member catching up. `requeue`
 /// increases it.
 const WAITING: Duration = Duration::from_millis(500);
 /// Interval at which members are polled while the cluster is steady or needs manual intervention.
@@ -114,14 +114,14 @@ pub struct Shared {
     round_trips: Mutex<HashMap<String, RoundTrips>>,
     clusters: Clusters,
     waits: Waits,
-    refusals: Refusals,
+    rejections: Rejections,
     /// Permits to read a cluster's objects. They are not held while waiting for members, and are closed at shutdown to
     /// stop new reconciles.
     read_permits: Semaphore,
-    open_orders: OpenOrders,
-    rests: Rests,
+    open_requests: OpenRequests,
+    idle: IdleClusters,
     backups: backups::WorkQueue,
-    shipping: Shipping,
+    backup_lag: BackupLag,
 }
 
 impl Shared {
@@ -145,12 +145,12 @@ impl Shared {
             round_trips: Mutex::default(),
             clusters: Clusters::default(),
             waits: Waits::default(),
-            refusals: Refusals::default(),
+            rejections: Rejections::default(),
             read_permits: Semaphore::new(READS_MAX),
-            open_orders: OpenOrders::default(),
-            rests: Rests::default(),
+            open_requests: OpenRequests::default(),
+            idle: IdleClusters::default(),
             backups: backups::WorkQueue::default(),
-            shipping: Shipping::default(),
+            backup_lag: BackupLag::default(),
         })
     }
 
@@ -169,7 +169,7 @@ impl Shared {
     /// Adds the controller's in-memory backup state to an observation.
     fn recall(&self, object: &QuorateCluster, desired: &Desired, observed: &mut Observed, now: Timestamp) {
         let shown = object.status.as_ref().and_then(|status| status.continuous_backup.as_ref());
-        self.shipping.complete(desired, observed, shown, now);
+        self.backup_lag.complete(desired, observed, shown, now);
         observed.refused_backup = self.backups.refused(&desired.owner_name());
     }
 
@@ -183,13 +183,13 @@ impl Shared {
     fn forget(&self, object: &impl ResourceExt) {
         let uid = &object.uid().unwrap_or_default();
         self.metrics.forget(&object.namespace().unwrap_or_default(), &object.name_any());
-        self.rests.forget(&name_of(object));
-        self.shipping.forget(&name_of(object));
+        self.idle.forget(&name_of(object));
+        self.backup_lag.forget(&name_of(object));
         self.failures.lock().expect("nothing panics while it holds this lock").remove(uid);
         self.round_trips.lock().expect("nothing panics while it holds this lock").remove(uid);
         self.clusters.forget(uid);
         self.waits.end(uid);
-        self.refusals.end(uid);
+        self.rejections.end(uid);
     }
 
     /// Like `forget`, by namespace and name. Nothing else is known of an object whose finalizer was removed manually.
@@ -200,7 +200,7 @@ impl Shared {
             None => {
                 let (namespace, name) = cluster.split_once('/').unwrap_or_default();
                 self.metrics.forget(namespace, name);
-                self.rests.forget(cluster);
+                self.idle.forget(cluster);
             }
         }
     }
@@ -236,10 +236,10 @@ async fn run_scope(shared: Arc<Shared>, scope: Option<&str>, stop: impl Future<O
     let config = ControllerConfig::default().concurrency(CONCURRENCY).debounce(Duration::from_millis(50));
     let metrics = shared.metrics.clone();
     let others = shared.clone();
-    let (arrivals, with_new_orders) = mpsc::channel(open_requests::ARRIVALS_MAX);
-    let orders = open_requests::watch(&others, &client, scope, arrivals);
+    let (arrivals, with_new_requests) = mpsc::channel(open_requests::ARRIVALS_MAX);
+    let requests = open_requests::watch(&others, &client, scope, arrivals);
     let (mut missing, arrivals) = mpsc::channel(open_requests::ARRIVALS_MAX);
-    let orders_of_missing = open_requests::report_missing_clusters(&others, &client, arrivals);
+    let requests_of_missing = open_requests::report_missing_clusters(&others, &client, arrivals);
     let controller = Controller::new(api::<Trigger>(&client, scope), watcher::Config::default())
         .with_config(config)
         .watches(api::<StatefulSet>(&client, scope), children(), of_set(&others))
@@ -247,7 +247,7 @@ async fn run_scope(shared: Arc<Shared>, scope: Option<&str>, stop: impl Future<O
         .watches(api::<PersistentVolumeClaim>(&client, scope), children(), of_label::<PersistentVolumeClaim>(&others))
         .watches(api::<Service>(&client, scope), children(), of_label::<Service>(&others))
         .watches(api::<PodDisruptionBudget>(&client, scope), children(), of_label::<PodDisruptionBudget>(&others))
-        .reconcile_on(with_new_orders)
+        .reconcile_on(with_new_requests)
         .graceful_shutdown_on(stop)
         .run(reconcile, after_failure, shared)
         .for_each(|ended| {
@@ -255,12 +255,12 @@ async fn run_scope(shared: Arc<Shared>, scope: Option<&str>, stop: impl Future<O
                 Err(ControllerError::QueueError(error)) => {
                     tracing::warn!(%error, "watch failed; retrying");
                     metrics.failure("watch");
-                    others.rests.doubt_all(scope, Instant::now());
+                    others.idle.doubt_all(scope, Instant::now());
                 }
                 Err(ControllerError::ObjectNotFound(gone)) => {
                     let (namespace, name) = (gone.namespace.unwrap_or_default(), gone.name);
                     others.forget_named(&format!("{namespace}/{name}"));
-                    if others.open_orders.is_due(&namespace, &name, Timestamp::now()) {
+                    if others.open_requests.is_due(&namespace, &name, Timestamp::now()) {
                         // Fails if the queue is full or the operator is shutting down.
                         let _ = missing.try_send((namespace, name));
                     }
@@ -273,8 +273,8 @@ async fn run_scope(shared: Arc<Shared>, scope: Option<&str>, stop: impl Future<O
     let backups = backups::watch(&others, &client, scope);
     tokio::select! {
         () = controller => {}
-        () = orders => {}
-        () = orders_of_missing => {}
+        () = requests => {}
+        () = requests_of_missing => {}
         () = backups => {}
     }
 }
@@ -295,7 +295,7 @@ fn of_label<K: ResourceExt>(shared: &Arc<Shared>) -> impl Fn(K) -> Option<Object
     let shared = shared.clone();
     move |child| {
         let (namespace, name) = (child.namespace()?, child.labels().get(LABEL_CLUSTER)?);
-        shared.rests.end(&format!("{namespace}/{name}"));
+        shared.idle.end(&format!("{namespace}/{name}"));
         Some(ObjectRef::new(name).within(&namespace))
     }
 }
@@ -306,7 +306,7 @@ fn of_set(shared: &Arc<Shared>) -> impl Fn(StatefulSet) -> Option<ObjectRef<Trig
     move |set| {
         let (namespace, name) = (set.namespace()?, set.labels().get(LABEL_CLUSTER)?);
         let retried_at = set.annotations().get(ANNOTATION_RETRIED_AT).map(String::as_str);
-        shared.rests.end_by_set(&format!("{namespace}/{name}"), retried_at);
+        shared.idle.end_by_set(&format!("{namespace}/{name}"), retried_at);
         Some(ObjectRef::new(name).within(&namespace))
     }
 }
@@ -327,5 +327,5 @@ fn name_of(object: &impl ResourceExt) -> String {
 }
 
 async fn reconcile(object: Arc<Trigger>, shared: Arc<Shared>) -> Result<Next, Error> {
-    rounds(&object, &shared, Instant::now()).await
+    reconcile_until_idle(&object, &shared, Instant::now()).await
 }

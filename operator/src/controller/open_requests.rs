@@ -26,7 +26,7 @@ pub(super) const ARRIVALS_MAX: usize = 1_024;
 
 /// Unfinished operations, and finished ones with a TTL.
 #[derive(Default)]
-pub(super) struct OpenOrders(Mutex<Known>);
+pub(super) struct OpenRequests(Mutex<Known>);
 
 #[derive(Default)]
 struct Known {
@@ -45,7 +45,7 @@ struct Open {
     is_doubtful: bool,
 }
 
-impl OpenOrders {
+impl OpenRequests {
     /// Whether an operation of this cluster may need attention. True for every cluster until the watch's first list is
     /// complete.
     pub(super) fn is_due(&self, namespace: &str, cluster: &str, now: Timestamp) -> bool {
@@ -119,7 +119,7 @@ pub(super) async fn watch(
     mut arrivals: Sender<ObjectRef<Trigger>>,
 ) {
     let note = |event: Event<DynamicObject>| {
-        if let Some(cluster) = shared.open_orders.note(scope, event) {
+        if let Some(cluster) = shared.open_requests.note(scope, event) {
             // Fails if the queue is full or the operator is shutting down.
             let _ = arrivals.try_send(cluster);
         }
@@ -188,7 +188,7 @@ mod tests {
 
     #[test]
     fn operations_are_read_for_clusters_with_open_ones_and_for_all_until_the_first_list() {
-        let orders = OpenOrders::default();
+        let orders = OpenRequests::default();
         let is_due = |cluster: &str, seconds| orders.is_due("team", cluster, at(seconds));
         assert!(is_due("idle", 1), "nobody knows yet");
         let finished = json!({"finishedAt": "1970-01-01T00:01:00Z"});
@@ -210,7 +210,7 @@ mod tests {
 
     #[test]
     fn known_operations_are_kept_until_a_restarted_watch_has_relisted() {
-        let orders = OpenOrders::default();
+        let orders = OpenRequests::default();
         let open = |name: &str| order(name, json!({"cluster": name}), Value::Null);
         let is_due = |cluster: &str| orders.is_due("team", cluster, at(1));
         orders.note(None, Event::InitDone);
@@ -226,7 +226,7 @@ mod tests {
 
     #[test]
     fn cluster_is_triggered_when_an_operation_is_created_or_deleted_but_not_changed() {
-        let orders = OpenOrders::default();
+        let orders = OpenRequests::default();
         let told = |name: &str, status: Value| {
             let order = order(name, json!({"cluster": "main"}), status);
             orders.note(None, Event::Apply(order))
@@ -246,7 +246,7 @@ mod tests {
 
     #[test]
     fn namespaces_are_tracked_independently() {
-        let orders = OpenOrders::default();
+        let orders = OpenRequests::default();
         for scope in ["team", "other"] {
             orders.note(Some(scope), Event::Init);
         }

@@ -32,7 +32,7 @@ pub(super) async fn perform(
         Ok(()) => {
             tracing::info!(%cluster, action = name, detail = ?Brief(action), why, "done");
             shared.metrics.action(name, "done");
-            shared.refusals.end(&context.desired.uid);
+            shared.rejections.end(&context.desired.uid);
             let event = match act::replaced(context, action) {
                 Some(plane) => Some(events::of_replaced(context.desired, plane, why)),
                 None => events::of_action(context.desired, &context.observation.observed.record, action, why),
@@ -52,7 +52,7 @@ pub(super) async fn perform(
         Err(error) if error.is_stale() && !(error.is_refused() && applies_the_spec(action)) => {
             tracing::info!(%cluster, action = name, %error, "the observed state is stale; replanning");
             shared.metrics.action(name, "stale");
-            Ok(Some(Next::requeue(shared.refusals.note(&context.desired.uid, name, &error, Instant::now()))))
+            Ok(Some(Next::requeue(shared.rejections.note(&context.desired.uid, name, &error, Instant::now()))))
         }
         Err(source) => {
             shared.metrics.action(name, "failed");

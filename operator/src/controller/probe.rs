@@ -19,9 +19,9 @@ use super::{Shared, Trigger, name_of, of_label};
 use crate::act::Context;
 use crate::crd::{LABEL_CLUSTER, QuorateCluster, QuorateClusterStatus};
 use crate::desired::Desired;
-use crate::observe::http::Line;
+use crate::observe::http::PodConnection;
 use crate::observe::{Observation, is_ready, is_serving};
-use crate::observed::PodSeen;
+use crate::observed::ObservedPod;
 use crate::plan::{self, Action};
 use crate::render::METRICS_PORT;
 
@@ -65,7 +65,7 @@ struct ProbeState {
 }
 
 /// Connections to the members that were last probed. They are reused, because connecting costs more than the probe.
-type Lines = BTreeMap<SocketAddr, Line>;
+type Lines = BTreeMap<SocketAddr, PodConnection>;
 
 /// The latest watched state of each pod, by ordinal. A reconcile only knows the state at its start, and takes seconds
 /// if members fail during it. The watch can lag too.
@@ -81,7 +81,7 @@ struct PodWatched {
 
 impl Watched {
     /// Merges the watched state into a reconcile's. A pod that either shows as ready and serving may have clients.
-    fn complete(&self, pods: &mut BTreeMap<u32, PodSeen>) {
+    fn complete(&self, pods: &mut BTreeMap<u32, ObservedPod>) {
         for (ordinal, pod) in pods {
             if let Some(watched) = self.0.get(ordinal)
                 && watched.uid == pod.uid
@@ -184,7 +184,7 @@ impl Clusters {
     }
 
     /// The pods of the last reconcile, updated with those that have since become ready or serving.
-    fn pods(&self, known: &Known) -> BTreeMap<u32, PodSeen> {
+    fn pods(&self, known: &Known) -> BTreeMap<u32, ObservedPod> {
         let mut pods = known.observation.observed.pods.clone();
         if let Some(probe_state) = self.all().get(&known.desired.uid) {
             probe_state.watched.complete(&mut pods);
@@ -235,7 +235,7 @@ async fn probe(shared: Arc<Shared>, known: Arc<Known>, mut lines: Lines) {
     for (ordinal, pod) in &observation.observed.pods {
         if let Some(address) = pod.address.as_ref().and_then(|address| address.parse::<IpAddr>().ok()) {
             let (ordinal, member) = (*ordinal, SocketAddr::new(address, METRICS_PORT));
-            let mut line = lines.remove(&member).unwrap_or_else(|| Line::to(member));
+            let mut line = lines.remove(&member).unwrap_or_else(|| PodConnection::to(member));
             asked.push(async move { (ordinal, responds(&mut line, PROBE_TIMEOUT).await, member, line) });
         }
     }
@@ -264,7 +264,7 @@ async fn remove_from_service(shared: &Shared, known: &Known, action: &Action, li
     }
 }
 
-async fn responds(member: &mut Line, probe_timeout: Duration) -> bool {
+async fn responds(member: &mut PodConnection, probe_timeout: Duration) -> bool {
     for _ in 0..ATTEMPTS {
         let until = Instant::now() + probe_timeout;
         if matches!(timeout_at(until, member.ask(PROBE_PATH)).await, Ok(Ok(()))) {
@@ -311,7 +311,7 @@ mod tests {
         let observed = fixture::running(&desired, 3);
         let (all, others) = (BTreeSet::from([0, 1, 2]), BTreeSet::from([0, 1]));
         let uid = observed.pods[&2].uid.as_str();
-        let changes: [fn(&mut PodSeen); 2] = [|pod| pod.ready = false, |pod| pod.serving = false];
+        let changes: [fn(&mut ObservedPod); 2] = [|pod| pod.ready = false, |pod| pod.serving = false];
         for change in changes {
             let leave = |watched: &Watched| {
                 let mut pods = observed.pods.clone();
@@ -356,7 +356,7 @@ mod tests {
         for place in ["127.0.0.1:0", "[::1]:0"] {
             // A machine may have no IPv6.
             let Ok(listener) = TcpListener::bind(place).await else { continue };
-            let mut member = Line::to(listener.local_addr().unwrap());
+            let mut member = PodConnection::to(listener.local_addr().unwrap());
             // The kernel accepts the connection, but no process responds.
             assert!(!responds(&mut member, Duration::from_millis(20)).await);
             let livez = Router::new().route("/livez", get(|| async { "ok" }));

@@ -24,9 +24,9 @@ use super::report::{Decided, announce, publish, status_of, write_status};
 use super::{Error, STEADY, Shared, Trigger, WAITING, backups, idle, name_of, spec};
 
 /// Most reconciles in one run, before it yields to other clusters. Bootstrap and joining need about ten.
-const ROUNDS_MAX: usize = 32;
+const RECONCILES_MAX: usize = 32;
 /// Reconciles until there is nothing more to do right now. `at` is the current time.
-pub(super) async fn rounds(object: &Trigger, shared: &Shared, at: Instant) -> Result<Next, Error> {
+pub(super) async fn reconcile_until_idle(object: &Trigger, shared: &Shared, at: Instant) -> Result<Next, Error> {
     let (namespace, name) = (object.namespace().unwrap_or_default(), object.name_any());
     let cluster = name_of(object);
     if let Some(pause) = idle::poll_idle(shared, object, &cluster, at).await {
@@ -34,7 +34,7 @@ pub(super) async fn rounds(object: &Trigger, shared: &Shared, at: Instant) -> Re
     }
     let resource = ApiResource::erase::<QuorateCluster>(&());
     let clusters: Api<DynamicObject> = Api::namespaced_with(shared.client.clone(), &namespace, &resource);
-    for _ in 0..ROUNDS_MAX {
+    for _ in 0..RECONCILES_MAX {
         // The operator is shutting down, and the next leader continues.
         let Ok(permit) = shared.read_permits.acquire().await else { return Ok(Next::await_change()) };
         let timer = shared.metrics.round(&namespace, &name);
@@ -45,7 +45,7 @@ pub(super) async fn rounds(object: &Trigger, shared: &Shared, at: Instant) -> Re
             return Ok(Next::await_change());
         };
         let stored = Stored::read(live);
-        let next = match round(shared, &stored, at, permit).await {
+        let next = match reconcile_once(shared, &stored, at, permit).await {
             Ok(next) => next,
             Err(error) => {
                 show_failure(shared, &stored.object, &error).await;
@@ -84,7 +84,7 @@ async fn observe_cluster(
     now: Timestamp,
     permit: SemaphorePermit<'_>,
 ) -> Result<Option<(Desired, Observation)>, Error> {
-    let extras = Extras { orders: shared.open_orders.is_due(&desired.namespace, &desired.name, now), secrets: true };
+    let extras = Extras { orders: shared.open_requests.is_due(&desired.namespace, &desired.name, now), secrets: true };
     let look = |extras| observe::read(&shared.client, &desired, &shared.credentials, extras);
     let mut read = look(extras).await;
     if read.as_ref().is_err_and(rbac::is_missing) {
@@ -107,7 +107,7 @@ async fn observe_cluster(
 }
 
 /// One reconcile. `None` requests another immediately. The permit is held only while objects are read.
-async fn round(
+async fn reconcile_once(
     shared: &Shared,
     stored: &Stored,
     at: Instant,
@@ -121,7 +121,7 @@ async fn round(
             return spec::show_invalid(shared, object, &error, now).await.map(Some);
         }
     };
-    let changes = shared.rests.begin(&name_of(object));
+    let changes = shared.idle.begin(&name_of(object));
     let Some((desired, observation)) = observe_cluster(shared, object, desired, now, permit).await? else {
         return Ok(Some(Next::requeue(WAITING)));
     };
@@ -130,9 +130,9 @@ async fn round(
     share_observation(shared, object, &desired, &observation);
     let decision = plan::plan(&desired, &observation.observed, now, rand::random());
     if !matches!(decision.step, Step::Act { .. }) {
-        shared.refusals.end(&desired.uid);
+        shared.rejections.end(&desired.uid);
     }
-    let lasting = shared.refusals.lasting(&desired.uid);
+    let lasting = shared.rejections.lasting(&desired.uid);
     let show = |step: &Step| {
         let decided = Decided { decision: &decision, step, refusal: lasting.as_ref() };
         status_of(&desired, &observation.observed, &observation.secrets, &decided, object, now)
@@ -194,7 +194,7 @@ async fn round(
 fn share_observation(shared: &Shared, object: &QuorateCluster, desired: &Desired, observation: &Arc<Observation>) {
     shared.clusters.note(Known { object: object.clone(), desired: desired.clone(), observation: observation.clone() });
     let observed = &observation.observed;
-    let seen = backups::Seen {
+    let seen = backups::ClusterSummary {
         generation: desired.generation,
         has_quorum: observed.configuration.is_some(),
         edition: observed.record.record().map_or(0, |record| record.editions.proven),
@@ -214,7 +214,7 @@ async fn perform_extras(
 ) {
     let (desired, observed) = (context.desired, &context.observation.observed);
     let retried = plan::retry_pods(desired, observed, decision, now);
-    for (action, why) in plan::tell_orders(desired, observed, decision, now).into_iter().chain(retried) {
+    for (action, why) in plan::report_requests(desired, observed, decision, now).into_iter().chain(retried) {
         if let Err(error) = perform(shared, object, context, &action, &why).await {
             tracing::warn!(cluster = %name_of(object), %error, "action failed; a later reconcile retries it");
         }

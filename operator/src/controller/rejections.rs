@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::act;
-use crate::status::rejection::Lasting;
+use crate::status::rejection::PersistentRejection;
 
 use super::requeue;
 
@@ -19,15 +19,15 @@ const APART_MAX: Duration = Duration::from_secs(60);
 
 /// The current rejection of each cluster, by UID. An entry is removed when an action succeeds or none is planned.
 #[derive(Default)]
-pub(super) struct Refusals(Mutex<HashMap<String, Refused>>);
+pub(super) struct Rejections(Mutex<HashMap<String, Refused>>);
 
 struct Refused {
     since: Instant,
     last: Instant,
-    refusal: Lasting,
+    refusal: PersistentRejection,
 }
 
-impl Refusals {
+impl Rejections {
     /// Records a rejection, and returns the delay before the retry.
     pub(super) fn note(&self, uid: &str, action: &'static str, error: &act::Error, now: Instant) -> Duration {
         let mut all = self.all();
@@ -36,13 +36,13 @@ impl Refusals {
         // Keep the first message. Later ones may contain different numbers, and every status change triggers a
         // reconcile.
         let said = known.map(|known| known.refusal).filter(|refusal| refusal.action == action);
-        let refusal = said.unwrap_or_else(|| Lasting { action, said: act::rejection::said(error) });
+        let refusal = said.unwrap_or_else(|| PersistentRejection { action, said: act::rejection::message(error) });
         all.insert(uid.to_owned(), Refused { since, last: now, refusal });
         requeue::after_waiting(now.duration_since(since))
     }
 
     /// The rejection to show in the status, if it has persisted.
-    pub(super) fn lasting(&self, uid: &str) -> Option<Lasting> {
+    pub(super) fn lasting(&self, uid: &str) -> Option<PersistentRejection> {
         let all = self.all();
         let refused = all.get(uid).filter(|refused| refused.last.duration_since(refused.since) >= SHOWN_AFTER)?;
         Some(refused.refusal.clone())
@@ -71,7 +71,7 @@ mod tests {
 
     #[test]
     fn persistent_rejection_is_shown_with_its_first_message_until_an_action_succeeds() {
-        let (refusals, start) = (Refusals::default(), Instant::now());
+        let (refusals, start) = (Rejections::default(), Instant::now());
         let note = |action, words: &str, second| {
             let pause = refusals.note("uid-1", action, &refused(words), start + Duration::from_secs(second));
             (pause.as_millis(), refusals.lasting("uid-1").map(|refusal| (refusal.action, refusal.said)))

@@ -12,7 +12,7 @@ use crate::observe::Secrets;
 use crate::observed::Observed;
 use crate::plan::{Action, Decision, Stall, Step};
 use crate::reason::NewEvent;
-use crate::status::rejection::Lasting;
+use crate::status::rejection::PersistentRejection;
 use crate::status::{self, View};
 
 use super::{Shared, name_of};
@@ -91,7 +91,7 @@ fn with_note_hash(action: &str, note: &str) -> String {
 pub(super) struct Decided<'a> {
     pub decision: &'a Decision,
     pub step: &'a Step,
-    pub refusal: Option<&'a Lasting>,
+    pub refusal: Option<&'a PersistentRejection>,
 }
 
 /// The status of a cluster.
@@ -128,7 +128,7 @@ mod tests {
     use serde_json::{Value, json};
     use tokio::time::Instant;
 
-    use super::super::{Trigger, rounds};
+    use super::super::{Trigger, reconcile_until_idle};
     use super::*;
     use crate::controller::leader::OwnLease;
     use crate::kubernetes::platform::Platform;
@@ -146,7 +146,7 @@ mod tests {
         let client = Client::new(Router::<()>::new().fallback(move || async move { Json(object) }), "team");
         let metrics = Arc::new(Metrics::default());
         let shared = Shared::new(client, Platform::default(), metrics.clone(), "telling", OwnLease::unlimited());
-        rounds(&trigger, &shared, Instant::now()).await.unwrap();
+        reconcile_until_idle(&trigger, &shared, Instant::now()).await.unwrap();
         let stalled = "quorate_operator_condition{name=\"main\",namespace=\"team\",type=\"Stalled\"} 1";
         let is_shown = || metrics.render().unwrap().lines().any(|line| line == stalled);
         assert!(is_shown());

@@ -49,7 +49,7 @@ async fn reconcile_waiting_for_an_unresponsive_member_releases_its_read_permit()
     let client = Client::new(Router::<()>::new().fallback(answer), "team");
     let shared = Shared::new(client, Platform::default(), Arc::default(), "waiting", OwnLease::unlimited());
     let (trigger, others) = (serde_json::from_value::<Trigger>(object()).unwrap(), shared.clone());
-    let waiting = tokio::spawn(async move { rounds(&trigger, &others, Instant::now()).await });
+    let waiting = tokio::spawn(async move { reconcile_until_idle(&trigger, &others, Instant::now()).await });
     let _connection = member.accept().await.unwrap();
     assert_eq!(shared.read_permits.available_permits(), READS_MAX);
     waiting.abort();

@@ -111,7 +111,7 @@ impl<'a, F: FnMut(Event<DynamicObject>)> Watch<'a, F> {
             tracing::warn!(%error, kind = self.kind, "watch failed; retrying");
             self.shared.metrics.failure("watch");
             if self.read != Read::Nothing {
-                self.shared.rests.doubt_all(self.scope, now);
+                self.shared.idle.doubt_all(self.scope, now);
             }
         } else if !std::mem::replace(&mut self.is_missing, true) {
             self.dispatch(Event::InitDone);
@@ -126,9 +126,9 @@ impl<'a, F: FnMut(Event<DynamicObject>)> Watch<'a, F> {
         let (cluster, are_listed) = (read.and_then(cluster_of), matches!(event, Event::InitDone));
         (self.note)(event);
         if let Some(cluster) = cluster {
-            self.shared.rests.end(&cluster);
+            self.shared.idle.end(&cluster);
         } else if are_listed && self.read != Read::Nothing {
-            self.shared.rests.end_all(self.scope);
+            self.shared.idle.end_all(self.scope);
         }
     }
 }
@@ -149,7 +149,7 @@ mod tests {
     fn shared() -> Arc<Shared> {
         let client = Client::new(Router::<()>::new(), "team");
         let shared = Shared::new(client, Platform::default(), Arc::default(), "watching", OwnLease::unlimited());
-        shared.rests.begin("team/main");
+        shared.idle.begin("team/main");
         shared
     }
 
@@ -173,9 +173,9 @@ mod tests {
             let mut heard = 0;
             let mut watch = Watch::new(&shared, None, "Job", read, |_| heard += 1);
             let ended = [Event::Apply(owned_by(owner)), Event::InitDone].map(|event| {
-                let before = shared.rests.begin("team/main");
+                let before = shared.idle.begin("team/main");
                 watch.handle(event);
-                shared.rests.begin("team/main") - before
+                shared.idle.begin("team/main") - before
             });
             assert_eq!((ended, heard), (ends, 2), "{read:?} of a {owner}");
         }
@@ -207,7 +207,7 @@ mod tests {
         let mut watch = Watch::new(&shared, None, "QuorateBackup", Read::All, |_| {});
         let pauses: Vec<Duration> = (0..8).map(|_| attempt(&mut watch, 404)).collect();
         assert!(pauses.is_sorted() && pauses[0] < Duration::from_secs(1) && pauses[7] >= Duration::from_secs(30));
-        let ends = || shared.rests.begin("team/main");
+        let ends = || shared.idle.begin("team/main");
         assert_eq!(ends(), 1, "what there was is gone, and that is told once");
         watch.handle(Event::Init);
         watch.handle(Event::InitDone);

@@ -62,12 +62,12 @@ impl From<Id> for String {
 }
 
 /// Id of the member that bootstraps a cluster.
-pub fn founding_member(peer_url: &str, owner_uid: &str) -> Id {
+pub fn bootstrap_member_id(peer_url: &str, owner_uid: &str) -> Id {
     first_eight(Sha1::new().chain_update(peer_url).chain_update(owner_uid))
 }
 
 /// Id of a cluster that this member bootstraps alone.
-pub fn founding_cluster(member: Id) -> Id {
+pub fn bootstrap_cluster_id(member: Id) -> Id {
     first_eight(Sha1::new().chain_update(member.0.to_be_bytes()))
 }
 

@@ -23,7 +23,7 @@ const READ_TIMEOUT: Duration = Duration::from_secs(330);
 /// A request timed out.
 #[derive(Debug, thiserror::Error)]
 #[error("the API server did not respond within {} s", .0.as_secs())]
-pub struct Unanswered(Duration);
+pub struct RequestTimeout(Duration);
 
 /// Connects using KUBECONFIG or the in-cluster configuration.
 pub async fn connect() -> anyhow::Result<Client> {
@@ -37,8 +37,8 @@ fn client(config: Config, response_timeout: Duration) -> Result<Client, kube::Er
 }
 
 /// Whether an error is a request timeout.
-pub fn is_unanswered(error: &kube::Error) -> bool {
-    matches!(error, kube::Error::Service(source) if source.is::<Unanswered>())
+pub fn is_timeout(error: &kube::Error) -> bool {
+    matches!(error, kube::Error::Service(source) if source.is::<RequestTimeout>())
 }
 
 #[derive(Clone)]
@@ -77,7 +77,7 @@ where
         async move {
             match tokio::time::timeout(response_timeout, answer).await {
                 Ok(answer) => answer.map_err(Into::into),
-                Err(_) => Err(Unanswered(response_timeout).into()),
+                Err(_) => Err(RequestTimeout(response_timeout).into()),
             }
         }
         .boxed()
@@ -109,6 +109,6 @@ mod tests {
         let config = Config::new(format!("http://{}", silent.local_addr().unwrap()).parse().unwrap());
         let maps: Api<ConfigMap> = Api::namespaced(client(config, Duration::from_millis(50)).unwrap(), "team");
         let error = maps.get("main-latch").await.unwrap_err();
-        assert!(is_unanswered(&error), "{error}");
+        assert!(is_timeout(&error), "{error}");
     }
 }

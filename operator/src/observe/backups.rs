@@ -7,16 +7,16 @@ use serde_json::Value;
 use crate::crd::backup::{QuorateBackup, QuorateBackupSpec, QuorateBackupStatus};
 use crate::crd::schedule::{QuorateBackupSchedule, QuorateBackupScheduleSpec, QuorateBackupScheduleStatus};
 use crate::desired::Desired;
-use crate::observed::{BackupSeen, Failure, ScheduleSeen, Unread};
+use crate::observed::{BackupListError, Failure, ObservedBackup, ObservedSchedule};
 
 /// The backups of a cluster, the oldest first.
-pub async fn made(client: &Client, namespace: &str, cluster: &str) -> Result<Vec<BackupSeen>, kube::Error> {
+pub async fn made(client: &Client, namespace: &str, cluster: &str) -> Result<Vec<ObservedBackup>, kube::Error> {
     let all = list::<QuorateBackup>(client, namespace, cluster).await;
     Ok(in_order(as_far_as_permitted(all)?, cluster))
 }
 
 /// Reads the backups for a cluster reconcile. An error is not fatal: only steps that depend on backups wait.
-pub async fn seen(client: &Client, desired: &Desired) -> (Vec<BackupSeen>, Option<Unread>) {
+pub async fn seen(client: &Client, desired: &Desired) -> (Vec<ObservedBackup>, Option<BackupListError>) {
     if desired.backup.is_none() {
         return (Vec::new(), None);
     }
@@ -37,7 +37,7 @@ pub async fn seen(client: &Client, desired: &Desired) -> (Vec<BackupSeen>, Optio
 }
 
 /// The backup schedules of a cluster, by name.
-pub async fn schedules(client: &Client, namespace: &str, cluster: &str) -> Result<Vec<ScheduleSeen>, kube::Error> {
+pub async fn schedules(client: &Client, namespace: &str, cluster: &str) -> Result<Vec<ObservedSchedule>, kube::Error> {
     let all = as_far_as_permitted(list::<QuorateBackupSchedule>(client, namespace, cluster).await)?;
     Ok(all.into_iter().filter_map(schedule).filter(|schedule| schedule.spec.cluster == cluster).collect())
 }
@@ -66,7 +66,7 @@ fn as_far_as_permitted(listed: Result<Vec<DynamicObject>, kube::Error>) -> Resul
 }
 
 /// Describes a list error for users. The text is stable, because every status change triggers a reconcile.
-fn unread(error: &kube::Error) -> Unread {
+fn unread(error: &kube::Error) -> BackupListError {
     let (reason, why, may_pass) = match error {
         kube::Error::Api(status) if status.code == 403 => {
             let remedy = "apply the RBAC rules in config/operator.yaml";
@@ -81,17 +81,17 @@ fn unread(error: &kube::Error) -> Unread {
         _ => ("NotRead", "the API server does not respond; see the operator's log".to_owned(), true),
     };
     let message = format!("cannot list the backups, because {why}");
-    Unread { why: Failure { reason: reason.to_owned(), message }, may_pass }
+    BackupListError { why: Failure { reason: reason.to_owned(), message }, may_pass }
 }
 
-fn in_order(all: Vec<DynamicObject>, cluster: &str) -> Vec<BackupSeen> {
-    let mut made: Vec<BackupSeen> =
+fn in_order(all: Vec<DynamicObject>, cluster: &str) -> Vec<ObservedBackup> {
+    let mut made: Vec<ObservedBackup> =
         all.into_iter().filter_map(backup).filter(|backup| backup.spec.cluster == cluster).collect();
     made.sort_by(|one, other| (one.created_at, &one.name).cmp(&(other.created_at, &other.name)));
     made
 }
 
-fn backup(object: DynamicObject) -> Option<BackupSeen> {
+fn backup(object: DynamicObject) -> Option<ObservedBackup> {
     let DynamicObject { metadata, mut data, .. } = object;
     if metadata.deletion_timestamp.is_some() {
         return None;
@@ -99,7 +99,7 @@ fn backup(object: DynamicObject) -> Option<BackupSeen> {
     let spec: QuorateBackupSpec = serde_json::from_value(data["spec"].take()).ok()?;
     // A backup with an unparsable status may have finished. It is ignored, so that it does not run again.
     let status: Option<QuorateBackupStatus> = read(data["status"].take())?;
-    Some(BackupSeen {
+    Some(ObservedBackup {
         name: metadata.name?,
         uid: metadata.uid?,
         resource_version: metadata.resource_version?,
@@ -109,14 +109,14 @@ fn backup(object: DynamicObject) -> Option<BackupSeen> {
     })
 }
 
-fn schedule(object: DynamicObject) -> Option<ScheduleSeen> {
+fn schedule(object: DynamicObject) -> Option<ObservedSchedule> {
     let DynamicObject { metadata, mut data, .. } = object;
     if metadata.deletion_timestamp.is_some() {
         return None;
     }
     let spec: QuorateBackupScheduleSpec = serde_json::from_value(data["spec"].take()).ok()?;
     let status: Option<QuorateBackupScheduleStatus> = read(data["status"].take())?;
-    Some(ScheduleSeen {
+    Some(ObservedSchedule {
         name: metadata.name?,
         uid: metadata.uid?,
         resource_version: metadata.resource_version?,
@@ -170,7 +170,7 @@ mod tests {
     }
 
     /// The backups that a reconcile observes, and the number of requests that it takes.
-    async fn seen_of(server: Server) -> (Vec<String>, Option<Unread>, usize) {
+    async fn seen_of(server: Server) -> (Vec<String>, Option<BackupListError>, usize) {
         let asked = Arc::new(Mutex::new(Vec::<bool>::new()));
         let answer = |State((server, asked)): State<(Server, Arc<Mutex<Vec<bool>>>)>, uri: Uri| async move {
             let is_selected = uri.query().is_some_and(|query| query.contains("fieldSelector=spec.cluster%3Dmain"));
@@ -216,7 +216,7 @@ mod tests {
             (vec![StatusCode::NOT_FOUND], "NotDefined", "apply crds/"),
         ] {
             let (made, unread, requests) = seen_of(Server { selected: selected.clone(), all }).await;
-            let Unread { why, may_pass } = unread.unwrap();
+            let BackupListError { why, may_pass } = unread.unwrap();
             assert_eq!((made.len(), requests, why.reason.as_str()), (0, selected.len(), reason));
             assert!(why.message.contains(said) && may_pass == (reason == "NotRead"), "{}", why.message);
         }

@@ -11,7 +11,7 @@ use serde_json::Value;
 use crate::crd::ANNOTATION_RETRIED_AT;
 use crate::desired::Desired;
 use crate::desired::claim::Claim;
-use crate::observed::{Child, Drift, Observed, ObservedBudget, StatefulSetSeen};
+use crate::observed::{Child, Drift, Observed, ObservedBudget, ObservedStatefulSet};
 use crate::plan::CLOSED_BUDGET;
 use crate::render;
 
@@ -59,9 +59,9 @@ pub(super) fn budget(documents: &Documents) -> ObservedBudget {
 }
 
 /// The StatefulSet.
-pub fn statefulset(desired: &Desired, set: &StatefulSet) -> StatefulSetSeen {
+pub fn statefulset(desired: &Desired, set: &StatefulSet) -> ObservedStatefulSet {
     let spec = set.spec.as_ref();
-    StatefulSetSeen {
+    ObservedStatefulSet {
         uid: set.uid().unwrap_or_default(),
         resource_version: set.resource_version().unwrap_or_default(),
         replicas: spec.and_then(|spec| spec.replicas).unwrap_or(0).unsigned_abs(),

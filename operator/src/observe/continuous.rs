@@ -13,7 +13,7 @@ use serde_json::json;
 use tokio::time::timeout;
 
 use crate::desired::Desired;
-use crate::observed::{ContinuousSeen, Failure, Shipped, failure};
+use crate::observed::{Failure, FollowReport, ObservedContinuousBackup, failure};
 use crate::render;
 use crate::render::job::continuous::{ANNOTATION_DESTINATION, STATUS_PORT, name, selector};
 
@@ -36,18 +36,18 @@ pub async fn deployment(client: &Client, desired: &Desired) -> Result<Option<Dep
 
 /// The state according to Kubernetes; `None` if there is no Deployment or lag is not tracked. An error does not fail
 /// the reconcile, and is reported only once the lag has been unknown for long.
-pub async fn seen(client: &Client, desired: &Desired) -> Option<ContinuousSeen> {
+pub async fn seen(client: &Client, desired: &Desired) -> Option<ObservedContinuousBackup> {
     if !desired.ships_changes() {
         return None;
     }
     read(client, desired).await.unwrap_or_else(|error| {
         tracing::warn!(cluster = %desired.owner_name(), %error, "cannot read the state of continuous backup");
         let trouble = failed("NoAnswer", "cannot read the state of the continuous backup pod from the API server");
-        Some(ContinuousSeen { trouble: Some(trouble), ..ContinuousSeen::default() })
+        Some(ObservedContinuousBackup { trouble: Some(trouble), ..ObservedContinuousBackup::default() })
     })
 }
 
-async fn read(client: &Client, desired: &Desired) -> Result<Option<ContinuousSeen>, kube::Error> {
+async fn read(client: &Client, desired: &Desired) -> Result<Option<ObservedContinuousBackup>, kube::Error> {
     let Some(deployment) = deployment(client, desired).await? else { return Ok(None) };
     let pods: Api<Pod> = Api::namespaced(client.clone(), &desired.namespace);
     let pods = pods.list(&ListParams::default().labels(&selector(desired))).await?.items;
@@ -62,7 +62,7 @@ async fn read(client: &Client, desired: &Desired) -> Result<Option<ContinuousSee
 }
 
 /// Queries the pod's lag concurrently with `members`, and returns the result of `members`.
-pub async fn ask_beside<T>(seen: Option<&mut ContinuousSeen>, members: impl Future<Output = T>) -> T {
+pub async fn ask_beside<T>(seen: Option<&mut ObservedContinuousBackup>, members: impl Future<Output = T>) -> T {
     let Some(seen) = seen else { return members.await };
     let address = seen.address.as_ref().and_then(|address| address.parse::<IpAddr>().ok());
     let report = async { answer(SocketAddr::new(address?, STATUS_PORT)).await };
@@ -75,8 +75,8 @@ pub async fn ask_beside<T>(seen: Option<&mut ContinuousSeen>, members: impl Futu
 /// Waits for the members, and at most `LATER_MAX` longer for the pod.
 async fn concurrently<T>(
     members: impl Future<Output = T>,
-    report: impl Future<Output = Option<Shipped>>,
-) -> (T, Option<Shipped>) {
+    report: impl Future<Output = Option<FollowReport>>,
+) -> (T, Option<FollowReport>) {
     let members = std::pin::pin!(members);
     let report = std::pin::pin!(report);
     match select(members, report).await {
@@ -85,7 +85,7 @@ async fn concurrently<T>(
     }
 }
 
-async fn answer(pod: SocketAddr) -> Option<Shipped> {
+async fn answer(pod: SocketAddr) -> Option<FollowReport> {
     let answer = http::ask(pod, "/status").await.ok()?;
     serde_json::from_str(answer.split_once("\r\n\r\n")?.1).ok()
 }
@@ -94,7 +94,7 @@ fn failed(reason: &str, message: &str) -> Failure {
     Failure { reason: reason.to_owned(), message: message.to_owned() }
 }
 
-fn judge(desired: &Desired, deployment: &Deployment, pods: &[Pod]) -> ContinuousSeen {
+fn judge(desired: &Desired, deployment: &Deployment, pods: &[Pod]) -> ObservedContinuousBackup {
     if !render::is_ours(desired, &json!(deployment)) {
         let name = name(desired);
         let message = format!(
@@ -102,7 +102,10 @@ fn judge(desired: &Desired, deployment: &Deployment, pods: &[Pod]) -> Continuous
              delete deployments {name} -n {}`",
             desired.namespace
         );
-        return ContinuousSeen { trouble: Some(failed("NameConflict", &message)), ..ContinuousSeen::default() };
+        return ObservedContinuousBackup {
+            trouble: Some(failed("NameConflict", &message)),
+            ..ObservedContinuousBackup::default()
+        };
     }
     // During an update there are briefly two pods.
     let live = pods.iter().filter(|pod| pod.metadata.deletion_timestamp.is_none());
@@ -110,11 +113,17 @@ fn judge(desired: &Desired, deployment: &Deployment, pods: &[Pod]) -> Continuous
         let mut conditions = deployment.status.iter().flat_map(|status| status.conditions.iter().flatten());
         let refused = conditions.find(|one| one.type_ == "ReplicaFailure" && one.status == "True");
         let trouble = refused.map(|refused| failed("Refused", refused.message.as_deref().unwrap_or_default()));
-        return ContinuousSeen { trouble, ..ContinuousSeen::default() };
+        return ObservedContinuousBackup { trouble, ..ObservedContinuousBackup::default() };
     };
     let address = pod.status.as_ref().and_then(|status| status.pod_ip.clone());
     let destination = pod.annotations().get(ANNOTATION_DESTINATION).cloned();
-    ContinuousSeen { address, destination, is_ready: is_ready(pod), trouble: trouble(pod), ..ContinuousSeen::default() }
+    ObservedContinuousBackup {
+        address,
+        destination,
+        is_ready: is_ready(pod),
+        trouble: trouble(pod),
+        ..ObservedContinuousBackup::default()
+    }
 }
 
 fn is_ready(pod: &Pod) -> bool {
@@ -165,7 +174,7 @@ mod tests {
     #[tokio::test]
     async fn pod_is_queried_concurrently_and_an_unresponsive_one_barely_delays_the_members() {
         let (reason, message) = (String::new(), String::new());
-        let report = Shipped { behind_revisions: 2, behind_seconds: Some(3), reason, message, inventory: None };
+        let report = FollowReport { behind_revisions: 2, behind_seconds: Some(3), reason, message, inventory: None };
         let (asked, is_asked) = oneshot::channel();
         let asks = async {
             asked.send(()).unwrap();

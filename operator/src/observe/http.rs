@@ -21,12 +21,12 @@ pub async fn ask(pod: SocketAddr, path: &str) -> io::Result<String> {
 }
 
 /// A persistent connection to a pod, which reconnects when needed.
-pub struct Line {
+pub struct PodConnection {
     pod: SocketAddr,
     kept: Option<BufReader<TcpStream>>,
 }
 
-impl Line {
+impl PodConnection {
     /// Connects on the first request.
     pub fn to(pod: SocketAddr) -> Self {
         Self { pod, kept: None }
@@ -100,7 +100,7 @@ mod tests {
     #[tokio::test]
     async fn connection_is_reused_until_it_closes() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let mut pod = Line::to(listener.local_addr().unwrap());
+        let mut pod = PodConnection::to(listener.local_addr().unwrap());
         let processes = async {
             serve(&listener, 3).await;
             serve(&listener, 2).await;

@@ -11,13 +11,13 @@ use serde_json::json;
 
 use crate::crd::LABEL_CLUSTER;
 use crate::desired::Desired;
-use crate::observed::{JobSeen, JobState, failure};
+use crate::observed::{JobState, ObservedJob, failure};
 use crate::render::job::{CONTAINER, LABEL_JOB_OF, made_of};
 
 use super::pod_problem;
 
 /// The Jobs by name.
-pub async fn jobs(client: &Client, desired: &Desired) -> Result<BTreeMap<String, JobSeen>, kube::Error> {
+pub async fn jobs(client: &Client, desired: &Desired) -> Result<BTreeMap<String, ObservedJob>, kube::Error> {
     let labelled = |label: &str| ListParams::default().labels(&format!("{label}={}", desired.name));
     let jobs: Api<Job> = Api::namespaced(client.clone(), &desired.namespace);
     let jobs = match jobs.list(&labelled(LABEL_CLUSTER)).await {
@@ -98,7 +98,7 @@ fn refusal(events: Vec<Event>) -> String {
     said.max().map(|(_, message)| message).unwrap_or_default()
 }
 
-fn seen(job: &Job, pods: &[Pod]) -> JobSeen {
+fn seen(job: &Job, pods: &[Pod]) -> ObservedJob {
     let conditions = job.status.iter().flat_map(|status| status.conditions.iter().flatten());
     let holds = |kind: &str| conditions.clone().find(|one| one.type_ == kind && one.status == "True");
     let state = match (holds("Complete"), holds("Failed")) {
@@ -112,7 +112,7 @@ fn seen(job: &Job, pods: &[Pod]) -> JobSeen {
         }
         (None, None) => JobState::Running { trouble: trouble(pods) },
     };
-    JobSeen {
+    ObservedJob {
         uid: job.uid().unwrap_or_default(),
         owner_uid: job.owner_references().first().map(|owner| owner.uid.clone()).unwrap_or_default(),
         deleting: job.metadata.deletion_timestamp.is_some(),

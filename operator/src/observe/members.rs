@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use crate::crd::id::Id;
 use crate::desired::Desired;
 use crate::member_client::{Access, Member};
-use crate::observed::{Configuration, MemberPhase, MemberSeen, MemberState, Observed};
+use crate::observed::{Configuration, MemberPhase, MemberState, Observed, ObservedMember};
 
 /// A closed connection fails sooner than this. A member that takes this long would not respond on a new connection
 /// either.
@@ -43,7 +43,7 @@ pub async fn ask(
     access: &Access,
     cluster: Option<Id>,
     connections: &Connections,
-) -> (BTreeMap<u32, MemberSeen>, Option<Configuration>) {
+) -> (BTreeMap<u32, ObservedMember>, Option<Configuration>) {
     let mut kept = std::mem::take(&mut *connections.all());
     let answers = join_all(hosts.into_iter().map(|(ordinal, address, host)| {
         let kept = kept.remove(&ordinal);
@@ -65,10 +65,10 @@ pub async fn ask(
                 if is_ours && state.leader_id.is_some() {
                     able.push((!state.leads(), ordinal, member));
                 }
-                seen.insert(ordinal, MemberSeen::Answered(Box::new(state)));
+                seen.insert(ordinal, ObservedMember::Answered(Box::new(state)));
             }
             Err(reason) => {
-                seen.insert(ordinal, MemberSeen::Silent { reason });
+                seen.insert(ordinal, ObservedMember::Silent { reason });
             }
         }
     }

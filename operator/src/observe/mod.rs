@@ -27,10 +27,11 @@ use crate::crd::LABEL_CLUSTER;
 use crate::desired::claim::Claim;
 use crate::desired::{Desired, restore};
 use crate::member_client::Access;
-use crate::observed::{MemberPhase, MemberSeen, Observed, RecordSeen, Tracked};
+use crate::observed::{MemberPhase, Observed, ObservedMember, ObservedRecord, Tracked};
 use crate::record::{Record, Work};
 use crate::render::LABEL_TRACKING;
 
+pub use crate::compat::in_observe::*;
 pub use pods::{is_ready, is_serving};
 pub use secrets::{Credentials, LEAF_CERTIFICATE, PRIVATE_KEY, REPLACED_AT, Secrets, TOKEN, TRUST};
 
@@ -90,7 +91,7 @@ pub async fn read(
         async { Ok((children::documents(client, desired).await?, pods.list(&selector).await?)) },
         claims.list(&selector),
         async { if extras.secrets { Secrets::read(client, desired).await } else { Ok(Secrets::default()) } },
-        async { if extras.orders { requests::orders(client, desired).await } else { Ok((Vec::new(), false)) } },
+        async { if extras.orders { requests::list(client, desired).await } else { Ok((Vec::new(), false)) } },
         async { Ok::<_, kube::Error>(backups::seen(client, desired).await) },
         async { Ok::<_, kube::Error>(continuous::seen(client, desired).await) },
     )?;
@@ -166,7 +167,7 @@ impl Objects {
         let connections = members::Connections::default();
         ask(desired, &mut observed, access.as_ref(), &connections).await;
         if !has_orders && has_fence_or_recovery(&observed) {
-            (observed.orders, observed.has_hidden_orders) = requests::orders(client, desired).await?;
+            (observed.orders, observed.has_hidden_orders) = requests::list(client, desired).await?;
             has_orders = true;
         }
         observed.drift = secrets.drift(desired, observed.record.record(), jiff::Timestamp::now());
@@ -180,7 +181,7 @@ impl Objects {
 /// evidence of that.
 fn has_fence_or_recovery(observed: &Observed) -> bool {
     let operation = observed.record.record().and_then(|record| record.operation.as_ref());
-    let mut states = observed.members.values().filter_map(MemberSeen::state);
+    let mut states = observed.members.values().filter_map(ObservedMember::state);
     operation.is_some_and(|operation| matches!(operation.work, Work::Recover { .. }))
         || states.any(|state| state.phase == MemberPhase::Fenced)
 }
@@ -194,9 +195,9 @@ pub async fn is_unchanged(client: &Client, desired: &Desired, before: &Observati
     let is_awaited = !refused_pods.is_empty() || pods.values().any(|pod| !pod.ready);
     let is_silent = continuous.as_ref().is_some_and(|seen| seen.report.is_none());
     let version = match record {
-        RecordSeen::Present { resource_version, .. } => Some(resource_version),
-        RecordSeen::Absent => None,
-        RecordSeen::Unusable { .. } => return Ok(false),
+        ObservedRecord::Present { resource_version, .. } => Some(resource_version),
+        ObservedRecord::Absent => None,
+        ObservedRecord::Unusable { .. } => return Ok(false),
     };
     if is_unread || is_awaited || is_silent {
         return Ok(false);
@@ -252,15 +253,15 @@ fn tracked(
     record.into_iter().chain(authorities).chain(claims).collect()
 }
 
-fn record_seen(record: Option<ConfigMap>) -> RecordSeen {
-    let Some(record) = record else { return RecordSeen::Absent };
+fn record_seen(record: Option<ConfigMap>) -> ObservedRecord {
+    let Some(record) = record else { return ObservedRecord::Absent };
     let text = record.data.as_ref().and_then(|data| data.get(RECORD_KEY)).map(String::as_str).unwrap_or_default();
     match Record::parse(text) {
-        Ok(parsed) => RecordSeen::Present {
+        Ok(parsed) => ObservedRecord::Present {
             record: Box::new(parsed),
             resource_version: record.metadata.resource_version.unwrap_or_default(),
         },
-        Err(error) => RecordSeen::Unusable { reason: error.to_string() },
+        Err(error) => ObservedRecord::Unusable { reason: error.to_string() },
     }
 }
 
@@ -285,7 +286,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::observed::PodSeen;
+    use crate::observed::ObservedPod;
     use crate::plan::fixture;
 
     /// A mock API server that holds only one Secret, with this resource version.
@@ -317,7 +318,7 @@ mod tests {
         version.store(2, Ordering::Relaxed);
         assert!(!is_unchanged(&client, &desired, &before).await.unwrap());
         version.store(1, Ordering::Relaxed);
-        before.observed.pods.insert(0, PodSeen { ready: false, ..fixture::pod(0) });
+        before.observed.pods.insert(0, ObservedPod { ready: false, ..fixture::pod(0) });
         assert!(!is_unchanged(&client, &desired, &before).await.unwrap());
     }
 }

@@ -8,7 +8,7 @@ use kube::api::ListParams;
 use kube::{Api, Client, ResourceExt};
 
 use crate::desired::Desired;
-use crate::observed::{PodSeen, RecordSeen};
+use crate::observed::{ObservedPod, ObservedRecord};
 
 /// The label by which local volumes refer to their node.
 const HOSTNAME: &str = "kubernetes.io/hostname";
@@ -17,7 +17,7 @@ const HOSTNAME: &str = "kubernetes.io/hostname";
 pub async fn deleted(
     client: &Client,
     desired: &Desired,
-    pods: &BTreeMap<u32, PodSeen>,
+    pods: &BTreeMap<u32, ObservedPod>,
     claims: &[PersistentVolumeClaim],
 ) -> Result<BTreeMap<u32, String>, kube::Error> {
     let mut deleted = BTreeMap::new();
@@ -40,8 +40,8 @@ pub async fn deleted(
 pub async fn cordoned(
     client: &Client,
     desired: &Desired,
-    record: &RecordSeen,
-    pods: &BTreeMap<u32, PodSeen>,
+    record: &ObservedRecord,
+    pods: &BTreeMap<u32, ObservedPod>,
 ) -> Result<BTreeMap<u32, String>, kube::Error> {
     let Some(record) = record.record() else { return Ok(BTreeMap::new()) };
     let wanted = record.edition(&desired.template);

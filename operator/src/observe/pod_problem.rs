@@ -10,7 +10,7 @@ use kube::{Api, Client, ResourceExt};
 
 use crate::desired::Desired;
 use crate::desired::claim::Claim;
-use crate::observed::RefusedPod;
+use crate::observed::RejectedPod;
 
 /// Why containers wait during a normal start. The kubelet uses the second reason if admission has added init containers.
 const STARTING: [&str; 2] = ["ContainerCreating", "PodInitializing"];
@@ -166,7 +166,7 @@ fn last_warning(events: Vec<Event>, since: Timestamp) -> Option<Warning> {
 
 /// The StatefulSet controller's latest recent error for each pod that it could not create. Usually a quota or policy
 /// rejects the pod or its PVC. The controller reports only in events.
-pub async fn refusals(client: &Client, desired: &Desired) -> Result<BTreeMap<u32, RefusedPod>, kube::Error> {
+pub async fn refusals(client: &Client, desired: &Desired) -> Result<BTreeMap<u32, RejectedPod>, kube::Error> {
     let about = format!("involvedObject.kind=StatefulSet,involvedObject.name={},reason=FailedCreate", desired.name);
     Ok(refused(desired, events(client, desired, &about).await?, Timestamp::now()))
 }
@@ -184,7 +184,7 @@ pub(super) async fn events(client: &Client, desired: &Desired, about: &str) -> R
 /// The StatefulSet controller retries at least this often.
 const REFUSAL_LIFE: SignedDuration = SignedDuration::from_mins(20);
 
-fn refused(desired: &Desired, events: Vec<Event>, now: Timestamp) -> BTreeMap<u32, RefusedPod> {
+fn refused(desired: &Desired, events: Vec<Event>, now: Timestamp) -> BTreeMap<u32, RejectedPod> {
     let text = |event: Event| {
         let at = event.last_timestamp?.0;
         Some((at, event.first_timestamp.map_or(at, |first| first.0), event.message?))
@@ -205,7 +205,7 @@ fn refused(desired: &Desired, events: Vec<Event>, now: Timestamp) -> BTreeMap<u3
             Some((claim, error)) => format!("the PVC {claim} was rejected: {error}"),
             None => format!("the pod was rejected: {error}"),
         };
-        Some((desired.ordinal(pod)?, RefusedPod { why, since, at }))
+        Some((desired.ordinal(pod)?, RejectedPod { why, since, at }))
     };
     texts.into_iter().filter_map(refusal).collect()
 }
@@ -328,7 +328,7 @@ mod tests {
             let said = refused(&fixture::desired(3), events, "2026-01-01T00:11:00Z".parse().unwrap());
             let at: Timestamp = "2026-01-01T00:10:00Z".parse().unwrap();
             let why = format!("the PVC data-main-1 was rejected: {quota}");
-            assert_eq!(said, BTreeMap::from([(1, RefusedPod { why, since: at - SignedDuration::from_secs(60), at })]));
+            assert_eq!(said, BTreeMap::from([(1, RejectedPod { why, since: at - SignedDuration::from_secs(60), at })]));
         }
     }
 

@@ -8,11 +8,11 @@ use kube::ResourceExt;
 
 use super::pod_problem::trouble;
 use crate::desired::Desired;
-use crate::observed::{PodSeen, StrangerSeen};
+use crate::observed::{ObservedForeignPod, ObservedPod};
 use crate::render;
 
 /// Pods of the StatefulSet by ordinal, and those that only carry the cluster's label.
-pub fn pods(desired: &Desired, pods: Vec<Pod>) -> (BTreeMap<u32, PodSeen>, Vec<StrangerSeen>) {
+pub fn pods(desired: &Desired, pods: Vec<Pod>) -> (BTreeMap<u32, ObservedPod>, Vec<ObservedForeignPod>) {
     let is_member = |pod: &Pod| match pod.owner_references().iter().find(|owner| owner.controller == Some(true)) {
         Some(owner) => owner.kind == "StatefulSet" && owner.name == desired.name,
         // The pod was orphaned by the deletion of its StatefulSet. The next StatefulSet adopts it.
@@ -20,10 +20,8 @@ pub fn pods(desired: &Desired, pods: Vec<Pod>) -> (BTreeMap<u32, PodSeen>, Vec<S
     };
     let (members, strangers): (Vec<Pod>, Vec<Pod>) = pods.into_iter().partition(is_member);
     let members = members.into_iter().filter_map(|pod| Some((desired.ordinal(&pod.name_any())?, pod_seen(&pod))));
-    let strangers = strangers.iter().filter(|pod| pod.metadata.deletion_timestamp.is_none()).map(|pod| StrangerSeen {
-        name: pod.name_any(),
-        uid: pod.uid().unwrap_or_default(),
-        serving: is_serving(pod),
+    let strangers = strangers.iter().filter(|pod| pod.metadata.deletion_timestamp.is_none()).map(|pod| {
+        ObservedForeignPod { name: pod.name_any(), uid: pod.uid().unwrap_or_default(), serving: is_serving(pod) }
     });
     (members.collect(), strangers.collect())
 }
@@ -43,7 +41,7 @@ fn has_condition(pod: &Pod, kind: &str, status: &str) -> bool {
     conditions.is_some_and(|all| all.iter().any(|one| one.type_ == kind && one.status == status))
 }
 
-fn pod_seen(pod: &Pod) -> PodSeen {
+fn pod_seen(pod: &Pod) -> ObservedPod {
     let (edition, lenient) = render::edition(pod);
     let status = pod.status.as_ref();
     let is_terminal = status
@@ -53,7 +51,7 @@ fn pod_seen(pod: &Pod) -> PodSeen {
     let turned = conditions.and_then(|all| all.iter().find(|one| one.type_ == "Ready")?.last_transition_time.clone());
     let readiness_since = turned.or_else(|| pod.creation_timestamp()).map(|at| at.0);
     let is_forced = pod.metadata.deletion_grace_period_seconds == Some(0);
-    PodSeen {
+    ObservedPod {
         uid: pod.uid().unwrap_or_default(),
         resource_version: pod.resource_version().unwrap_or_default(),
         deleting: pod.metadata.deletion_timestamp.is_some(),

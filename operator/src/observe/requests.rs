@@ -6,10 +6,10 @@ use kube::api::DynamicObject;
 
 use crate::crd::operation::{KnownMember, QuorateOperation, QuorateOperationSpec, QuorateOperationStatus};
 use crate::desired::Desired;
-use crate::observed::{LostMember, OrderSeen, OrderStatus, Task};
+use crate::observed::{LostMember, OperationRequest, OperationRequestStatus, Task};
 
 /// The cluster's operations, oldest first, and whether there may be unreadable ones for a fence or a recovery.
-pub async fn orders(client: &Client, desired: &Desired) -> Result<(Vec<OrderSeen>, bool), kube::Error> {
+pub async fn list(client: &Client, desired: &Desired) -> Result<(Vec<OperationRequest>, bool), kube::Error> {
     let all = match super::backups::list::<QuorateOperation>(client, &desired.namespace, &desired.name).await {
         // The RBAC permissions are those of an earlier release, or were revoked.
         Err(kube::Error::Api(status)) if status.code == 403 => return Ok((Vec::new(), true)),
@@ -20,7 +20,7 @@ pub async fn orders(client: &Client, desired: &Desired) -> Result<(Vec<OrderSeen
     Ok(read(desired, all))
 }
 
-fn read(desired: &Desired, all: Vec<DynamicObject>) -> (Vec<OrderSeen>, bool) {
+fn read(desired: &Desired, all: Vec<DynamicObject>) -> (Vec<OperationRequest>, bool) {
     let lasts = |DynamicObject { metadata, data, .. }: &DynamicObject| {
         let (spec, status) = (&data["spec"], &data["status"]);
         let is_ours = spec["cluster"] == desired.name.as_str() && metadata.deletion_timestamp.is_none();
@@ -40,7 +40,7 @@ fn read(desired: &Desired, all: Vec<DynamicObject>) -> (Vec<OrderSeen>, bool) {
     (orders, are_hidden)
 }
 
-fn seen(desired: &Desired, object: DynamicObject) -> Option<OrderSeen> {
+fn seen(desired: &Desired, object: DynamicObject) -> Option<OperationRequest> {
     let DynamicObject { metadata, data, .. } = object;
     let spec: QuorateOperationSpec = serde_json::from_value(data["spec"].clone()).ok()?;
     if spec.cluster != desired.name || metadata.deletion_timestamp.is_some() {
@@ -48,7 +48,7 @@ fn seen(desired: &Desired, object: DynamicObject) -> Option<OrderSeen> {
     }
     // An operation with an unparsable status may have finished. It is ignored, so that it does not run again.
     let status: Option<QuorateOperationStatus> = serde_json::from_value(data["status"].clone()).ok()?;
-    Some(OrderSeen {
+    Some(OperationRequest {
         name: metadata.name?,
         uid: metadata.uid?,
         resource_version: metadata.resource_version?,
@@ -56,7 +56,7 @@ fn seen(desired: &Desired, object: DynamicObject) -> Option<OrderSeen> {
         is_owned: metadata.owner_references.is_some_and(|owners| !owners.is_empty()),
         kept: spec.ttl_seconds_after_finished.map(SignedDuration::from_secs),
         task: task(spec)?,
-        status: status.map(|status| OrderStatus {
+        status: status.map(|status| OperationRequestStatus {
             phase: status.phase,
             reason: status.reason,
             message: status.message,
@@ -101,7 +101,7 @@ mod tests {
         serde_json::from_value(object).unwrap()
     }
 
-    fn read(spec: Value, status: Value) -> Option<OrderSeen> {
+    fn read(spec: Value, status: Value) -> Option<OperationRequest> {
         seen(&fixture::desired(3), object(spec, status))
     }
 

@@ -11,7 +11,7 @@ use sha2::{Digest, Sha256};
 use crate::crd::status::CertificateStatus;
 use crate::desired::Desired;
 use crate::member_client::Access;
-use crate::observed::{AuthoritySeen, Bundles, Child, Drift, TrustSeen};
+use crate::observed::{Bundles, Child, Drift, ObservedCa, ObservedTrust};
 use crate::record::Record;
 use crate::render::ANNOTATION_OWNER_UID;
 use crate::tls::{self, Authority, Held, LeafKind, Pair, Plane, SecretKind};
@@ -78,14 +78,14 @@ impl Secrets {
     }
 
     /// The CA bundles that members and clients should have loaded.
-    pub fn trust(&self, now: Timestamp) -> TrustSeen {
+    pub fn trust(&self, now: Timestamp) -> ObservedTrust {
         let hash = |leaf| {
             let trust = self.text(SecretKind::Leaf(leaf), TRUST);
             trust.map(|trust| hex::encode(Sha256::digest(trust))).unwrap_or_default()
         };
         let replaced_at = self.text(SecretKind::Authority(Plane::Clients), REPLACED_AT);
         let replaced_at = replaced_at.and_then(|at| at.parse::<Timestamp>().ok());
-        TrustSeen {
+        ObservedTrust {
             bundles: Bundles { peers: hash(LeafKind::Peer), clients: hash(LeafKind::Server) },
             // After this time, all older certificates have expired, so any client that still works has reloaded its
             // files.
@@ -112,10 +112,10 @@ impl Secrets {
     }
 
     /// The CA Secrets and their owners.
-    pub fn authorities(&self, desired: &Desired) -> Vec<AuthoritySeen> {
+    pub fn authorities(&self, desired: &Desired) -> Vec<ObservedCa> {
         let retained = self.0.iter().filter(|(kind, _)| kind.is_retained());
         retained
-            .map(|(kind, secret)| AuthoritySeen {
+            .map(|(kind, secret)| ObservedCa {
                 name: kind.name(desired),
                 uid: secret.uid().unwrap_or_default(),
                 resource_version: secret.resource_version().unwrap_or_default(),

@@ -10,10 +10,10 @@ use crate::crd::{
 };
 use crate::desired::Desired;
 use crate::desired::claim::Claim;
-use crate::observed::{VolumeMark, VolumeSeen};
+use crate::observed::{ObservedVolume, VolumeAnnotations};
 
 /// The PVCs of one kind, by ordinal.
-pub fn volumes(desired: &Desired, kind: Claim, claims: &[PersistentVolumeClaim]) -> BTreeMap<u32, VolumeSeen> {
+pub fn volumes(desired: &Desired, kind: Claim, claims: &[PersistentVolumeClaim]) -> BTreeMap<u32, ObservedVolume> {
     let of_kind = |claim: &PersistentVolumeClaim| {
         let name = claim.name_any();
         let ordinal = desired.ordinal(name.strip_prefix(kind.name())?.strip_prefix('-')?)?;
@@ -22,16 +22,16 @@ pub fn volumes(desired: &Desired, kind: Claim, claims: &[PersistentVolumeClaim])
     claims.iter().filter_map(of_kind).collect()
 }
 
-fn volume_seen(claim: &PersistentVolumeClaim) -> VolumeSeen {
+fn volume_seen(claim: &PersistentVolumeClaim) -> ObservedVolume {
     let annotation = |key: &str| claim.annotations().get(key);
     let mark = || {
-        Some(VolumeMark {
+        Some(VolumeAnnotations {
             cluster_id: annotation(ANNOTATION_CLUSTER_ID)?.parse().ok()?,
             member_id: annotation(ANNOTATION_MEMBER_ID)?.parse().ok()?,
             disk_id: annotation(ANNOTATION_DISK_ID)?.clone(),
         })
     };
-    VolumeSeen {
+    ObservedVolume {
         uid: claim.uid().unwrap_or_default(),
         resource_version: claim.resource_version().unwrap_or_default(),
         deleting: claim.metadata.deletion_timestamp.is_some(),

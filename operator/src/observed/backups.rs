@@ -12,7 +12,7 @@ use super::report::{Failure, Inventory};
 
 /// Why the backups of a cluster could not be read.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Unread {
+pub struct BackupListError {
     pub why: Failure,
     /// Whether the failure may be transient. A missing RBAC permission is not.
     pub may_pass: bool,
@@ -20,7 +20,7 @@ pub struct Unread {
 
 /// A `QuorateBackup`.
 #[derive(Clone, Debug, PartialEq)]
-pub struct BackupSeen {
+pub struct ObservedBackup {
     pub name: String,
     pub uid: String,
     pub resource_version: String,
@@ -29,10 +29,10 @@ pub struct BackupSeen {
     pub status: QuorateBackupStatus,
 }
 
-impl BackupSeen {
+impl ObservedBackup {
     /// The name and preconditions for writing this object.
-    pub fn key(&self) -> Key {
-        Key { name: self.name.clone(), uid: self.uid.clone(), resource_version: self.resource_version.clone() }
+    pub fn key(&self) -> ObjectKey {
+        ObjectKey { name: self.name.clone(), uid: self.uid.clone(), resource_version: self.resource_version.clone() }
     }
 
     /// The backup's destination; `None` if neither it nor the cluster specifies one.
@@ -68,7 +68,7 @@ impl BackupSeen {
 
 /// Name, UID and version of an object.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Key {
+pub struct ObjectKey {
     pub name: String,
     pub uid: String,
     pub resource_version: String,
@@ -76,7 +76,7 @@ pub struct Key {
 
 /// A `QuorateBackupSchedule`.
 #[derive(Clone, Debug, PartialEq)]
-pub struct ScheduleSeen {
+pub struct ObservedSchedule {
     pub name: String,
     pub uid: String,
     pub resource_version: String,
@@ -87,7 +87,7 @@ pub struct ScheduleSeen {
 
 /// A Job that the operator created.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct JobSeen {
+pub struct ObservedJob {
     pub uid: String,
     /// UID of the object that the Job was created for.
     pub owner_uid: String,
@@ -110,7 +110,7 @@ pub enum JobState {
 
 /// The observed state of continuous backup.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct ContinuousSeen {
+pub struct ObservedContinuousBackup {
     /// The address of the pod's status endpoint.
     pub address: Option<String>,
     /// Whether the pod passes its readiness probe, which checks the lag.
@@ -120,7 +120,7 @@ pub struct ContinuousSeen {
     /// When the pod was last queried.
     pub asked_at: Timestamp,
     /// The pod's response; `None` if it did not respond.
-    pub report: Option<Shipped>,
+    pub report: Option<FollowReport>,
     /// Why no pod is running, if known.
     pub trouble: Option<Failure>,
     /// Upper bound on the age of the oldest change that is not backed up. The controller tracks it while the pod does
@@ -131,7 +131,7 @@ pub struct ContinuousSeen {
 /// The response of the status endpoint of `quoratectl backup follow`.
 #[derive(Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 #[serde(rename_all = "camelCase")]
-pub struct Shipped {
+pub struct FollowReport {
     pub behind_revisions: i64,
     /// `None` until it has caught up for the first time.
     pub behind_seconds: Option<i64>,

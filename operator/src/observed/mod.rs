@@ -17,7 +17,11 @@ use crate::desired::claim::Claim;
 use crate::desired::{Limits, quantity_bytes};
 use crate::record::Record;
 
-pub use backups::{BackupSeen, ContinuousSeen, JobSeen, JobState, Key, ScheduleSeen, Shipped, Unread};
+pub use crate::compat::in_observed::*;
+pub use backups::{
+    BackupListError, FollowReport, JobState, ObjectKey, ObservedBackup, ObservedContinuousBackup, ObservedJob,
+    ObservedSchedule,
+};
 pub use child::{Child, Drift};
 pub use report::{Failure, Inventory, Restored, failure};
 
@@ -31,20 +35,20 @@ pub struct Observed {
     pub finalizer: bool,
     /// Cluster id in the status. It is not authoritative, but it is evidence that a cluster exists.
     pub status_cluster_id: Option<Id>,
-    pub record: RecordSeen,
-    pub statefulset: Option<StatefulSetSeen>,
+    pub record: ObservedRecord,
+    pub statefulset: Option<ObservedStatefulSet>,
     pub budget: ObservedBudget,
     /// By ordinal, as are the maps below.
-    pub pods: BTreeMap<u32, PodSeen>,
+    pub pods: BTreeMap<u32, ObservedPod>,
     /// Pods that could not be created; read only while a pod is missing.
-    pub refused_pods: BTreeMap<u32, RefusedPod>,
+    pub refused_pods: BTreeMap<u32, RejectedPod>,
     /// The members' data PVCs.
-    pub volumes: BTreeMap<u32, VolumeSeen>,
+    pub volumes: BTreeMap<u32, ObservedVolume>,
     /// The members' WAL PVCs, if the WAL has a separate volume.
-    pub wal_volumes: BTreeMap<u32, VolumeSeen>,
-    pub members: BTreeMap<u32, MemberSeen>,
+    pub wal_volumes: BTreeMap<u32, ObservedVolume>,
+    pub members: BTreeMap<u32, ObservedMember>,
     /// Pods that have the cluster's label but do not belong to the StatefulSet.
-    pub strangers: Vec<StrangerSeen>,
+    pub strangers: Vec<ObservedForeignPod>,
     /// From a linearizable read; `None` if no member could serve it.
     pub configuration: Option<Configuration>,
     /// Child objects that differ from the desired state, in the order in which they are corrected.
@@ -52,32 +56,32 @@ pub struct Observed {
     /// Objects that outlive the `QuorateCluster` and carry a GitOps tracking label.
     pub tracked: Vec<Tracked>,
     /// Existing CA Secrets, with the UID of the `QuorateCluster` that they were created for.
-    pub authorities: Vec<AuthoritySeen>,
-    pub trust: TrustSeen,
+    pub authorities: Vec<ObservedCa>,
+    pub trust: ObservedTrust,
     /// Deleted nodes, by the ordinals of the members whose volumes can only be used there.
     pub deleted_nodes: BTreeMap<u32, String>,
     /// Cordoned nodes, by the ordinals of the members whose pods are due to be recreated there.
     pub cordoned_nodes: BTreeMap<u32, String>,
     /// The `QuorateOperation`s, oldest first.
-    pub orders: Vec<OrderSeen>,
+    pub orders: Vec<OperationRequest>,
     /// Whether a `QuorateOperation` for a fence or a recovery may be missing from `orders`, because the operator cannot
     /// read or parse it. If so, its absence does not end the fence or the recovery.
     pub has_hidden_orders: bool,
     /// The backups, oldest first, if the spec enables backups.
-    pub backups: Vec<BackupSeen>,
+    pub backups: Vec<ObservedBackup>,
     /// Why the backups could not be read. `backups` is then empty.
-    pub unread_backups: Option<Unread>,
+    pub unread_backups: Option<BackupListError>,
     /// Why Kubernetes rejected the creation of the next backup, as remembered by the controller.
     pub refused_backup: Option<Failure>,
     /// The state of continuous backup, once its workload exists.
-    pub continuous: Option<ContinuousSeen>,
+    pub continuous: Option<ObservedContinuousBackup>,
     /// The Job that restores the first member, if the spec requests a restore and there is no StatefulSet.
-    pub restoration: Option<JobSeen>,
+    pub restoration: Option<ObservedJob>,
 }
 
 impl Observed {
     /// The given PVC of an ordinal.
-    pub fn claim(&self, claim: Claim, ordinal: u32) -> Option<&VolumeSeen> {
+    pub fn claim(&self, claim: Claim, ordinal: u32) -> Option<&ObservedVolume> {
         match claim {
             Claim::Data => self.volumes.get(&ordinal),
             Claim::Wal => self.wal_volumes.get(&ordinal),
@@ -85,27 +89,27 @@ impl Observed {
     }
 
     /// All PVCs, each with the kind and ordinal that its name implies.
-    pub fn claims(&self) -> impl Iterator<Item = (Claim, u32, &VolumeSeen)> {
+    pub fn claims(&self) -> impl Iterator<Item = (Claim, u32, &ObservedVolume)> {
         let of = |claim| move |(ordinal, volume): (&u32, _)| (claim, *ordinal, volume);
         self.volumes.iter().map(of(Claim::Data)).chain(self.wal_volumes.iter().map(of(Claim::Wal)))
     }
 
     /// The leader's longest round-trip time to another member, in microseconds; `None` if there is no other member.
     pub fn longest_round_trip(&self) -> Option<u64> {
-        let states = self.members.values().filter_map(MemberSeen::state);
+        let states = self.members.values().filter_map(ObservedMember::state);
         states.filter_map(MemberState::longest_round_trip).max()
     }
 }
 
 /// The record and the version of the ConfigMap that it was read from.
 #[derive(Clone, Debug)]
-pub enum RecordSeen {
+pub enum ObservedRecord {
     Absent,
     Unusable { reason: String },
     Present { record: Box<Record>, resource_version: String },
 }
 
-impl RecordSeen {
+impl ObservedRecord {
     /// The record, if it exists and is readable.
     pub fn record(&self) -> Option<&Record> {
         match self {
@@ -117,7 +121,7 @@ impl RecordSeen {
 
 /// The StatefulSet.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct StatefulSetSeen {
+pub struct ObservedStatefulSet {
     pub uid: String,
     pub resource_version: String,
     pub replicas: u32,
@@ -151,7 +155,7 @@ pub struct ObservedBudget {
 
 /// A pod of the StatefulSet.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PodSeen {
+pub struct ObservedPod {
     pub uid: String,
     pub resource_version: String,
     pub deleting: bool,
@@ -184,7 +188,7 @@ pub struct PodSeen {
 /// The scheduler's messages, across releases, for a volume that is bound to another node.
 const VOLUME_ELSEWHERE: [&str; 2] = ["volume node affinity conflict", "PersistentVolume's node affinity"];
 
-impl PodSeen {
+impl ObservedPod {
     /// Whether its volume's node affinity keeps it from being scheduled, so that a new volume would help. If memory or
     /// CPU is short, or node rules exclude every node, replacing the volume would discard a good disk for nothing.
     pub fn lacks_its_volume(&self) -> bool {
@@ -195,7 +199,7 @@ impl PodSeen {
 
 /// The StatefulSet controller's latest event about a pod that it could not create.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RefusedPod {
+pub struct RejectedPod {
     pub why: String,
     /// First and last occurrence of the event.
     pub since: Timestamp,
@@ -204,7 +208,7 @@ pub struct RefusedPod {
 
 /// A pod with the cluster's label that the StatefulSet did not create.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct StrangerSeen {
+pub struct ObservedForeignPod {
     pub name: String,
     pub uid: String,
     pub serving: bool,
@@ -212,7 +216,7 @@ pub struct StrangerSeen {
 
 /// A PVC of the StatefulSet.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct VolumeSeen {
+pub struct ObservedVolume {
     pub uid: String,
     pub resource_version: String,
     pub deleting: bool,
@@ -231,14 +235,14 @@ pub struct VolumeSeen {
     /// When the operator last requested another size.
     pub resized_at: Option<Timestamp>,
     /// The member that the annotations assign to this PVC.
-    pub marked: Option<VolumeMark>,
+    pub marked: Option<VolumeAnnotations>,
     /// Whether the annotations include the UID of the annotated PVC. Earlier operator versions did not write it.
     pub names_claim: bool,
     /// UID of the original PVC, if this one was created with a copy of its annotations.
     pub copy_of: Option<String>,
 }
 
-impl VolumeSeen {
+impl ObservedVolume {
     /// Whether it never had a volume, and so cannot hold data.
     pub fn is_empty(&self) -> bool {
         self.capacity.is_none() && self.marked.is_none() && !self.lost
@@ -271,7 +275,7 @@ impl VolumeSeen {
 
 /// The part of the record that is stored in a PVC's annotations.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct VolumeMark {
+pub struct VolumeAnnotations {
     pub cluster_id: Id,
     pub member_id: Id,
     pub disk_id: String,
@@ -287,7 +291,7 @@ pub enum Tracked {
 
 /// A Secret that holds a CA.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct AuthoritySeen {
+pub struct ObservedCa {
     pub name: String,
     pub uid: String,
     pub resource_version: String,
@@ -296,7 +300,7 @@ pub struct AuthoritySeen {
 
 /// The CAs that a cluster's Secrets configure its members and clients to trust.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct TrustSeen {
+pub struct ObservedTrust {
     /// The bundles that members use once they have loaded the files; empty if no bundle is configured.
     pub bundles: Bundles,
     /// When the client CA was replaced, for as long as earlier certificates may be valid.
@@ -305,7 +309,7 @@ pub struct TrustSeen {
 
 /// A `QuorateOperation`: a user's request for a one-off operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct OrderSeen {
+pub struct OperationRequest {
     pub name: String,
     pub uid: String,
     pub resource_version: String,
@@ -316,7 +320,7 @@ pub struct OrderSeen {
     /// How long it is kept after it finishes; `None` keeps it until a user deletes it.
     pub kept: Option<SignedDuration>,
     /// Its status; `None` until the operator has written one.
-    pub status: Option<OrderStatus>,
+    pub status: Option<OperationRequestStatus>,
 }
 
 /// What a `QuorateOperation` requests. Members are identified by pod name.
@@ -341,7 +345,7 @@ pub struct LostMember {
 
 /// The progress of a `QuorateOperation`, as stored in its status.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct OrderStatus {
+pub struct OperationRequestStatus {
     pub phase: OperationPhase,
     pub reason: String,
     pub message: String,
@@ -353,7 +357,7 @@ pub struct OrderStatus {
 
 /// The result of querying a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum MemberSeen {
+pub enum ObservedMember {
     /// The member did not respond. That alone is never a reason to remove it.
     Silent {
         reason: String,
@@ -361,7 +365,7 @@ pub enum MemberSeen {
     Answered(Box<MemberState>),
 }
 
-impl MemberSeen {
+impl ObservedMember {
     /// The reported state, if the member responded.
     pub fn state(&self) -> Option<&MemberState> {
         match self {

@@ -6,7 +6,7 @@ use serde::de::DeserializeOwned;
 
 /// The report of a created backup.
 #[derive(Deserialize, Clone, Debug, PartialEq)]
-pub struct Made {
+pub struct CreateReport {
     pub name: String,
     pub cluster: String,
     pub time: Timestamp,
@@ -156,9 +156,9 @@ mod tests {
     fn report_has_what_the_status_shows() {
         let said = r#"{"name":"20260101T000000Z-r9","cluster":"00c1-ab","time":"2026-01-01T00:00:00Z","revision":9,
             "compactRevision":1,"hash":7,"keys":3,"bytes":90,"parts":1,"partsWritten":1,"bytesWritten":80}"#;
-        let made: Made = read(Some(said)).unwrap();
+        let made: CreateReport = read(Some(said)).unwrap();
         assert_eq!((made.name.as_str(), made.revision, made.hash), ("20260101T000000Z-r9", 9, 7));
-        assert_eq!(read::<Made>(Some("{}")), None);
+        assert_eq!(read::<CreateReport>(Some("{}")), None);
         assert_eq!(read::<Verified>(Some("{\"seconds\":1.5,\"name\":\"a\"}")), Some(Verified { seconds: 1.5 }));
     }
 }

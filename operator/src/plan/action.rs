@@ -5,10 +5,13 @@ use crate::crd::id::Id;
 use crate::crd::raft::Timers;
 use crate::desired::Limits;
 use crate::desired::claim::Claim;
-use crate::observed::{Child, Configuration, ConfiguredMember, MemberState, OrderStatus, PodSeen, Tracked, VolumeMark};
+use crate::observed::{
+    Child, Configuration, ConfiguredMember, MemberState, ObservedPod, OperationRequestStatus, Tracked,
+    VolumeAnnotations,
+};
 use crate::record::{Disk, Record};
 
-use super::{Answer, Facts};
+use super::{Facts, LaneStep};
 
 /// The result of planning one reconcile.
 #[derive(Clone, Debug)]
@@ -17,7 +20,7 @@ pub struct Decision {
     /// The action of this reconcile or, if there is none, the stall or wait.
     pub step: Step,
     /// The step of each lane that has unfinished work.
-    pub answers: Vec<Answer>,
+    pub answers: Vec<LaneStep>,
     /// An operation missed its deadline, or a repair needs an administrator; the step is taken nevertheless.
     pub overdue: Option<Stall>,
 }
@@ -127,7 +130,7 @@ pub enum Action {
         ordinal: u32,
         uid: String,
         resource_version: String,
-        mark: VolumeMark,
+        mark: VolumeAnnotations,
     },
     /// Removes the GitOps tracking label.
     Untrack(Tracked),
@@ -271,7 +274,7 @@ pub enum Action {
         name: String,
         uid: String,
         resource_version: String,
-        status: Box<OrderStatus>,
+        status: Box<OperationRequestStatus>,
     },
     /// Deletes a finished `QuorateOperation`.
     DeleteOrder {
@@ -313,7 +316,7 @@ impl Action {
     }
 
     /// Deletes a pod at the observed version.
-    pub(crate) fn delete_pod(ordinal: u32, pod: &PodSeen) -> Self {
+    pub(crate) fn delete_pod(ordinal: u32, pod: &ObservedPod) -> Self {
         Self::DeletePod { ordinal, uid: pod.uid.clone(), resource_version: pod.resource_version.clone() }
     }
 

@@ -17,7 +17,7 @@ mod tests {
     use jiff::Timestamp;
 
     use crate::crd::id::Id;
-    use crate::observed::{MemberSeen, Observed, RecordSeen};
+    use crate::observed::{Observed, ObservedMember, ObservedRecord};
     use crate::plan::{fixture, plan};
 
     /// The stall message while the first member serves no clients.
@@ -34,12 +34,12 @@ mod tests {
     fn advice_retains_a_volume_before_deleting_a_pvc_that_may_hold_the_only_data() {
         let copied = |observed: &mut Observed| observed.volumes.get_mut(&0).unwrap().uid = "pvc-copy".to_owned();
         let foreign = |observed: &mut Observed| {
-            let MemberSeen::Answered(state) = observed.members.get_mut(&0).unwrap() else { panic!("it answers") };
+            let ObservedMember::Answered(state) = observed.members.get_mut(&0).unwrap() else { panic!("it answers") };
             state.cluster_id = Some(Id(0xc2));
         };
         let unknown = |observed: &mut Observed| {
-            observed.record = RecordSeen::Absent;
-            observed.members.insert(1, MemberSeen::Silent { reason: "refused".to_owned() });
+            observed.record = ObservedRecord::Absent;
+            observed.members.insert(1, ObservedMember::Silent { reason: "refused".to_owned() });
             observed.volumes.get_mut(&1).unwrap().marked = None;
         };
         let without_quorum = |observed: &mut Observed| {
@@ -47,7 +47,7 @@ mod tests {
             observed.configuration = None;
         };
         let retained = |observed: &mut Observed| {
-            let RecordSeen::Present { record, .. } = &mut observed.record else { panic!("no record") };
+            let ObservedRecord::Present { record, .. } = &mut observed.record else { panic!("no record") };
             record.owner_uid = "uid-0".to_owned();
         };
         let texts = [

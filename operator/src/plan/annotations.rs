@@ -28,7 +28,7 @@ mod tests {
     use jiff::Timestamp;
 
     use super::*;
-    use crate::observed::{Observed, Tracked, VolumeSeen};
+    use crate::observed::{Observed, ObservedVolume, Tracked};
     use crate::plan::{fixture, plan};
 
     #[test]
@@ -41,7 +41,7 @@ mod tests {
         observed.tracked.clear();
         observed.volumes.get_mut(&2).unwrap().marked = None;
         assert!(matches!(step(&observed), Step::Act { action: Action::MarkVolume { ordinal: 2, .. }, .. }));
-        observed.volumes.insert(2, VolumeSeen { names_claim: false, ..fixture::volume(2) });
+        observed.volumes.insert(2, ObservedVolume { names_claim: false, ..fixture::volume(2) });
         let marks = step(&observed);
         assert!(
             matches!(marks, Step::Act { action: Action::MarkVolume { ordinal: 2, .. }, .. }),

@@ -5,7 +5,7 @@ use sha2::{Digest as _, Sha256};
 
 use crate::crd::backup::{BackupPhase, ClusterBackupSpec, OF_HIBERNATION, OF_UPDATE, QuorateBackupSpec};
 use crate::desired::Desired;
-use crate::observed::{Observed, Unread};
+use crate::observed::{BackupListError, Observed};
 use crate::record::Record;
 
 use super::{Action, Context, Step};
@@ -77,7 +77,7 @@ impl RequiredBackup<'_> {
     /// Creates the backup, or waits for it to complete.
     fn step(&self) -> Option<Step> {
         let (Self { field, next, spec, .. }, name) = (self, self.name());
-        if let Some(Unread { why, may_pass }) = &self.observed.unread_backups {
+        if let Some(BackupListError { why, may_pass }) = &self.observed.unread_backups {
             let message = format!("{next} only after a successful backup: {}", why.message);
             return Some(if *may_pass { Step::wait("AwaitBackup", message) } else { Step::stall(FAILED, message) });
         }
@@ -115,8 +115,8 @@ mod tests {
     use super::*;
     use crate::backup::fixture::{asks, backup};
     use crate::crd::UpdateStrategy;
-    use crate::observed::{BackupSeen, Failure, MemberSeen, OrderSeen, RecordSeen, Task};
-    use crate::plan::{Stall, fixture, plan, sleeps, statefulset_replicas};
+    use crate::observed::{Failure, ObservedBackup, ObservedMember, ObservedRecord, OperationRequest, Task};
+    use crate::plan::{Stall, fixture, is_hibernating, plan, statefulset_replicas};
 
     /// Three members at 0.1.0 whose spec requests 0.2.0 after a backup, and the number of that template revision.
     fn outdated() -> (Desired, Observed, u32) {
@@ -125,7 +125,7 @@ mod tests {
         let mut asked = asks("0 0 * * *");
         asked.before_update = true;
         (desired.backup, desired.template.version) = (Some(asked), "0.2.0".to_owned());
-        let RecordSeen::Present { record, .. } = &mut observed.record else { panic!("no record") };
+        let ObservedRecord::Present { record, .. } = &mut observed.record else { panic!("no record") };
         let edition = record.add_edition(desired.template.clone());
         (desired, observed, edition)
     }
@@ -139,7 +139,7 @@ mod tests {
         let Step::Act { action: Action::AskBackup { name, spec }, .. } = decide(desired, observed) else {
             panic!("{:?}", decide(desired, observed))
         };
-        observed.backups.push(BackupSeen { spec: *spec, ..backup(&name) });
+        observed.backups.push(ObservedBackup { spec: *spec, ..backup(&name) });
     }
 
     fn set_phase(observed: &mut Observed, phase: BackupPhase) {
@@ -162,7 +162,7 @@ mod tests {
         set_phase(&mut observed, BackupPhase::Complete);
         let why = Failure { reason: "NotRead".to_owned(), message: "nobody answers".to_owned() };
         let unread = |may_pass| {
-            let unread_backups = Some(Unread { why: why.clone(), may_pass });
+            let unread_backups = Some(BackupListError { why: why.clone(), may_pass });
             decide(&desired, &Observed { backups: Vec::new(), unread_backups, ..observed.clone() })
         };
         let Step::Wait { reason: "AwaitBackup", message } = unread(true) else { panic!("it may be there") };
@@ -182,7 +182,7 @@ mod tests {
         let (desired, mut observed, edition) = outdated();
         let pod = observed.pods.get_mut(&2).unwrap();
         (pod.ready, pod.trouble) = (false, "ImagePullBackOff".to_owned());
-        observed.members.insert(2, MemberSeen::Silent { reason: "refused".to_owned() });
+        observed.members.insert(2, ObservedMember::Silent { reason: "refused".to_owned() });
         ask(&desired, &mut observed);
         assert!(matches!(decide(&desired, &observed), Step::Wait { reason: "AwaitBackup", .. }));
         observed.configuration = None;
@@ -196,7 +196,7 @@ mod tests {
     fn restart_that_changes_the_version_starts_after_the_backup() {
         let (mut desired, mut observed, _) = outdated();
         desired.strategy = UpdateStrategy::Manual;
-        observed.orders.push(OrderSeen {
+        observed.orders.push(OperationRequest {
             name: "restart".to_owned(),
             uid: "order".to_owned(),
             resource_version: "1".to_owned(),
@@ -225,14 +225,14 @@ mod tests {
         ask(&desired, &mut observed);
         for phase in [BackupPhase::Waiting, BackupPhase::Verifying, BackupPhase::Failed] {
             set_phase(&mut observed, phase);
-            assert_eq!((sleeps(&desired, &observed), statefulset_replicas(&desired, &observed)), (false, 3));
+            assert_eq!((is_hibernating(&desired, &observed), statefulset_replicas(&desired, &observed)), (false, 3));
         }
         assert!(matches!(decide(&desired, &observed), Step::Stall(stall) if stall.reason == FAILED));
         set_phase(&mut observed, BackupPhase::Complete);
-        assert_eq!((sleeps(&desired, &observed), statefulset_replicas(&desired, &observed)), (true, 0));
+        assert_eq!((is_hibernating(&desired, &observed), statefulset_replicas(&desired, &observed)), (true, 0));
         // An edit never wakes it.
         observed.statefulset.as_mut().unwrap().replicas = 0;
         (desired.generation, observed.backups) = (9, Vec::new());
-        assert!(sleeps(&desired, &observed));
+        assert!(is_hibernating(&desired, &observed));
     }
 }

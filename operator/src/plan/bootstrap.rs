@@ -4,23 +4,23 @@
 use crate::crd::id;
 use crate::desired::TEMPLATE_EPOCH;
 use crate::desired::claim::Claim;
-use crate::observed::{MemberPhase, MemberSeen, RecordSeen, VolumeMark};
-use crate::record::{Disk, Editions, FORMAT, Phase, Record, RecordedMember, Tuning};
+use crate::observed::{MemberPhase, ObservedMember, ObservedRecord, VolumeAnnotations};
+use crate::record::{Disk, FORMAT, Phase, Record, RecordedMember, TemplateRevisions, Tuning};
 
 use super::facts::{has_its_claims, state};
 use super::guard::{Guard, guard};
 use super::{Action, Context, Step};
 
-pub(super) const FOUNDER: u32 = 0;
+pub(super) const FIRST_MEMBER: u32 = 0;
 
 pub(super) fn next(context: Context<'_>) -> Option<Step> {
     match &context.observed.record {
-        RecordSeen::Unusable { .. } => None,
-        RecordSeen::Absent => Some(create_record(context)),
-        RecordSeen::Present { record, resource_version } if record.phase == Phase::Founding => {
+        ObservedRecord::Unusable { .. } => None,
+        ObservedRecord::Absent => Some(create_record(context)),
+        ObservedRecord::Present { record, resource_version } if record.phase == Phase::Founding => {
             Some(bootstrap(context, record, resource_version))
         }
-        RecordSeen::Present { .. } => None,
+        ObservedRecord::Present { .. } => None,
     }
 }
 
@@ -28,24 +28,24 @@ fn create_record(context: Context<'_>) -> Step {
     let Context { desired, observed, .. } = context;
     // No template is known to be good before bootstrap. An outdated pod is recreated, so that a corrected spec takes
     // effect.
-    if let (Some(pod), Some(set)) = (observed.pods.get(&FOUNDER), &observed.statefulset) {
+    if let (Some(pod), Some(set)) = (observed.pods.get(&FIRST_MEMBER), &observed.statefulset) {
         if !set.settled {
             let message =
-                format!("the StatefulSet controller has not yet seen the template for {}", desired.pod(FOUNDER));
+                format!("the StatefulSet controller has not yet seen the template for {}", desired.pod(FIRST_MEMBER));
             return Step::wait("AwaitTemplate", message);
         }
         let outdated = !set.update_revision.is_empty() && pod.revision != set.update_revision;
         if outdated && !pod.deleting {
-            let action = Action::delete_pod(FOUNDER, pod);
+            let action = Action::delete_pod(FIRST_MEMBER, pod);
             return Step::act(action, "the first pod has an outdated template");
         }
     }
-    let member_id = id::founding_member(&desired.peer_url(FOUNDER), &desired.uid);
-    let founder = match awaiting(context).and_then(|disk_id| disk(context, FOUNDER, member_id, disk_id)) {
+    let member_id = id::bootstrap_member_id(&desired.peer_url(FIRST_MEMBER), &desired.uid);
+    let founder = match awaiting(context).and_then(|disk_id| disk(context, FIRST_MEMBER, member_id, disk_id)) {
         Ok(founder) => founder,
         Err(step) => return *step,
     };
-    if let Some(step) = forbids_founding(context) {
+    if let Some(step) = forbids_bootstrap(context) {
         return step;
     }
     Step::act(Action::CreateRecord(Box::new(record(context, founder))), "the first pod is waiting on an empty disk")
@@ -56,7 +56,7 @@ pub(super) fn record(context: Context<'_>, founder: Disk) -> Record {
     let desired = context.desired;
     Record {
         format: FORMAT,
-        cluster_id: id::founding_cluster(founder.member_id),
+        cluster_id: id::bootstrap_cluster_id(founder.member_id),
         owner_uid: desired.uid.clone(),
         adopted_from: None,
         phase: Phase::Founding,
@@ -69,7 +69,7 @@ pub(super) fn record(context: Context<'_>, founder: Disk) -> Record {
         postponed: Vec::new(),
         homeless: Vec::new(),
         rebalance: None,
-        editions: Editions::default(),
+        editions: TemplateRevisions::default(),
         tuning: Tuning::of_founding(desired.timers, desired.limits),
     }
 }
@@ -77,8 +77,8 @@ pub(super) fn record(context: Context<'_>, founder: Disk) -> Record {
 /// Disk id of the first pod, once it awaits admission on an empty disk.
 fn awaiting(context: Context<'_>) -> Result<String, Box<Step>> {
     let observed = context.observed;
-    let pod = context.desired.pod(FOUNDER);
-    let Some(state) = state(observed, FOUNDER) else { return Err(Box::new(await_pod(context, FOUNDER))) };
+    let pod = context.desired.pod(FIRST_MEMBER);
+    let Some(state) = state(observed, FIRST_MEMBER) else { return Err(Box::new(await_pod(context, FIRST_MEMBER))) };
     match state.phase {
         MemberPhase::AwaitingAdmission => Ok(state.disk_id.clone()),
         MemberPhase::Refused => Err(Box::new(Step::stall("DirectoryRefused", format!("{pod}: {}", state.refusal)))),
@@ -104,15 +104,15 @@ pub(super) fn disk(context: Context<'_>, ordinal: u32, member_id: id::Id, disk_i
 fn bootstrap(context: Context<'_>, record: &Record, resource_version: &str) -> Step {
     let Context { desired, observed, .. } = context;
     let founder = &record.founder;
-    let Some(state) = state(observed, FOUNDER) else { return await_pod(context, FOUNDER) };
+    let Some(state) = state(observed, FIRST_MEMBER) else { return await_pod(context, FIRST_MEMBER) };
     // A rejected data directory may have no disk id. The PVCs then show whether it is the same disk.
     let same_id = state.phase == MemberPhase::Refused || state.disk_id == founder.disk_id;
-    let same = same_id && has_its_claims(observed, FOUNDER, founder);
+    let same = same_id && has_its_claims(observed, FIRST_MEMBER, founder);
     match state.phase {
         MemberPhase::Running if state.cluster_id == Some(record.cluster_id) => {
             let mut bootstrapped = record.clone();
             bootstrapped.phase = Phase::Founded;
-            bootstrapped.members = vec![RecordedMember { ordinal: FOUNDER, disk: founder.clone(), voter: true }];
+            bootstrapped.members = vec![RecordedMember { ordinal: FIRST_MEMBER, disk: founder.clone(), voter: true }];
             let action = Action::write_record(bootstrapped, resource_version, "the cluster is bootstrapped");
             Step::act(action, "the first member is running")
         }
@@ -125,7 +125,7 @@ fn bootstrap(context: Context<'_>, record: &Record, resource_version: &str) -> S
                     "the cluster may have been bootstrapped on a volume that {} no longer has, and is never \
                      bootstrapped twice. Delete this QuorateCluster and create it again, or restore the original \
                      volume",
-                    desired.pod(FOUNDER)
+                    desired.pod(FIRST_MEMBER)
                 ),
             )
         }
@@ -133,15 +133,17 @@ fn bootstrap(context: Context<'_>, record: &Record, resource_version: &str) -> S
             if let Some(step) = rederive_ids(context, record, resource_version) {
                 return step;
             }
-            if let Some(step) = mark(context, record.cluster_id, FOUNDER, founder) {
+            if let Some(step) = mark(context, record.cluster_id, FIRST_MEMBER, founder) {
                 return step;
             }
             let action =
-                Action::Found { ordinal: FOUNDER, disk_id: state.disk_id.clone(), cluster_id: record.cluster_id };
+                Action::Found { ordinal: FIRST_MEMBER, disk_id: state.disk_id.clone(), cluster_id: record.cluster_id };
             Step::act(action, "the record is written and names this disk")
         }
-        MemberPhase::Refused => Step::stall("DirectoryRefused", format!("{}: {}", desired.pod(FOUNDER), state.refusal)),
-        _ => Step::wait("AwaitPod", format!("{} is starting", desired.pod(FOUNDER))),
+        MemberPhase::Refused => {
+            Step::stall("DirectoryRefused", format!("{}: {}", desired.pod(FIRST_MEMBER), state.refusal))
+        }
+        _ => Step::wait("AwaitPod", format!("{} is starting", desired.pod(FIRST_MEMBER))),
     }
 }
 
@@ -149,13 +151,13 @@ fn bootstrap(context: Context<'_>, record: &Record, resource_version: &str) -> S
 /// checks them. The disk is still empty and only the current owner's pod runs on it, so the earlier owner's request can
 /// no longer succeed.
 fn rederive_ids(context: Context<'_>, record: &Record, resource_version: &str) -> Option<Step> {
-    let member_id = id::founding_member(&context.desired.peer_url(FOUNDER), &context.desired.uid);
+    let member_id = id::bootstrap_member_id(&context.desired.peer_url(FIRST_MEMBER), &context.desired.uid);
     if record.founder.member_id == member_id {
         return None;
     }
     let mut record = record.clone();
     record.founder.member_id = member_id;
-    record.cluster_id = id::founding_cluster(member_id);
+    record.cluster_id = id::bootstrap_cluster_id(member_id);
     let action = Action::write_record(record, resource_version, "the cluster will be bootstrapped for its new owner");
     Some(Step::act(action, "the adopted disk is still empty"))
 }
@@ -163,7 +165,7 @@ fn rederive_ids(context: Context<'_>, record: &Record, resource_version: &str) -
 /// Annotates a member's PVCs before their disk is admitted. The new resource version also invalidates a deletion that
 /// another operator planned earlier.
 pub(super) fn mark(context: Context<'_>, cluster_id: id::Id, ordinal: u32, disk: &Disk) -> Option<Step> {
-    let wanted = VolumeMark { cluster_id, member_id: disk.member_id, disk_id: disk.disk_id.clone() };
+    let wanted = VolumeAnnotations { cluster_id, member_id: disk.member_id, disk_id: disk.disk_id.clone() };
     let unmarked = |(claim, _)| {
         let volume = context.observed.claim(claim, ordinal)?;
         let is_marked = volume.marked.as_ref() == Some(&wanted) && volume.names_claim && volume.copy_of.is_none();
@@ -189,17 +191,17 @@ pub(super) fn await_pod(context: Context<'_>, ordinal: u32) -> Step {
             None => format!("{pod} does not exist yet"),
         },
         (Some(seen), _) if !seen.trouble.is_empty() => format!("{pod}: {}", seen.trouble),
-        (Some(_), Some(MemberSeen::Silent { reason })) => format!("{pod} does not respond: {reason}"),
+        (Some(_), Some(ObservedMember::Silent { reason })) => format!("{pod} does not respond: {reason}"),
         (Some(_), _) => format!("{pod} is starting"),
     };
     Step::wait("AwaitPod", message)
 }
 
 /// Stalls if the first pod waits on an empty disk although the spec requests a restore.
-fn forbids_founding(context: Context<'_>) -> Option<Step> {
+fn forbids_bootstrap(context: Context<'_>) -> Option<Step> {
     let desired = context.desired;
     desired.bootstrap.as_ref()?;
-    let (pod, claims) = (desired.pod(FOUNDER), desired.claims(FOUNDER).join(" "));
+    let (pod, claims) = (desired.pod(FIRST_MEMBER), desired.claims(FIRST_MEMBER).join(" "));
     let message = format!(
         "{pod} has an empty volume, but spec.bootstrap requests a restore. Delete this QuorateCluster, run \
          `kubectl delete pvc {claims}`, and create it again; or remove spec.bootstrap to start empty"

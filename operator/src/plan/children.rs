@@ -4,10 +4,10 @@ use jiff::{SignedDuration, Timestamp};
 
 use crate::desired::claim::Claim;
 use crate::desired::{Desired, is_same_quantity};
-use crate::observed::{Child, Drift, Observed, PodSeen, RecordSeen, VolumeSeen};
+use crate::observed::{Child, Drift, Observed, ObservedPod, ObservedRecord, ObservedVolume};
 use crate::tls::SecretKind;
 
-use super::{Action, Context, Decision, Step, delete, sleeps, template};
+use super::{Action, Context, Decision, Step, delete, is_hibernating, template};
 
 /// Minimum interval between attempts to create a rejected pod. It is below the two-minute requeue interval of such a
 /// cluster, so every reconcile can retry.
@@ -45,12 +45,12 @@ fn differing(context: Context<'_>, is: impl Fn(&Child) -> bool) -> Option<Step> 
 fn unprovisioned(context: Context<'_>) -> Option<Step> {
     let Context { desired, observed, .. } = context;
     // The record may merely be lost. In that case the PVC annotations and the status still identify the cluster.
-    let is_unknown = matches!(observed.record, RecordSeen::Absent) && observed.status_cluster_id.is_none();
+    let is_unknown = matches!(observed.record, ObservedRecord::Absent) && observed.status_cluster_id.is_none();
     let is_unmarked = || observed.claims().all(|(.., volume)| volume.marked.is_none());
     if !is_unknown || !observed.members.is_empty() || observed.restoration.is_some() || !is_unmarked() {
         return None;
     }
-    let is_other = |claim: Claim, volume: &VolumeSeen| {
+    let is_other = |claim: Claim, volume: &ObservedVolume| {
         let wanted = match claim {
             Claim::Data => Some((&desired.storage.size, &desired.storage.class)),
             Claim::Wal => desired.storage.wal.as_ref().map(|wal| (&wal.size, &wal.class)),
@@ -81,10 +81,10 @@ fn unscheduled(context: Context<'_>) -> Option<Step> {
     let wanted = record.and_then(|record| record.edition(&context.desired.template));
     // `template` handles pods that are not on the last known good revision. The exception is a pod that has yet to join
     // and whose revision is no longer desired: it would join with an earlier version.
-    let is_left = |ordinal: u32, pod: &PodSeen| {
+    let is_left = |ordinal: u32, pod: &ObservedPod| {
         record.is_some() && wanted != Some(pod.edition) && !context.facts.voters.contains_key(&ordinal)
     };
-    let is_outdated = |ordinal: u32, pod: &PodSeen| {
+    let is_outdated = |ordinal: u32, pod: &ObservedPod| {
         let is_ours = turn.is_none() && (pod.edition == last_good || is_left(ordinal, pod));
         is_ours && pod.node.is_none() && !pod.deleting && pod.revision != set.update_revision
     };
@@ -99,7 +99,7 @@ fn unscheduled(context: Context<'_>) -> Option<Step> {
 /// This is not a step of the plan, because every retry would briefly change the status and the cluster would never
 /// become idle.
 pub fn retry(desired: &Desired, observed: &Observed, decision: &Decision, now: Timestamp) -> Option<(Action, String)> {
-    let is_left_alone = desired.deleting || desired.paused || sleeps(desired, observed);
+    let is_left_alone = desired.deleting || desired.paused || is_hibernating(desired, observed);
     if is_left_alone || matches!(decision.step, Step::Act { .. } | Step::Gone) {
         return None;
     }
@@ -149,7 +149,7 @@ fn apply(context: Context<'_>, drift: &Drift) -> Step {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::observed::{AuthoritySeen, RefusedPod};
+    use crate::observed::{ObservedCa, RejectedPod};
     use crate::plan::size::is_lenient;
     use crate::plan::{fixture, plan};
     use crate::record::Work;
@@ -167,7 +167,7 @@ mod tests {
             _ => None,
         };
         assert_eq!(applied(&observed), None, "it is gone, and the cluster is left alone");
-        observed.authorities = vec![AuthoritySeen {
+        observed.authorities = vec![ObservedCa {
             name: authority.name(&desired),
             uid: "secret".to_owned(),
             resource_version: "1".to_owned(),
@@ -182,9 +182,9 @@ mod tests {
     fn unprovisioned_first_pvc_is_recreated_when_the_spec_requests_other_storage() {
         let mut desired = fixture::desired(1);
         let running = fixture::running(&desired, 1);
-        let pending = VolumeSeen { marked: None, capacity: None, ..fixture::volume(0) };
+        let pending = ObservedVolume { marked: None, capacity: None, ..fixture::volume(0) };
         let mut observed = Observed {
-            record: RecordSeen::Absent,
+            record: ObservedRecord::Absent,
             configuration: None,
             members: [].into(),
             volumes: [(0, pending.clone())].into(),
@@ -200,7 +200,7 @@ mod tests {
         observed.statefulset = None;
         let asked = step(&desired, &observed);
         assert!(matches!(asked, Step::Act { action: Action::DeleteVolume { ordinal: 0, .. }, .. }), "{asked:?}");
-        observed.volumes = [(0, VolumeSeen { deleting: true, ..pending })].into();
+        observed.volumes = [(0, ObservedVolume { deleting: true, ..pending })].into();
         assert!(matches!(step(&desired, &observed), Step::Wait { reason: "AwaitVolume", .. }));
     }
 
@@ -248,13 +248,13 @@ mod tests {
         let mut desired = fixture::desired(5);
         let mut observed = fixture::running(&desired, 3);
         desired.template.version = "0.2.0".to_owned();
-        let RecordSeen::Present { record, .. } = &mut observed.record else { panic!("no record") };
+        let ObservedRecord::Present { record, .. } = &mut observed.record else { panic!("no record") };
         let edition = record.add_edition(desired.template.clone());
         record.prove(edition);
         record.operation = Some(fixture::operation(3, Work::Join { disk: None }));
         observed.pods.values_mut().for_each(|pod| pod.edition = edition);
         observed.statefulset.as_mut().unwrap().update_revision = "r2".to_owned();
-        observed.pods.insert(3, PodSeen { node: None, ready: false, unschedulable: true, ..fixture::pod(3) });
+        observed.pods.insert(3, ObservedPod { node: None, ready: false, unschedulable: true, ..fixture::pod(3) });
         let step = plan(&desired, &observed, Timestamp::UNIX_EPOCH, 7).step;
         assert!(matches!(step, Step::Act { action: Action::DeletePod { ordinal: 3, .. }, .. }), "{step:?}");
     }
@@ -264,8 +264,8 @@ mod tests {
         let desired = fixture::desired(3);
         let mut observed = fixture::running(&desired, 3);
         let at = |seconds| Timestamp::UNIX_EPOCH + SignedDuration::from_secs(seconds);
-        observed.refused_pods.insert(1, RefusedPod { why: "exceeded quota".to_owned(), since: at(0), at: at(0) });
-        observed.refused_pods.insert(3, RefusedPod { why: "exceeded quota".to_owned(), since: at(0), at: at(0) });
+        observed.refused_pods.insert(1, RejectedPod { why: "exceeded quota".to_owned(), since: at(0), at: at(0) });
+        observed.refused_pods.insert(3, RejectedPod { why: "exceeded quota".to_owned(), since: at(0), at: at(0) });
         let is_tried = |observed: &Observed, seconds| {
             let decision = plan(&desired, observed, at(seconds), 7);
             assert!(!matches!(decision.step, Step::Act { .. }), "{:?}", decision.step);

@@ -1,12 +1,12 @@
 //! Adopts a cluster whose volumes are copies, for example from volume snapshots or another namespace. The copies may be
 //! from different moments, so their members could conflict with each other or with the originals, which may still be
 //! serving. All copies are therefore fenced before they run. The one with the newest log becomes a new single-member
-//! cluster (`order::recovery`), and the others are recreated from it.
+//! cluster (`request::recovery`), and the others are recreated from it.
 
 use std::cmp::Reverse;
 
 use crate::crd::id;
-use crate::observed::{MemberPhase, MemberState, RecordSeen};
+use crate::observed::{MemberPhase, MemberState, ObservedRecord};
 use crate::record::{Disk, Operation, Record, RecordedMember, RemovalReason, Work};
 
 use super::bootstrap::{self, await_pod};
@@ -25,7 +25,7 @@ pub(super) fn are_there(context: Context<'_>, record: &Record) -> bool {
 
 /// The next step until one of the copies is chosen.
 pub(super) fn next(context: Context<'_>) -> Option<Step> {
-    let RecordSeen::Present { record, resource_version } = &context.observed.record else { return None };
+    let ObservedRecord::Present { record, resource_version } = &context.observed.record else { return None };
     record.copied.then(|| match fenced(context, record) {
         Ok(copies) => choose(context, record, resource_version, &copies),
         Err(step) => *step,
@@ -139,7 +139,7 @@ mod tests {
         }
         let Action::WriteRecord { record, resource_version, .. } = action(&desired, &observed) else { panic!("owner") };
         assert!(record.copied && record.owner_uid == "uid-2");
-        observed.record = RecordSeen::Present { record, resource_version };
+        observed.record = ObservedRecord::Present { record, resource_version };
         for ordinal in 0..3 {
             let disk_id = fixture::disk(ordinal).disk_id;
             let fence = Action::Fence { ordinal, disk_id, generation: 1, fenced: true };
@@ -169,7 +169,7 @@ mod tests {
         let work = Work::Recover { disk: disk.clone(), incident: incident.clone(), cluster_id };
         assert_eq!(record.operation.as_ref().map(|operation| &operation.work), Some(&work));
         assert_eq!(record.postponed.iter().map(|one| one.ordinal).collect::<Vec<_>>(), [0, 2]);
-        observed.record = RecordSeen::Present { record, resource_version };
+        observed.record = ObservedRecord::Present { record, resource_version };
         // No copy ever takes part in the original cluster, which may still be running.
         let Action::MarkVolume { ordinal: 1, mark, .. } = action(&desired, &observed) else { panic!("it is ours now") };
         let volume = observed.volumes.get_mut(&1).unwrap();

@@ -8,7 +8,7 @@ use jiff::SignedDuration;
 
 use crate::crd::VolumePolicy;
 use crate::desired::claim::Claim;
-use crate::observed::{Observed, RecordSeen, VolumeSeen};
+use crate::observed::{Observed, ObservedRecord, ObservedVolume};
 use crate::record::{Disk, Operation, Record};
 
 use super::{Action, Context, Step};
@@ -46,9 +46,9 @@ pub(super) fn next(context: Context<'_>) -> Step {
     let record = observed.record.record();
     // If the record is foreign or unreadable, the volumes may belong to another cluster.
     let foreign = match &observed.record {
-        RecordSeen::Unusable { .. } => true,
-        RecordSeen::Absent => false,
-        RecordSeen::Present { record, .. } => record.owner_uid != desired.uid,
+        ObservedRecord::Unusable { .. } => true,
+        ObservedRecord::Absent => false,
+        ObservedRecord::Present { record, .. } => record.owner_uid != desired.uid,
     };
     if foreign {
         return Step::act(Action::RemoveFinalizer, "the volumes belong to another cluster and are retained");
@@ -60,7 +60,7 @@ pub(super) fn next(context: Context<'_>) -> Step {
     if let Some(step) = volume.flatten().or_else(|| delete_empty(observed, record)) {
         return step;
     }
-    if let RecordSeen::Present { resource_version, .. } = &observed.record {
+    if let ObservedRecord::Present { resource_version, .. } = &observed.record {
         let action = Action::DeleteRecord { resource_version: resource_version.clone() };
         return Step::act(action, "the volumes are deleted");
     }
@@ -100,7 +100,7 @@ fn await_backup() -> Step {
 /// so never held a member.
 fn delete_volume(observed: &Observed, record: Option<&Record>) -> Option<Step> {
     // After a recovery, PVCs may still be annotated with the previous cluster id.
-    let ours = |volume: &VolumeSeen| match (record, &volume.marked) {
+    let ours = |volume: &ObservedVolume| match (record, &volume.marked) {
         (Some(record), _) if recorded(record).any(|uid| uid == volume.uid) => true,
         (Some(record), Some(mark)) => mark.cluster_id == record.cluster_id,
         (None, Some(mark)) => observed.status_cluster_id == Some(mark.cluster_id),
@@ -117,7 +117,7 @@ fn delete_empty(observed: &Observed, record: Option<&Record>) -> Option<Step> {
     Some(delete_claim(claims.next()?, "the PVC was never provisioned"))
 }
 
-pub(super) fn delete_claim((claim, ordinal, volume): (Claim, u32, &VolumeSeen), why: &str) -> Step {
+pub(super) fn delete_claim((claim, ordinal, volume): (Claim, u32, &ObservedVolume), why: &str) -> Step {
     let (uid, resource_version) = (volume.uid.clone(), volume.resource_version.clone());
     Step::act(Action::DeleteVolume { claim, ordinal, uid, resource_version }, why)
 }
@@ -140,7 +140,7 @@ mod tests {
 
     use super::*;
     use crate::desired::Desired;
-    use crate::observed::{ContinuousSeen, Shipped};
+    use crate::observed::{FollowReport, ObservedContinuousBackup};
     use crate::plan::{fixture, plan};
 
     #[test]
@@ -148,7 +148,7 @@ mod tests {
         let mut desired = Desired { deleting: true, ..fixture::desired(3) };
         desired.storage.when_deleted = VolumePolicy::Delete;
         let mut observed = Observed { statefulset: None, ..fixture::running(&desired, 1) };
-        observed.volumes = [(1, VolumeSeen { marked: None, ..fixture::volume(1) })].into();
+        observed.volumes = [(1, ObservedVolume { marked: None, ..fixture::volume(1) })].into();
         let step = plan(&desired, &observed, Timestamp::UNIX_EPOCH, 7).step;
         assert!(matches!(step, Step::Act { action: Action::DeleteVolume { ordinal: 1, .. }, .. }), "{step:?}");
     }
@@ -158,11 +158,11 @@ mod tests {
         let desired = Desired { deleting: true, ..fixture::desired(1) };
         assert_eq!(desired.storage.when_deleted, VolumePolicy::Retain);
         let running = fixture::running(&desired, 1);
-        let mut observed = Observed { statefulset: None, record: RecordSeen::Absent, ..running };
-        observed.volumes = [(0, VolumeSeen { marked: None, capacity: None, ..fixture::volume(0) })].into();
+        let mut observed = Observed { statefulset: None, record: ObservedRecord::Absent, ..running };
+        observed.volumes = [(0, ObservedVolume { marked: None, capacity: None, ..fixture::volume(0) })].into();
         let step = plan(&desired, &observed, Timestamp::UNIX_EPOCH, 7).step;
         assert!(matches!(step, Step::Act { action: Action::DeleteVolume { ordinal: 0, .. }, .. }), "{step:?}");
-        observed.volumes = [(0, VolumeSeen { marked: None, ..fixture::volume(0) })].into();
+        observed.volumes = [(0, ObservedVolume { marked: None, ..fixture::volume(0) })].into();
         let step = plan(&desired, &observed, Timestamp::UNIX_EPOCH, 7).step;
         assert!(
             !matches!(step, Step::Act { action: Action::DeleteVolume { .. }, .. }),
@@ -175,8 +175,8 @@ mod tests {
         let desired = Desired { deleting: true, deleted_at: Some(Timestamp::UNIX_EPOCH), ..fixture::desired(3) };
         let waits = |observed: &Observed, second, behind_seconds, behind_revisions| {
             let asked_at = Timestamp::from_second(second).unwrap();
-            let report = Some(Shipped { behind_seconds, behind_revisions, ..Shipped::default() });
-            let continuous = Some(ContinuousSeen { asked_at, report, ..ContinuousSeen::default() });
+            let report = Some(FollowReport { behind_seconds, behind_revisions, ..FollowReport::default() });
+            let continuous = Some(ObservedContinuousBackup { asked_at, report, ..ObservedContinuousBackup::default() });
             matches!(plan(&desired, &Observed { continuous, ..observed.clone() }, asked_at, 7).step, Step::Wait { .. })
         };
         let mut observed = fixture::running(&desired, 3);

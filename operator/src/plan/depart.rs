@@ -70,7 +70,7 @@ mod tests {
     use jiff::Timestamp;
 
     use super::*;
-    use crate::observed::{MemberSeen, MemberState, Observed};
+    use crate::observed::{MemberState, Observed, ObservedMember};
     use crate::plan::{Facts, fixture};
     use crate::record::Work;
 
@@ -80,7 +80,7 @@ mod tests {
         let mut observed = fixture::running(&desired, 3);
         let state = |ordinal, disk_full| {
             let state = fixture::state(&desired, ordinal, 3);
-            MemberSeen::Answered(Box::new(MemberState { draining: ordinal == 0, disk_full, ..state }))
+            ObservedMember::Answered(Box::new(MemberState { draining: ordinal == 0, disk_full, ..state }))
         };
         observed.pods.get_mut(&0).unwrap().serving = false;
         let operation = fixture::operation(0, Work::Update { edition: 1 });

@@ -5,7 +5,7 @@
 //! for evictions that were already granted, checks the other members again, and only then disrupts a member.
 
 use crate::desired::Desired;
-use crate::observed::{Child, MemberPhase, Observed, PodSeen};
+use crate::observed::{Child, MemberPhase, Observed, ObservedPod};
 use crate::record::Work;
 
 use super::guard::{self, Guard, is_removed};
@@ -23,7 +23,7 @@ pub(super) fn is_under_way(desired: &Desired, observed: &Observed) -> bool {
 }
 
 /// Whether this pod is about to be deleted, or its member to be fenced or removed.
-fn is_target(desired: &Desired, observed: &Observed, ordinal: u32, pod: &PodSeen) -> bool {
+fn is_target(desired: &Desired, observed: &Observed, ordinal: u32, pod: &ObservedPod) -> bool {
     let Some(record) = observed.record.record() else { return false };
     let operation = record.operation.as_ref().filter(|operation| operation.ordinal == ordinal);
     let has_operation = operation.is_some_and(|operation| match operation.work {

@@ -1,7 +1,7 @@
 //! Finalizes upgrades: enables the features of a new minor version once all members have run it for the soak period, or
 //! when an administrator requests it. Until then, a rollback to the previous version is possible.
 
-use crate::observed::{MemberPhase, Observed, PodSeen, RecordSeen};
+use crate::observed::{MemberPhase, Observed, ObservedPod, ObservedRecord};
 use crate::record::{Finalized, Record};
 
 use super::facts::state;
@@ -10,7 +10,7 @@ use super::{Action, Context, Facts, Step};
 
 pub(super) fn next(context: Context<'_>) -> Option<Step> {
     let Context { desired, observed, facts, .. } = context;
-    let RecordSeen::Present { record, resource_version } = &observed.record else { return None };
+    let ObservedRecord::Present { record, resource_version } = &observed.record else { return None };
     let level = awaited(observed, facts).filter(|_| unready(context, record).is_none())?;
     if is_decided(record, level) {
         return Some(Step::act(Action::RaiseFeatureLevel { level }, "the upgrade is finalized"));
@@ -50,7 +50,7 @@ pub(super) fn unready(context: Context<'_>, record: &Record) -> Option<u32> {
     let is_proven = is_idle && record.edition(&desired.template) == Some(proven);
     let is_up_to_date = |ordinal: u32| observed.pods.get(&ordinal).is_some_and(|pod| pod.edition == proven);
     let mut voters = facts.voters.keys().copied();
-    let joins = |(ordinal, pod): (&u32, &PodSeen)| (!pod.deleting && pod.edition != proven).then_some(*ordinal);
+    let joins = |(ordinal, pod): (&u32, &ObservedPod)| (!pod.deleting && pod.edition != proven).then_some(*ordinal);
     let voter = voters.find(|ordinal| !is_proven || !is_up_to_date(*ordinal) || !is_whole(context, *ordinal));
     voter.or_else(|| observed.pods.iter().find_map(joins))
 }
@@ -61,7 +61,7 @@ mod tests {
 
     use super::*;
     use crate::desired::Desired;
-    use crate::observed::MemberSeen;
+    use crate::observed::ObservedMember;
     use crate::plan::{fixture, plan};
 
     /// Three members that support level 3 and use level 2.
@@ -70,7 +70,7 @@ mod tests {
         desired.soak = SignedDuration::from_secs(60);
         let mut observed = fixture::running(&desired, 3);
         for seen in observed.members.values_mut() {
-            let MemberSeen::Answered(state) = seen else { panic!("it answers") };
+            let ObservedMember::Answered(state) = seen else { panic!("it answers") };
             state.known_feature_level = 3;
         }
         (desired, observed)
@@ -99,19 +99,19 @@ mod tests {
         let (mut desired, mut observed) = upgraded();
         assert!(is_decided_now(&desired, &observed));
         let since = |seconds| Some(Timestamp::UNIX_EPOCH - SignedDuration::from_secs(seconds));
-        observed.pods.insert(2, PodSeen { readiness_since: since(59), ..fixture::pod(2) });
+        observed.pods.insert(2, ObservedPod { readiness_since: since(59), ..fixture::pod(2) });
         assert!(!is_decided_now(&desired, &observed), "the way back is open");
-        observed.pods.insert(2, PodSeen { readiness_since: since(60), ..fixture::pod(2) });
+        observed.pods.insert(2, ObservedPod { readiness_since: since(60), ..fixture::pod(2) });
         desired.finalized_by_hand = true;
         assert!(!is_decided_now(&desired, &observed), "a person says when");
         desired.finalized_by_hand = false;
         let Some(Action::WriteRecord { record, resource_version, .. }) = act(&desired, &observed) else {
             panic!("the record comes first")
         };
-        observed.record = RecordSeen::Present { record, resource_version };
+        observed.record = ObservedRecord::Present { record, resource_version };
         assert_eq!(act(&desired, &observed), Some(Action::RaiseFeatureLevel { level: 3 }));
         for seen in observed.members.values_mut() {
-            let MemberSeen::Answered(state) = seen else { panic!("it answers") };
+            let ObservedMember::Answered(state) = seen else { panic!("it answers") };
             state.feature_level = 3;
         }
         assert_eq!(act(&desired, &observed), None);
@@ -128,7 +128,7 @@ mod tests {
     #[test]
     fn feature_level_is_not_raised_while_a_recreated_pod_would_get_the_old_version() {
         let (desired, mut observed) = upgraded();
-        let RecordSeen::Present { record, .. } = &mut observed.record else { panic!("no record") };
+        let ObservedRecord::Present { record, .. } = &mut observed.record else { panic!("no record") };
         // All pods match the spec, but a recreated one would still get the previous version.
         let wanted = record.add_edition(desired.template.clone());
         record.template.version = "0.0.9".to_owned();

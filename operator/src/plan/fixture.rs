@@ -10,10 +10,11 @@ use crate::crd::id::Id;
 use crate::desired::claim::Claim;
 use crate::desired::{Desired, WalStorage};
 use crate::observed::{
-    Bundles, Configuration, ConfiguredMember, Defragmentation, MemberPhase, MemberSeen, MemberState, Observed,
-    ObservedBudget, PodSeen, Progress, RecordSeen, Role, StatefulSetSeen, TrustSeen, VolumeMark, VolumeSeen,
+    Bundles, Configuration, ConfiguredMember, Defragmentation, MemberPhase, MemberState, Observed, ObservedBudget,
+    ObservedMember, ObservedPod, ObservedRecord, ObservedStatefulSet, ObservedTrust, ObservedVolume, Progress, Role,
+    VolumeAnnotations,
 };
-use crate::record::{Disk, Editions, FORMAT, Operation, Phase, Record, RecordedMember, Tuning, Work};
+use crate::record::{Disk, FORMAT, Operation, Phase, Record, RecordedMember, TemplateRevisions, Tuning, Work};
 
 /// A cluster `team/main` of this size.
 pub fn desired(replicas: u32) -> Desired {
@@ -40,7 +41,7 @@ pub fn member(ordinal: u32) -> Id {
 /// The state that a member reports.
 pub fn state_of(observed: &mut Observed, ordinal: u32) -> &mut MemberState {
     match observed.members.get_mut(&ordinal) {
-        Some(MemberSeen::Answered(state)) => state,
+        Some(ObservedMember::Answered(state)) => state,
         _ => panic!("{ordinal} answers"),
     }
 }
@@ -85,7 +86,7 @@ pub fn running(desired: &Desired, count: u32) -> Observed {
         postponed: Vec::new(),
         homeless: Vec::new(),
         rebalance: None,
-        editions: Editions::default(),
+        editions: TemplateRevisions::default(),
         tuning: Tuning::of_founding(desired.timers, desired.limits),
     };
     let configured = |ordinal| ConfiguredMember {
@@ -99,8 +100,8 @@ pub fn running(desired: &Desired, count: u32) -> Observed {
     Observed {
         finalizer: true,
         status_cluster_id: None,
-        record: RecordSeen::Present { record: Box::new(record), resource_version: "1".to_owned() },
-        statefulset: Some(StatefulSetSeen {
+        record: ObservedRecord::Present { record: Box::new(record), resource_version: "1".to_owned() },
+        statefulset: Some(ObservedStatefulSet {
             uid: "set".to_owned(),
             resource_version: "1".to_owned(),
             replicas: count,
@@ -119,7 +120,7 @@ pub fn running(desired: &Desired, count: u32) -> Observed {
         volumes: (0..count).map(|ordinal| (ordinal, volume(ordinal))).collect(),
         wal_volumes: (0..count)
             .filter_map(|ordinal| {
-                Some((ordinal, VolumeSeen { uid: disk_of(desired, ordinal).wal_pvc_uid?, ..volume(ordinal) }))
+                Some((ordinal, ObservedVolume { uid: disk_of(desired, ordinal).wal_pvc_uid?, ..volume(ordinal) }))
             })
             .collect(),
         members: (0..count).map(|ordinal| (ordinal, answered(state(desired, ordinal, count)))).collect(),
@@ -133,7 +134,7 @@ pub fn running(desired: &Desired, count: u32) -> Observed {
         tracked: Vec::new(),
         refused_pods: BTreeMap::new(),
         authorities: Vec::new(),
-        trust: TrustSeen::default(),
+        trust: ObservedTrust::default(),
         deleted_nodes: BTreeMap::new(),
         cordoned_nodes: BTreeMap::new(),
         orders: Vec::new(),
@@ -147,8 +148,8 @@ pub fn running(desired: &Desired, count: u32) -> Observed {
 }
 
 /// A ready pod.
-pub fn pod(ordinal: u32) -> PodSeen {
-    PodSeen {
+pub fn pod(ordinal: u32) -> ObservedPod {
+    ObservedPod {
         uid: format!("pod-{ordinal}"),
         resource_version: "1".to_owned(),
         deleting: false,
@@ -169,9 +170,9 @@ pub fn pod(ordinal: u32) -> PodSeen {
 }
 
 /// A PVC that is annotated for its member.
-pub fn volume(ordinal: u32) -> VolumeSeen {
+pub fn volume(ordinal: u32) -> ObservedVolume {
     let disk = disk(ordinal);
-    VolumeSeen {
+    ObservedVolume {
         uid: disk.pvc_uid,
         resource_version: "1".to_owned(),
         deleting: false,
@@ -182,7 +183,7 @@ pub fn volume(ordinal: u32) -> VolumeSeen {
         capacity: Some("1Gi".to_owned()),
         growth: String::new(),
         resized_at: None,
-        marked: Some(VolumeMark { cluster_id: CLUSTER, member_id: disk.member_id, disk_id: disk.disk_id }),
+        marked: Some(VolumeAnnotations { cluster_id: CLUSTER, member_id: disk.member_id, disk_id: disk.disk_id }),
         names_claim: true,
         copy_of: None,
     }
@@ -240,7 +241,7 @@ pub fn state(desired: &Desired, ordinal: u32, count: u32) -> MemberState {
 }
 
 /// A member that awaits admission on an empty disk.
-pub fn awaiting(desired: &Desired, ordinal: u32, disk_id: &str) -> MemberSeen {
+pub fn awaiting(desired: &Desired, ordinal: u32, disk_id: &str) -> ObservedMember {
     answered(MemberState {
         phase: MemberPhase::AwaitingAdmission,
         role: Role::Unknown,
@@ -257,8 +258,8 @@ pub fn awaiting(desired: &Desired, ordinal: u32, disk_id: &str) -> MemberSeen {
 }
 
 /// A member that responded with this state.
-pub fn answered(state: MemberState) -> MemberSeen {
-    MemberSeen::Answered(Box::new(state))
+pub fn answered(state: MemberState) -> ObservedMember {
+    ObservedMember::Answered(Box::new(state))
 }
 
 /// The observed state before anything has been created.
@@ -266,7 +267,7 @@ pub fn nothing() -> Observed {
     Observed {
         finalizer: true,
         status_cluster_id: None,
-        record: RecordSeen::Absent,
+        record: ObservedRecord::Absent,
         statefulset: None,
         budget: ObservedBudget::default(),
         pods: BTreeMap::new(),
@@ -279,7 +280,7 @@ pub fn nothing() -> Observed {
         tracked: Vec::new(),
         refused_pods: BTreeMap::new(),
         authorities: Vec::new(),
-        trust: TrustSeen::default(),
+        trust: ObservedTrust::default(),
         deleted_nodes: BTreeMap::new(),
         cordoned_nodes: BTreeMap::new(),
         orders: Vec::new(),

@@ -2,12 +2,12 @@
 //! resume when `spec.hibernated` is false again.
 
 use crate::desired::Desired;
-use crate::observed::{Observed, RecordSeen};
+use crate::observed::{Observed, ObservedRecord};
 
 use super::{Action, Context, Step, backup_first, children, identity, operation, request, resize, terminating};
 
 /// Whether the pods must be stopped now. Until then, a cluster with `spec.hibernated` is reconciled like any other.
-pub fn sleeps(desired: &Desired, observed: &Observed) -> bool {
+pub fn is_hibernating(desired: &Desired, observed: &Observed) -> bool {
     let would_lose_data =
         || terminating::any(observed) && observed.statefulset.as_ref().is_some_and(|set| set.replicas > 0);
     desired.hibernated && !would_lose_data() && !backup_first::delays_hibernation(desired, observed)
@@ -27,7 +27,7 @@ pub(super) fn next(context: Context<'_>) -> Step {
 /// Ends a pod replacement before the pods stop. During a replacement the StatefulSet has the untested template, which
 /// all pods would get when the cluster wakes up. The rolling update resumes afterwards.
 fn end_replacement(context: Context<'_>) -> Option<Step> {
-    let RecordSeen::Present { record, resource_version } = &context.observed.record else { return None };
+    let ObservedRecord::Present { record, resource_version } = &context.observed.record else { return None };
     record.editions.turn?;
     let mut record = record.clone();
     record.editions.turn = None;
@@ -47,7 +47,7 @@ mod tests {
     use super::*;
     use crate::observed::{Child, Drift};
     use crate::plan::{fixture, in_force, plan, statefulset_replicas};
-    use crate::record::{Turn, Work};
+    use crate::record::{PodReplacement, Work};
 
     fn step(desired: &Desired, observed: &Observed) -> Step {
         plan(desired, observed, Timestamp::UNIX_EPOCH, 7).step
@@ -63,14 +63,14 @@ mod tests {
         observed.drift.clear();
         let Step::Wait { reason: "AwaitPods", .. } = step(&desired, &observed) else { panic!("they are ending") };
         (observed.pods, observed.members, observed.configuration) = Default::default();
-        let RecordSeen::Present { record, .. } = &mut observed.record else { panic!("no record") };
+        let ObservedRecord::Present { record, .. } = &mut observed.record else { panic!("no record") };
         record.operation = Some(fixture::operation(2, Work::Update { edition: 0 }));
         let Step::Act { action: Action::WriteRecord { record, resource_version, .. }, .. } = step(&desired, &observed)
         else {
             panic!("it must not be overdue afterwards")
         };
         assert_eq!(record.operation.as_ref().map(|operation| operation.deadline), Some(None));
-        observed.record = RecordSeen::Present { record, resource_version };
+        observed.record = ObservedRecord::Present { record, resource_version };
         assert!(matches!(step(&desired, &observed), Step::Hibernated));
         desired.storage.size = "2Gi".to_owned();
         for ordinal in 0..3 {
@@ -89,10 +89,10 @@ mod tests {
         let mut desired = fixture::desired(3);
         let mut observed = fixture::running(&desired, 3);
         desired.template.version = "0.2.0".to_owned();
-        let RecordSeen::Present { record, .. } = &mut observed.record else { panic!("no record") };
+        let ObservedRecord::Present { record, .. } = &mut observed.record else { panic!("no record") };
         let edition = record.add_edition(desired.template.clone());
         let (since, until) = (Timestamp::UNIX_EPOCH, Timestamp::MAX);
-        record.editions.turn = Some(Turn { ordinal: 2, edition, since, until });
+        record.editions.turn = Some(PodReplacement { ordinal: 2, edition, since, until });
         observed.pods.remove(&2);
         assert_eq!(in_force(&desired, &observed).1.version, "0.2.0");
         desired.hibernated = true;
@@ -100,7 +100,7 @@ mod tests {
         else {
             panic!("the turn ends before the pods go")
         };
-        observed.record = RecordSeen::Present { record, resource_version };
+        observed.record = ObservedRecord::Present { record, resource_version };
         desired.hibernated = false;
         assert_eq!(in_force(&desired, &observed).1.version, "0.1.0");
     }

@@ -2,7 +2,7 @@
 
 use crate::crd::id::Id;
 use crate::desired::claim::Claim;
-use crate::observed::{Child, MemberPhase, MemberState, Observed, RecordSeen, VolumeSeen};
+use crate::observed::{Child, MemberPhase, MemberState, Observed, ObservedRecord, ObservedVolume};
 use crate::record::Record;
 
 use super::facts::{answered, has_its_claims};
@@ -12,9 +12,9 @@ use super::{Action, Context, Step, advice, copies, lost_record, version};
 /// Checks that the volumes and pods belong to this `QuorateCluster`.
 pub(super) fn owner(context: Context<'_>) -> Option<Step> {
     let disks = match &context.observed.record {
-        RecordSeen::Unusable { reason } => Some(Step::stall("LatchUnusable", reason.clone())),
-        RecordSeen::Absent => without_record(context),
-        RecordSeen::Present { record, resource_version } => {
+        ObservedRecord::Unusable { reason } => Some(Step::stall("LatchUnusable", reason.clone())),
+        ObservedRecord::Absent => without_record(context),
+        ObservedRecord::Present { record, resource_version } => {
             another_owner(context, record, resource_version).or_else(|| other_volumes(context, record))
         }
     };
@@ -225,7 +225,7 @@ fn copied_claim<'a>(
     record: &'a Record,
     ordinal: u32,
     state: &MemberState,
-) -> Option<(Claim, &'a VolumeSeen, &'a str)> {
+) -> Option<(Claim, &'a ObservedVolume, &'a str)> {
     let disk = &record.member(ordinal)?.disk;
     let is_read = |claim| claim == Claim::Data || state.phase == MemberPhase::Running;
     let mut claims = disk.claims().filter(|(claim, _)| state.disk_id == disk.disk_id && is_read(*claim));
@@ -277,13 +277,13 @@ mod tests {
     use jiff::Timestamp;
 
     use super::*;
-    use crate::observed::AuthoritySeen;
+    use crate::observed::ObservedCa;
     use crate::plan::{fixture, plan};
 
     #[test]
     fn name_of_a_cluster_without_volumes_can_be_reused_as_the_stall_message_advises() {
         let mut desired = fixture::desired(1);
-        let authority = AuthoritySeen {
+        let authority = ObservedCa {
             name: "main-peer-ca".to_owned(),
             uid: "secret".to_owned(),
             resource_version: "1".to_owned(),
@@ -296,7 +296,7 @@ mod tests {
         let Step::Stall(stall) = step(&observed) else { panic!("{:?}", step(&observed)) };
         let remedy = "`kubectl delete -n team configmap/main-latch secret/main-peer-ca`";
         assert!(stall.reason == "DisksOfAnotherCluster" && stall.message.ends_with(remedy), "{}", stall.message);
-        (observed.record, observed.authorities) = (RecordSeen::Absent, Vec::new());
+        (observed.record, observed.authorities) = (ObservedRecord::Absent, Vec::new());
         assert!(matches!(step(&observed), Step::Wait { reason: "AwaitPod", .. }), "{:?}", step(&observed));
     }
 

@@ -9,14 +9,14 @@ use crate::observed::Observed;
 use crate::record::Phase;
 
 use super::lanes::{self, Concern};
-use super::{Answer, Context, Lane, Step, pause, serving, sleeps};
+use super::{Context, Lane, LaneStep, Step, is_hibernating, pause, serving};
 
 /// The concerns that need no valid spec. `Desired::kept` substitutes the current state for it.
 const KEPT: [Concern; 13] = [
     Concern::Renewal,
     Concern::Service,
     Concern::Members,
-    Concern::Marks,
+    Concern::Annotations,
     Concern::Fences,
     Concern::Turns,
     Concern::Secrets,
@@ -29,23 +29,23 @@ const KEPT: [Concern; 13] = [
 ];
 
 /// The `InvalidSpec` stall, followed by the steps of the lanes that continue.
-pub(super) fn ask(context: Context<'_>, why: &str) -> Vec<Answer> {
+pub(super) fn ask(context: Context<'_>, why: &str) -> Vec<LaneStep> {
     let Context { desired, observed, .. } = context;
-    let mut answers = vec![Answer { lane: Lane::Settings, step: Step::stall("InvalidSpec", why) }];
+    let mut answers = vec![LaneStep { lane: Lane::Settings, step: Step::stall("InvalidSpec", why) }];
     let is_act = |step: &Step| matches!(step, Step::Act { .. });
     if desired.paused {
         let step = Some(pause::next(context)).filter(is_act);
-        answers.extend(step.map(|step| Answer { lane: Lane::Children, step }));
+        answers.extend(step.map(|step| LaneStep { lane: Lane::Children, step }));
         return answers;
     }
     let record = observed.record.record();
     let is_bootstrapped =
         record.is_some_and(|record| record.owner_uid == desired.uid && record.phase == Phase::Founded);
-    let serves = is_bootstrapped && !sleeps(desired, observed);
+    let serves = is_bootstrapped && !is_hibernating(desired, observed);
     answers.extend(lanes::ask_some(context, |one| one == Concern::Renewal || serves && KEPT.contains(&one)));
     if serves && !answers.iter().any(|answer| is_act(&answer.step)) {
         // This includes members that were about to leave.
-        answers.extend(serving::bring_back(context).map(|step| Answer { lane: Lane::Identity, step }));
+        answers.extend(serving::bring_back(context).map(|step| LaneStep { lane: Lane::Identity, step }));
     }
     answers
 }
@@ -83,10 +83,10 @@ mod tests {
 
     use super::*;
     use crate::desired::Desired;
-    use crate::observed::{Child, Drift, MemberSeen, Observed, RecordSeen};
+    use crate::observed::{Child, Drift, Observed, ObservedMember, ObservedRecord};
     use crate::plan::fixture::{self, state_of};
     use crate::plan::{Action, Decision, in_force, plan};
-    use crate::record::{Record, RemovalReason, Turn, Work};
+    use crate::record::{PodReplacement, Record, RemovalReason, Work};
     use crate::tls::{LeafKind, SecretKind};
 
     /// The decision for a cluster whose spec requests one member of a nonexistent version.
@@ -108,7 +108,7 @@ mod tests {
     }
 
     fn record(observed: &mut Observed) -> &mut Record {
-        let RecordSeen::Present { record, .. } = &mut observed.record else { panic!("no record") };
+        let ObservedRecord::Present { record, .. } = &mut observed.record else { panic!("no record") };
         record
     }
 
@@ -135,7 +135,7 @@ mod tests {
         template.version = "0.2.0".to_owned();
         let edition = record(&mut observed).add_edition(template);
         let (since, until) = (Timestamp::UNIX_EPOCH, Timestamp::MAX);
-        record(&mut observed).editions.turn = Some(Turn { ordinal: 2, edition, since, until });
+        record(&mut observed).editions.turn = Some(PodReplacement { ordinal: 2, edition, since, until });
         record(&mut observed).operation = Some(fixture::operation(2, Work::Update { edition }));
         observed.pods.get_mut(&2).unwrap().serving = false;
         state_of(&mut observed, 2).draining = true;
@@ -145,7 +145,7 @@ mod tests {
             done.push(action.name());
             match action {
                 Action::WriteRecord { record, resource_version, .. } => {
-                    observed.record = RecordSeen::Present { record, resource_version };
+                    observed.record = ObservedRecord::Present { record, resource_version };
                 }
                 Action::Drain { ordinal, draining } => state_of(&mut observed, ordinal).draining = draining,
                 Action::SetServing { serving, .. } => observed.pods.get_mut(&2).unwrap().serving = serving,
@@ -176,7 +176,7 @@ mod tests {
         observed.configuration = None;
         observed.volumes.retain(|ordinal, _| *ordinal == 0);
         for ordinal in 1..3 {
-            observed.members.insert(ordinal, MemberSeen::Silent { reason: "refused".to_owned() });
+            observed.members.insert(ordinal, ObservedMember::Silent { reason: "refused".to_owned() });
         }
         let (_, decision) = decide(&observed);
         let reasons = decision.answers.iter().filter_map(|answer| answer.step.stalled()).map(|stall| stall.reason);

@@ -2,7 +2,7 @@
 //! is then added as a learner with that disk, admitted, and promoted once it has caught up.
 
 use crate::crd::{VolumePolicy, id};
-use crate::observed::{Configuration, ConfiguredMember, MemberPhase, MemberState, RecordSeen};
+use crate::observed::{Configuration, ConfiguredMember, MemberPhase, MemberState, ObservedRecord};
 use crate::record::{Disk, Operation, Record, RemovalReason, Work};
 
 use super::bootstrap::{self, await_pod, mark};
@@ -21,7 +21,7 @@ pub(super) fn next(context: Context<'_>) -> Option<Step> {
 
 /// The next step of the current operation if it is a join, even if other work takes precedence.
 pub(super) fn go_on(context: Context<'_>) -> Option<Step> {
-    let RecordSeen::Present { record, resource_version } = &context.observed.record else { return None };
+    let ObservedRecord::Present { record, resource_version } = &context.observed.record else { return None };
     let operation = record.operation.as_ref()?;
     let Work::Join { disk } = &operation.work else { return None };
     let configuration = context.observed.configuration.as_ref()?;
@@ -263,7 +263,7 @@ mod tests {
     use super::*;
     use crate::desired::Desired;
     use crate::desired::claim::Claim;
-    use crate::observed::{Observed, VolumeSeen};
+    use crate::observed::{Observed, ObservedVolume};
     use crate::plan::{fixture, plan};
 
     fn step(desired: &Desired, observed: &Observed) -> Step {
@@ -277,7 +277,7 @@ mod tests {
             panic!("the record was to be written, not {:?}", step(desired, observed))
         };
         let work = record.operation.as_ref().map(|operation| operation.work.clone());
-        observed.record = RecordSeen::Present { record, resource_version };
+        observed.record = ObservedRecord::Present { record, resource_version };
         work
     }
 
@@ -286,7 +286,7 @@ mod tests {
         let mut desired = fixture::desired_with_wal(3);
         desired.storage.when_scaled = policy;
         let mut observed = fixture::running(&desired, 3);
-        let RecordSeen::Present { record, .. } = &mut observed.record else { panic!("no record") };
+        let ObservedRecord::Present { record, .. } = &mut observed.record else { panic!("no record") };
         record.operation = Some(fixture::operation(3, Work::Join { disk }));
         (desired, observed)
     }
@@ -302,8 +302,8 @@ mod tests {
             observed.statefulset.as_mut().unwrap().settled = false;
             let waits = step(&desired, &observed);
             assert!(matches!(waits, Step::Wait { reason: "AwaitPod", .. }), "{waits:?}");
-            let made = VolumeSeen { marked: None, ..fixture::volume(3) };
-            observed.wal_volumes.insert(3, VolumeSeen { uid: "wal-3".to_owned(), ..made.clone() });
+            let made = ObservedVolume { marked: None, ..fixture::volume(3) };
+            observed.wal_volumes.insert(3, ObservedVolume { uid: "wal-3".to_owned(), ..made.clone() });
             observed.volumes.insert(3, made);
             for expected in Claim::ALL {
                 match step(&desired, &observed) {
@@ -327,7 +327,7 @@ mod tests {
     fn preexisting_volume_with_data_is_kept_when_its_join_is_aborted() {
         for phase in [MemberPhase::AwaitingAdoption, MemberPhase::Refused, MemberPhase::Removed] {
             let (desired, mut observed) = reverted(VolumePolicy::Delete, None);
-            observed.volumes.insert(3, VolumeSeen { marked: None, ..fixture::volume(3) });
+            observed.volumes.insert(3, ObservedVolume { marked: None, ..fixture::volume(3) });
             observed.pods.insert(3, fixture::pod(3));
             let found = MemberState { phase, refusal: "it holds data".to_owned(), ..fixture::state(&desired, 3, 3) };
             observed.members.insert(3, fixture::answered(found));
@@ -339,7 +339,7 @@ mod tests {
     fn volumes_of_an_earlier_member_are_kept_when_the_next_join_is_aborted() {
         let (desired, mut observed) = reverted(VolumePolicy::Retain, None);
         observed.volumes.insert(3, fixture::volume(3));
-        observed.wal_volumes.insert(3, VolumeSeen { uid: "wal-3".to_owned(), ..fixture::volume(3) });
+        observed.wal_volumes.insert(3, ObservedVolume { uid: "wal-3".to_owned(), ..fixture::volume(3) });
         written(&desired, &mut observed);
         assert_eq!(written(&desired, &mut observed), None);
     }
@@ -349,7 +349,7 @@ mod tests {
         let desired = fixture::desired(3);
         let mut observed = fixture::running(&desired, 3);
         observed.configuration.as_mut().unwrap().members[2].learner = true;
-        let RecordSeen::Present { record, .. } = &mut observed.record else { panic!("no record") };
+        let ObservedRecord::Present { record, .. } = &mut observed.record else { panic!("no record") };
         record.operation = Some(fixture::operation(2, Work::Join { disk: Some(fixture::disk_of(&desired, 2)) }));
         for is_full in [false, true] {
             fixture::state_of(&mut observed, 2).disk_full = is_full;

@@ -2,14 +2,14 @@
 //! `spec.repair.lostNodeSeconds`, if that is set. The record contains the time when the node was found missing, because a node that
 //! registers again is also missing for a moment.
 
-use crate::observed::RecordSeen;
-use crate::record::{Homeless, Record};
+use crate::observed::ObservedRecord;
+use crate::record::{LostNodeMember, Record};
 
 use super::{Action, Context, Step};
 
 /// Records which members have lost their node.
 pub(super) fn next(context: Context<'_>) -> Option<Step> {
-    let RecordSeen::Present { record, resource_version } = &context.observed.record else { return None };
+    let ObservedRecord::Present { record, resource_version } = &context.observed.record else { return None };
     let homeless = homeless(context, record);
     if homeless == record.homeless {
         return None;
@@ -19,12 +19,14 @@ pub(super) fn next(context: Context<'_>) -> Option<Step> {
     Some(Step::act(Action::write_record(record, resource_version, "the members with deleted nodes are recorded"), why))
 }
 
-fn homeless(context: Context<'_>, record: &Record) -> Vec<Homeless> {
+fn homeless(context: Context<'_>, record: &Record) -> Vec<LostNodeMember> {
     let Context { observed, facts, now, .. } = context;
     let known = |ordinal: u32| record.homeless.iter().find(|one| one.ordinal == ordinal).copied();
     let voters = facts.voters.keys().copied().filter(|ordinal| !facts.healthy.contains(ordinal));
     let of = |ordinal: u32| match observed.pods.get(&ordinal) {
-        _ if observed.deleted_nodes.contains_key(&ordinal) => known(ordinal).or(Some(Homeless { ordinal, since: now })),
+        _ if observed.deleted_nodes.contains_key(&ordinal) => {
+            known(ordinal).or(Some(LostNodeMember { ordinal, since: now }))
+        }
         // While a pod is re-created, Kubernetes has not yet reported that it finds no node.
         Some(pod) if pod.node.is_some() || pod.unschedulable => None,
         _ => known(ordinal),
@@ -35,7 +37,8 @@ fn homeless(context: Context<'_>, record: &Record) -> Vec<Homeless> {
 /// The members whose node has been missing for longer than the limit.
 pub(super) fn due(context: Context<'_>) -> impl Iterator<Item = u32> {
     let Context { desired, observed, now, .. } = context;
-    let is_over = move |one: &&Homeless| desired.lost_node.is_some_and(|limit| now.duration_since(one.since) >= limit);
+    let is_over =
+        move |one: &&LostNodeMember| desired.lost_node.is_some_and(|limit| now.duration_since(one.since) >= limit);
     let homeless = observed.record.record().into_iter().flat_map(|record| &record.homeless);
     homeless.filter(is_over).map(|one| one.ordinal).filter(|ordinal| observed.deleted_nodes.contains_key(ordinal))
 }
@@ -46,7 +49,7 @@ mod tests {
 
     use super::*;
     use crate::desired::Desired;
-    use crate::observed::{MemberSeen, Observed};
+    use crate::observed::{Observed, ObservedMember};
     use crate::plan::{fixture, plan};
     use crate::record::{RemovalReason, Work};
 
@@ -54,7 +57,7 @@ mod tests {
     fn without_a_node(replicas: u32) -> (Desired, Observed) {
         let desired = Desired { lost_node: Some(SignedDuration::from_mins(5)), ..fixture::desired(replicas) };
         let mut observed = fixture::running(&desired, replicas);
-        observed.members.insert(1, MemberSeen::Silent { reason: "it has no address".to_owned() });
+        observed.members.insert(1, ObservedMember::Silent { reason: "it has no address".to_owned() });
         let pod = observed.pods.get_mut(&1).unwrap();
         (pod.node, pod.ready, pod.unschedulable) = (None, false, true);
         observed.statefulset.as_mut().unwrap().lenient = true;
@@ -74,7 +77,7 @@ mod tests {
             assert!(matches!(operation.work, Work::Remove { reason: RemovalReason::NodeLost, .. }), "{operation:?}");
             operation.ordinal
         });
-        observed.record = RecordSeen::Present { record, resource_version };
+        observed.record = ObservedRecord::Present { record, resource_version };
         (true, replaced)
     }
 

@@ -6,8 +6,8 @@ use std::ops::Range;
 use crate::crd::id::{self, Id};
 use crate::desired::TEMPLATE_EPOCH;
 use crate::desired::claim::Claim;
-use crate::observed::{Configuration, ConfiguredMember, MemberPhase, MemberState, VolumeSeen};
-use crate::record::{Disk, Editions, FORMAT, FORMAT_WITH_EDITIONS, Phase, Record, RecordedMember, Tuning};
+use crate::observed::{Configuration, ConfiguredMember, MemberPhase, MemberState, ObservedVolume};
+use crate::record::{Disk, FORMAT, FORMAT_WITH_REVISIONS, Phase, Record, RecordedMember, TemplateRevisions, Tuning};
 
 use super::facts::{answered, state};
 use super::{Context, advice, copies, tune, version};
@@ -112,7 +112,7 @@ fn disk(context: Context<'_>, cluster_id: Id, ordinal: u32, member: &ConfiguredM
     });
     let runs = seen.is_some_and(|state| state.phase == MemberPhase::Running);
     let waits_on_another = seen.is_some_and(|state| state.phase == MemberPhase::AwaitingAdmission) && !is_its_disk;
-    let is_marked = |volume: &VolumeSeen| {
+    let is_marked = |volume: &ObservedVolume| {
         volume.marked.as_ref().is_some_and(|mark| (mark.cluster_id, mark.member_id) == (cluster_id, member.id))
     };
     let uid = |claim| match observed.claim(claim, ordinal) {
@@ -143,10 +143,10 @@ fn disk(context: Context<'_>, cluster_id: Id, ordinal: u32, member: &ConfiguredM
 fn from_pvcs(context: Context<'_>, ordinals: Range<u32>) -> Result<Record, String> {
     let observed = context.observed;
     let has_wal = !observed.wal_volumes.is_empty();
-    let member = |(ordinal, volume): (&u32, &VolumeSeen)| {
+    let member = |(ordinal, volume): (&u32, &ObservedVolume)| {
         let mark = volume.marked.clone()?;
         // For a copy, the original's UID is recorded, so that the copy is detected.
-        let uid = |volume: &VolumeSeen| volume.copy_of.clone().unwrap_or_else(|| volume.uid.clone());
+        let uid = |volume: &ObservedVolume| volume.copy_of.clone().unwrap_or_else(|| volume.uid.clone());
         let wal = observed.wal_volumes.get(ordinal).map(uid);
         let wal_pvc_uid = has_wal.then(|| wal.unwrap_or_default());
         let disk = Disk { member_id: mark.member_id, disk_id: mark.disk_id, pvc_uid: uid(volume), wal_pvc_uid };
@@ -161,7 +161,7 @@ fn from_pvcs(context: Context<'_>, ordinals: Range<u32>) -> Result<Record, Strin
     let owner_uid = if is_ours { context.desired.uid.clone() } else { authorities.unwrap_or_default() };
     // The PVC is annotated before bootstrap, so the annotation alone does not prove that a cluster exists. The disk
     // decides.
-    let is_founder = first.ordinal == 0 && id::founding_cluster(first.disk.member_id) == cluster_id;
+    let is_founder = first.ordinal == 0 && id::bootstrap_cluster_id(first.disk.member_id) == cluster_id;
     let is_copy = observed.volumes.get(&first.ordinal).is_some_and(|volume| volume.copy_of.is_some());
     let (phase, members) = if marked.len() == 1 && is_founder && !is_copy {
         (Phase::Founding, Vec::new())
@@ -194,7 +194,7 @@ fn composed(
     let adopted_from = owners.find(|owner| *owner != owner_uid);
     let editions = editions(context);
     Record {
-        format: if editions.is_first() { FORMAT } else { FORMAT_WITH_EDITIONS },
+        format: if editions.is_first() { FORMAT } else { FORMAT_WITH_REVISIONS },
         cluster_id,
         owner_uid,
         adopted_from,
@@ -215,7 +215,7 @@ fn composed(
 
 /// The template revisions, of which only the numbers survive. The spec's template keeps the StatefulSet's revision
 /// number if the fingerprints match. Otherwise it gets a new number, and every pod is recreated.
-fn editions(context: Context<'_>) -> Editions {
+fn editions(context: Context<'_>) -> TemplateRevisions {
     let Context { desired, observed, .. } = context;
     let current = observed.statefulset.as_ref().and_then(|set| set.made_of.as_ref());
     let numbers = observed.pods.values().map(|pod| pod.edition).chain(current.map(|(number, _)| *number));
@@ -227,7 +227,7 @@ fn editions(context: Context<'_>) -> Editions {
         // StatefulSet and no pod.
         None => (newest, newest),
     };
-    Editions { proven, last, ..Editions::default() }
+    TemplateRevisions { proven, last, ..TemplateRevisions::default() }
 }
 
 #[cfg(test)]
@@ -235,7 +235,7 @@ mod tests {
     use jiff::{SignedDuration, Timestamp};
 
     use super::*;
-    use crate::observed::{AuthoritySeen, MemberSeen, Observed, RecordSeen};
+    use crate::observed::{Observed, ObservedCa, ObservedMember, ObservedRecord};
     use crate::plan::{Action, Step, fixture, plan};
 
     fn at() -> Timestamp {
@@ -257,7 +257,8 @@ mod tests {
     fn lost_record_of_a_serving_cluster_is_rebuilt_unchanged() {
         let desired = fixture::desired(3);
         let mut observed = fixture::running(&desired, 3);
-        let RecordSeen::Present { record: lost, .. } = std::mem::replace(&mut observed.record, RecordSeen::Absent)
+        let ObservedRecord::Present { record: lost, .. } =
+            std::mem::replace(&mut observed.record, ObservedRecord::Absent)
         else {
             panic!("no record")
         };
@@ -265,7 +266,7 @@ mod tests {
         let tuning = Tuning { generation: 1_000, ..lost.tuning.clone() };
         assert_eq!(made, Record { template_epoch: TEMPLATE_EPOCH, tuning, ..(*lost).clone() });
         // An unresponsive member whose PVC lost its annotations may be on another disk.
-        observed.members.insert(1, MemberSeen::Silent { reason: "refused".to_owned() });
+        observed.members.insert(1, ObservedMember::Silent { reason: "refused".to_owned() });
         observed.volumes.get_mut(&1).unwrap().marked = None;
         let Step::Stall(stall) = step(&observed) else { panic!("nobody knows") };
         assert_eq!(stall.reason, "LatchMissing");
@@ -285,11 +286,11 @@ mod tests {
     #[test]
     fn members_of_a_lost_record_are_updated_unless_their_template_matches_the_spec() {
         let desired = fixture::desired(3);
-        let mut observed = Observed { record: RecordSeen::Absent, ..fixture::running(&desired, 3) };
+        let mut observed = Observed { record: ObservedRecord::Absent, ..fixture::running(&desired, 3) };
         observed.pods.get_mut(&2).unwrap().edition = 5;
         let mut proven = |made_of: u32, fingerprint: String| {
             observed.statefulset.as_mut().unwrap().made_of = Some((made_of, fingerprint));
-            let Editions { proven, last, .. } = restored(&observed).editions;
+            let TemplateRevisions { proven, last, .. } = restored(&observed).editions;
             (proven, last)
         };
         assert_eq!(proven(4, desired.template.fingerprint()), (4, 5));
@@ -303,7 +304,7 @@ mod tests {
             Step::Stall(stall) if stall.reason == "LatchMissing" => stall.message,
             other => panic!("a person has to tell them apart, not {other:?}"),
         };
-        let lost = Observed { record: RecordSeen::Absent, ..whole };
+        let lost = Observed { record: ObservedRecord::Absent, ..whole };
         let other = Id(0xc2);
         let mut marked = lost.clone();
         marked.volumes.get_mut(&2).unwrap().marked.as_mut().unwrap().cluster_id = other;
@@ -313,14 +314,14 @@ mod tests {
         beside.volumes.insert(3, marked.volumes[&2].clone());
         assert!(said(&beside).contains("data-main-3 belongs to cluster"), "{}", said(&beside));
         let mut running = lost;
-        let MemberSeen::Answered(state) = running.members.get_mut(&1).unwrap() else { panic!("it answers") };
+        let ObservedMember::Answered(state) = running.members.get_mut(&1).unwrap() else { panic!("it answers") };
         state.cluster_id = Some(other);
         assert!(said(&running).contains("main-1 belongs to cluster"), "{}", said(&running));
     }
 
     #[test]
     fn record_lost_right_after_a_recovery_is_rebuilt_before_the_survivors_pvc_is_annotated() {
-        let mut observed = Observed { record: RecordSeen::Absent, ..fixture::running(&fixture::desired(3), 1) };
+        let mut observed = Observed { record: ObservedRecord::Absent, ..fixture::running(&fixture::desired(3), 1) };
         observed.volumes.get_mut(&0).unwrap().marked.as_mut().unwrap().cluster_id = Id(0xc0);
         let made = restored(&observed);
         assert_eq!((made.cluster_id, made.members.len()), (fixture::CLUSTER, 1));
@@ -332,7 +333,7 @@ mod tests {
         let mut desired = fixture::desired(3);
         let whole = fixture::running(&desired, 3);
         let mut observed = Observed { volumes: whole.volumes, ..fixture::nothing() };
-        observed.authorities.push(AuthoritySeen {
+        observed.authorities.push(ObservedCa {
             name: "main-peer-ca".to_owned(),
             uid: "secret".to_owned(),
             resource_version: "1".to_owned(),
@@ -341,7 +342,7 @@ mod tests {
         let made = restored(&observed);
         assert_eq!((made.cluster_id, made.owner_uid.as_str()), (fixture::CLUSTER, "uid-0"));
         assert_eq!((made.phase, made.members.len()), (Phase::Founded, 3));
-        observed.record = RecordSeen::Present { record: Box::new(made), resource_version: "1".to_owned() };
+        observed.record = ObservedRecord::Present { record: Box::new(made), resource_version: "1".to_owned() };
         let Step::Stall(stall) = step(&observed) else { panic!("nobody consented") };
         assert_eq!(stall.reason, "DisksOfAnotherCluster");
         desired.adopt = Some(fixture::CLUSTER);
@@ -353,11 +354,11 @@ mod tests {
     #[test]
     fn pvc_annotated_for_bootstrap_does_not_prove_that_a_cluster_exists() {
         let desired = fixture::desired(1);
-        let member_id = id::founding_member(&desired.peer_url(0), &desired.uid);
+        let member_id = id::bootstrap_member_id(&desired.peer_url(0), &desired.uid);
         let mut observed = fixture::nothing();
         let mut volume = fixture::volume(0);
         let mark = volume.marked.as_mut().unwrap();
-        (mark.member_id, mark.cluster_id) = (member_id, id::founding_cluster(member_id));
+        (mark.member_id, mark.cluster_id) = (member_id, id::bootstrap_cluster_id(member_id));
         observed.volumes.insert(0, volume);
         let made = restored(&observed);
         assert_eq!((made.phase, made.founder.member_id, made.members.len()), (Phase::Founding, member_id, 0));

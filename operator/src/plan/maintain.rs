@@ -119,7 +119,7 @@ mod tests {
 
     use super::*;
     use crate::desired::Maintenance;
-    use crate::observed::{Defragmentation, EndedDefragmentation, MemberSeen, RecordSeen};
+    use crate::observed::{Defragmentation, EndedDefragmentation, ObservedMember, ObservedRecord};
     use crate::plan::fixture::state_of;
     use crate::plan::{fixture, plan};
     use crate::record::Work;
@@ -187,7 +187,7 @@ mod tests {
             maintenance_state(&desired, observed, &facts, NOW.parse().unwrap())
         };
         let mut silent = whole.clone();
-        silent.members.insert(1, MemberSeen::Silent { reason: "refused".to_owned() });
+        silent.members.insert(1, ObservedMember::Silent { reason: "refused".to_owned() });
         let mut full = whole.clone();
         state_of(&mut full, 1).disk_full = true;
         for observed in [silent, full] {
@@ -203,13 +203,13 @@ mod tests {
             let facts = Facts::new(desired, observed);
             maintenance_state(desired, observed, &facts, NOW.parse().unwrap())
         };
-        let RecordSeen::Present { record, .. } = &mut observed.record else { panic!("no record") };
+        let ObservedRecord::Present { record, .. } = &mut observed.record else { panic!("no record") };
         desired.template.version = "0.2.0".to_owned();
         record.add_edition(desired.template.clone());
         assert_eq!(state(&desired, &observed), MaintenanceState::AwaitUpdate);
         desired.update_paused = true;
         assert_eq!(state(&desired, &observed), MaintenanceState::Due(2, 5 << 20));
-        let RecordSeen::Present { record, .. } = &mut observed.record else { panic!("no record") };
+        let ObservedRecord::Present { record, .. } = &mut observed.record else { panic!("no record") };
         record.operation = Some(fixture::operation(1, Work::Update { edition: 1 }));
         assert_eq!(state(&desired, &observed), MaintenanceState::AwaitOperation(1));
     }

@@ -58,6 +58,7 @@ use jiff::Timestamp;
 use crate::desired::Desired;
 use crate::observed::Observed;
 
+pub use crate::compat::in_plan::*;
 pub use action::{Action, Decision, MembershipChange, Stall, Step};
 pub use children::retry as retry_pods;
 pub(crate) use delete::DELETED_WITH_LAG;
@@ -65,11 +66,11 @@ pub(crate) use disruption::CLOSED_BUDGET;
 pub use disruption::budget;
 pub use facts::{Facts, LAG_ENTRIES_MAX};
 pub use finalize::awaited as awaited_feature_level;
-pub use hibernate::sleeps;
-pub use lanes::{Answer, Lane};
+pub use hibernate::is_hibernating;
+pub use lanes::{Lane, LaneStep};
 pub use maintain::{MaintenanceState, maintenance_state};
 pub use pause::shutdown;
-pub use request::waiting::{tell as tell_orders, without_cluster as order_without_cluster};
+pub use request::waiting::{report as report_requests, without_cluster as request_without_cluster};
 pub(crate) use resize::grown_size;
 pub use serving::{UNHEARD, unheard};
 pub use size::is_lenient;
@@ -102,9 +103,9 @@ pub fn plan(desired: &Desired, observed: &Observed, now: Timestamp, entropy: u12
 }
 
 /// What needs an administrator's attention without blocking a lane.
-fn overdue(context: Context<'_>, answers: &[Answer]) -> Option<Stall> {
+fn overdue(context: Context<'_>, answers: &[LaneStep]) -> Option<Stall> {
     let Context { desired, observed, .. } = context;
-    let is_running = !desired.deleting && !sleeps(desired, observed);
+    let is_running = !desired.deleting && !is_hibernating(desired, observed);
     let all = [
         replace::blocked(context).filter(|_| is_running),
         operation::overdue(context, answers),
@@ -126,7 +127,7 @@ pub fn is_at_rest(desired: &Desired, observed: &Observed, now: Timestamp) -> boo
 }
 
 /// The step of this reconcile, and the step of each lane.
-fn decide(context: Context<'_>) -> (Step, Vec<Answer>) {
+fn decide(context: Context<'_>) -> (Step, Vec<LaneStep>) {
     let Context { desired, observed, .. } = context;
     let alone = |step| (step, Vec::new());
     if desired.deleting {
@@ -141,14 +142,14 @@ fn decide(context: Context<'_>) -> (Step, Vec<Answer>) {
     if !observed.finalizer {
         return alone(Step::act(Action::AddFinalizer, "the finalizer is missing"));
     }
-    if sleeps(desired, observed) {
+    if is_hibernating(desired, observed) {
         return alone(hibernate::next(context));
     }
     select(lanes::ask(context))
 }
 
 /// Selects the first action, else the first stall, else the first wait.
-fn select(answers: Vec<Answer>) -> (Step, Vec<Answer>) {
+fn select(answers: Vec<LaneStep>) -> (Step, Vec<LaneStep>) {
     let first = |is: fn(&Step) -> bool| answers.iter().map(|answer| &answer.step).find(|step| is(step)).cloned();
     let step = first(|step| matches!(step, Step::Act { .. })).or_else(|| first(|step| matches!(step, Step::Stall(_))));
     (step.or_else(|| first(|_| true)).unwrap_or(Step::Steady), answers)

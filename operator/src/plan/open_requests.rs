@@ -3,17 +3,18 @@
 use crate::crd::id::Id;
 use crate::crd::operation::OperationPhase;
 use crate::desired::Desired;
-use crate::observed::{Observed, OrderSeen, OrderStatus, PodSeen, Task};
+use crate::observed::{Observed, ObservedPod, OperationRequest, OperationRequestStatus, Task};
 
 /// Whether a request has started and not finished.
 /// Whether a request has started and not finished.
-pub(super) fn is_running(seen: &OrderSeen) -> bool {
+pub(super) fn is_running(seen: &OperationRequest) -> bool {
     seen.status.as_ref().is_some_and(|status| status.phase == OperationPhase::Running)
 }
 
 /// Members whose replacement is requested and not finished. A request fails within a minute if it cannot start.
 pub(super) fn open_replacements(observed: &Observed) -> impl Iterator<Item = Id> {
-    let is_over = |status: &OrderStatus| matches!(status.phase, OperationPhase::Complete | OperationPhase::Failed);
+    let is_over =
+        |status: &OperationRequestStatus| matches!(status.phase, OperationPhase::Complete | OperationPhase::Failed);
     observed.orders.iter().filter_map(move |seen| match seen.task {
         Task::Replace { id, .. } if !seen.status.as_ref().is_some_and(is_over) => Some(id),
         _ => None,
@@ -21,7 +22,7 @@ pub(super) fn open_replacements(observed: &Observed) -> impl Iterator<Item = Id>
 }
 
 /// Whether a running `QuorateOperation` restarts or fences this pod.
-pub(super) fn disrupts(desired: &Desired, observed: &Observed, ordinal: u32, pod: &PodSeen) -> bool {
+pub(super) fn disrupts(desired: &Desired, observed: &Observed, ordinal: u32, pod: &ObservedPod) -> bool {
     observed.orders.iter().any(|seen| match &seen.task {
         Task::Restart { member } | Task::Fence { member } => {
             let before = seen.status.as_ref().and_then(|status| status.before.as_ref());

@@ -6,12 +6,12 @@ use ulid::Ulid;
 
 use crate::crd::whole_seconds;
 use crate::desired::Desired;
-use crate::observed::RecordSeen;
+use crate::observed::ObservedRecord;
 use crate::record::{Operation, Record, Work};
 
-use super::bootstrap::FOUNDER;
+use super::bootstrap::FIRST_MEMBER;
 use super::facts::answered;
-use super::{Action, Answer, Context, Lane, Stall, Step};
+use super::{Action, Context, Lane, LaneStep, Stall, Step};
 
 /// Time to schedule a pod, attach its volume, pull its image and start its server. Kubernetes allows the same for a
 /// Deployment rollout.
@@ -55,7 +55,7 @@ pub(super) fn complete(context: Context<'_>, operation: &Operation) -> Operation
 /// Clears the current operation's deadline while the operation is suspended. `complete` later sets a new deadline, so
 /// that the operation is not overdue as soon as it resumes.
 pub(super) fn without_deadline(context: Context<'_>, why: &'static str) -> Option<Step> {
-    let RecordSeen::Present { record, resource_version } = &context.observed.record else { return None };
+    let ObservedRecord::Present { record, resource_version } = &context.observed.record else { return None };
     let operation = record.operation.as_ref().filter(|operation| operation.deadline.is_some())?;
     let waiting = Operation { deadline: None, ..operation.clone() };
     Some(Step::act(write(record, resource_version, Some(waiting), "an operation is suspended"), why))
@@ -105,11 +105,11 @@ pub(super) fn grace(desired: &Desired) -> SignedDuration {
 
 /// The stall for an operation that missed its deadline. A step that is itself a stall takes precedence, because it is
 /// more specific.
-pub(super) fn overdue(context: Context<'_>, answers: &[Answer]) -> Option<Stall> {
+pub(super) fn overdue(context: Context<'_>, answers: &[LaneStep]) -> Option<Stall> {
     // While a pod is recreated, the wait is in the `Children` lane.
     let step = |lane| answers.iter().find(|answer| answer.lane == lane).map(|answer| &answer.step);
     let step = [Lane::Pending, Lane::Membership, Lane::Children].into_iter().find_map(step)?;
-    if matches!(context.observed.record, RecordSeen::Absent) {
+    if matches!(context.observed.record, ObservedRecord::Absent) {
         return first_pod_overdue(context, step);
     }
     let record = context.observed.record.record().filter(|record| record.owner_uid == context.desired.uid)?;
@@ -132,12 +132,12 @@ pub(super) fn overdue(context: Context<'_>, answers: &[Answer]) -> Option<Stall>
 fn first_pod_overdue(context: Context<'_>, step: &Step) -> Option<Stall> {
     let Context { desired, observed, now, .. } = context;
     let Step::Wait { reason: reason @ "AwaitPod", message } = step else { return None };
-    let since = match observed.pods.get(&FOUNDER) {
+    let since = match observed.pods.get(&FIRST_MEMBER) {
         Some(pod) => pod.readiness_since,
-        None => observed.refused_pods.get(&FOUNDER).map(|refused| refused.since),
+        None => observed.refused_pods.get(&FIRST_MEMBER).map(|refused| refused.since),
     };
     let deadline = since?.saturating_add(POD_MAX).ok().filter(|deadline| *deadline <= now)?;
-    let (pod, remedy) = (desired.pod(FOUNDER), remedy_of_wait(reason, context, FOUNDER));
+    let (pod, remedy) = (desired.pod(FIRST_MEMBER), remedy_of_wait(reason, context, FIRST_MEMBER));
     let deadline = whole_seconds(deadline).0;
     let message = format!("{pod} missed its startup deadline {deadline}: {message}; {remedy}, or correct the spec");
     Some(Stall { reason: "OperationOverdue", message })
@@ -171,7 +171,7 @@ fn remedy_of_wait(reason: &str, context: Context<'_>, ordinal: u32) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::observed::{MemberPhase, MemberState, Observed, VolumeMark, VolumeSeen};
+    use crate::observed::{MemberPhase, MemberState, Observed, ObservedVolume, VolumeAnnotations};
     use crate::plan::fixture::{self, awaiting, desired, disk, running, volume};
     use crate::plan::{Decision, plan};
     use crate::record::{Disk, RemovalReason};
@@ -188,21 +188,21 @@ mod tests {
             panic!("the record was to be written")
         };
         let operation = record.operation.clone();
-        observed.record = RecordSeen::Present { record, resource_version };
+        observed.record = ObservedRecord::Present { record, resource_version };
         operation
     }
 
     fn with(observed: &mut Observed, operation: Operation) {
-        let RecordSeen::Present { record, .. } = &mut observed.record else { panic!("no record") };
+        let ObservedRecord::Present { record, .. } = &mut observed.record else { panic!("no record") };
         record.operation = Some(operation);
     }
 
     #[test]
     fn first_pod_that_misses_its_deadline_is_reported_with_the_cause() {
         let desired = desired(1);
-        let volumes = [(0, VolumeSeen { marked: None, ..volume(0) })].into();
+        let volumes = [(0, ObservedVolume { marked: None, ..volume(0) })].into();
         let mut observed = Observed {
-            record: RecordSeen::Absent,
+            record: ObservedRecord::Absent,
             configuration: None,
             members: [].into(),
             volumes,
@@ -221,7 +221,7 @@ mod tests {
     fn joining(desired: &Desired, disk_id: &str) -> Observed {
         let mut observed = running(desired, 2);
         observed.pods.insert(2, fixture::pod(2));
-        observed.volumes.insert(2, VolumeSeen { marked: None, ..volume(2) });
+        observed.volumes.insert(2, ObservedVolume { marked: None, ..volume(2) });
         observed.members.insert(2, awaiting(desired, 2, disk_id));
         observed
     }
@@ -240,7 +240,7 @@ mod tests {
         let mut configuration = running(&desired, 3).configuration.unwrap();
         (configuration.members[2].id, configuration.members[2].learner) = (added, true);
         observed.configuration = Some(configuration);
-        let mark = VolumeMark { cluster_id: fixture::CLUSTER, member_id: added, disk_id: "disk-2".to_owned() };
+        let mark = VolumeAnnotations { cluster_id: fixture::CLUSTER, member_id: added, disk_id: "disk-2".to_owned() };
         observed.volumes.get_mut(&2).unwrap().marked = Some(mark);
         let added = written(&desired, &mut observed, at(9)).unwrap();
         assert_eq!((added.id, added.deadline, added.attempt), (begun.id, Some(at(19)), 1));
@@ -265,7 +265,7 @@ mod tests {
         let desired = desired(3);
         let mut observed = joining(&desired, "disk-2");
         written(&desired, &mut observed, at(0));
-        let crate::observed::MemberSeen::Answered(leader) = observed.members.get_mut(&0).unwrap() else { panic!() };
+        let crate::observed::ObservedMember::Answered(leader) = observed.members.get_mut(&0).unwrap() else { panic!() };
         leader.db_size_bytes = 8 << 30;
         let recorded = written(&desired, &mut observed, at(0)).unwrap();
         assert_eq!(recorded.deadline, Some(at(10) + SignedDuration::from_secs(1_024)));

@@ -5,7 +5,7 @@
 use jiff::Timestamp;
 
 use crate::desired::Desired;
-use crate::observed::{Child, Observed, RecordSeen};
+use crate::observed::{Child, Observed, ObservedRecord};
 use crate::record::{Record, Work};
 
 use super::{Action, Context, Facts, Step, children, disruption, operation, serving};
@@ -35,7 +35,7 @@ pub fn shutdown(desired: &Desired, observed: &Observed, now: Timestamp) -> Step 
 /// The record, if it belongs to this `QuorateCluster`.
 fn own_record(context: Context<'_>) -> Option<(&Record, &str)> {
     match &context.observed.record {
-        RecordSeen::Present { record, resource_version } if record.owner_uid == context.desired.uid => {
+        ObservedRecord::Present { record, resource_version } if record.owner_uid == context.desired.uid => {
             Some((record, resource_version))
         }
         _ => None,
@@ -69,17 +69,17 @@ mod tests {
     use super::*;
     use crate::plan::fixture::state_of;
     use crate::plan::{fixture, in_force, plan, statefulset_replicas};
-    use crate::record::Turn;
+    use crate::record::PodReplacement;
 
     /// Three members, the last of which is about to be recreated with another version.
     fn in_replacement() -> (Desired, Observed) {
         let mut desired = fixture::desired(3);
         let mut observed = fixture::running(&desired, 3);
         desired.template.version = "0.2.0".to_owned();
-        let RecordSeen::Present { record, .. } = &mut observed.record else { panic!("no record") };
+        let ObservedRecord::Present { record, .. } = &mut observed.record else { panic!("no record") };
         let edition = record.add_edition(desired.template.clone());
         let (since, until) = (Timestamp::UNIX_EPOCH, Timestamp::MAX);
-        record.editions.turn = Some(Turn { ordinal: 2, edition, since, until });
+        record.editions.turn = Some(PodReplacement { ordinal: 2, edition, since, until });
         record.operation = Some(fixture::operation(2, Work::Update { edition }));
         observed.statefulset.as_mut().unwrap().made_of = Some((edition, String::new()));
         observed.pods.get_mut(&2).unwrap().serving = false;
@@ -102,7 +102,7 @@ mod tests {
             match action {
                 Action::WriteRecord { record, resource_version, .. } => {
                     assert!(record.editions.turn.is_none() && record.operation.is_none());
-                    observed.record = RecordSeen::Present { record, resource_version };
+                    observed.record = ObservedRecord::Present { record, resource_version };
                 }
                 Action::Apply(Child::StatefulSet) => {
                     assert_eq!(in_force(&desired, &observed).1.version, "0.1.0");
@@ -127,7 +127,7 @@ mod tests {
             panic!("{:?}", step(&desired, &observed))
         };
         assert!(record.editions.turn.is_none() && record.operation.is_none());
-        observed.record = RecordSeen::Present { record, resource_version };
+        observed.record = ObservedRecord::Present { record, resource_version };
         assert_eq!(in_force(&desired, &observed).1.version, "0.1.0");
         let Step::Act { action: Action::Apply(Child::StatefulSet), .. } = step(&desired, &observed) else {
             panic!("{:?}", step(&desired, &observed))

@@ -17,7 +17,7 @@ mod tests {
 
     use super::*;
     use crate::desired::Desired;
-    use crate::observed::{Observed, OrderSeen, PodSeen, RecordSeen, RefusedPod, Task, VolumeSeen};
+    use crate::observed::{Observed, ObservedPod, ObservedRecord, ObservedVolume, OperationRequest, RejectedPod, Task};
     use crate::plan::{Action, fixture, plan, statefulset_replicas};
     use crate::record::{Record, RemovalReason, Work};
 
@@ -30,14 +30,14 @@ mod tests {
     }
 
     fn record(observed: &mut Observed) -> &mut Record {
-        let RecordSeen::Present { record, .. } = &mut observed.record else { panic!("no record") };
+        let ObservedRecord::Present { record, .. } = &mut observed.record else { panic!("no record") };
         record
     }
 
     /// A pod that has been unschedulable since the epoch.
-    fn unscheduled(ordinal: u32) -> PodSeen {
+    fn unscheduled(ordinal: u32) -> ObservedPod {
         let (pod, readiness_since) = (fixture::pod(ordinal), Some(at(0)));
-        PodSeen { ready: false, unschedulable: true, node: None, address: None, readiness_since, ..pod }
+        ObservedPod { ready: false, unschedulable: true, node: None, address: None, readiness_since, ..pod }
     }
 
     /// Three members of a spec that requests five, while the fourth pod is joining.
@@ -61,7 +61,7 @@ mod tests {
         match step(desired, observed, seconds) {
             Step::Act { action: Action::WriteRecord { record, resource_version, .. }, .. } => {
                 let begun = record.operation.clone().filter(|one| matches!(one.work, Work::Update { .. }));
-                observed.record = RecordSeen::Present { record, resource_version };
+                observed.record = ObservedRecord::Present { record, resource_version };
                 begun.map(|operation| operation.ordinal)
             }
             _ => None,
@@ -74,7 +74,7 @@ mod tests {
         let mut placed = observed.clone();
         placed.pods.insert(3, unscheduled(3));
         let mut made = observed.clone();
-        made.refused_pods.insert(3, RefusedPod { why: "exceeded quota".to_owned(), since: at(0), at: at(59) });
+        made.refused_pods.insert(3, RejectedPod { why: "exceeded quota".to_owned(), since: at(0), at: at(59) });
         for mut observed in [placed, made] {
             assert_eq!(updated(&desired, &mut observed, 59), None, "it may be there in a moment");
             assert_eq!(updated(&desired, &mut observed, 60), Some(2));
@@ -90,7 +90,7 @@ mod tests {
         let (desired, mut observed) = edited();
         observed.pods.insert(3, unscheduled(3));
         assert_eq!(updated(&desired, &mut observed, 60), Some(2));
-        for (replicas, pod) in [(5, PodSeen { ready: false, ..fixture::pod(3) }), (3, unscheduled(3))] {
+        for (replicas, pod) in [(5, ObservedPod { ready: false, ..fixture::pod(3) }), (3, unscheduled(3))] {
             let (desired, mut observed) = (Desired { replicas, ..desired.clone() }, observed.clone());
             observed.pods.insert(3, pod);
             assert_eq!(updated(&desired, &mut observed, 61), None);
@@ -106,8 +106,8 @@ mod tests {
         desired.replicas = 3;
         let work = Work::Retire { disk: fixture::disk(3), reason: RemovalReason::ScaleIn };
         record(&mut observed).operation = Some(fixture::operation(3, work));
-        observed.volumes.insert(3, VolumeSeen { deleting: true, ..fixture::volume(3) });
-        observed.pods.insert(3, PodSeen { deleting: true, ..unscheduled(3) });
+        observed.volumes.insert(3, ObservedVolume { deleting: true, ..fixture::volume(3) });
+        observed.pods.insert(3, ObservedPod { deleting: true, ..unscheduled(3) });
         assert_eq!(updated(&desired, &mut observed, 59), None);
         assert_eq!(updated(&desired, &mut observed, 60), Some(2));
         assert_eq!(record(&mut observed).postponed.len(), 1);
@@ -140,7 +140,7 @@ mod tests {
     fn request_runs_while_a_joining_pod_is_unschedulable() {
         let (desired, mut observed) = growing();
         observed.pods.insert(3, unscheduled(3));
-        observed.orders.push(OrderSeen {
+        observed.orders.push(OperationRequest {
             name: "restart".to_owned(),
             uid: "order".to_owned(),
             resource_version: "1".to_owned(),
@@ -168,7 +168,7 @@ mod tests {
     #[test]
     fn cause_of_a_stuck_join_is_reported_despite_other_waits() {
         let (mut desired, mut observed) = growing();
-        observed.pods.insert(3, PodSeen { trouble: "not scheduled: 0/3 nodes".to_owned(), ..unscheduled(3) });
+        observed.pods.insert(3, ObservedPod { trouble: "not scheduled: 0/3 nodes".to_owned(), ..unscheduled(3) });
         let said = step(&desired, &observed, 3_600);
         assert!(matches!(&said, Step::Wait { reason: "AwaitPod", message } if message.contains("0/3")), "{said:?}");
         desired.update_paused = true;

@@ -1,6 +1,6 @@
 //! Waits for a quorum. Membership decisions need a linearizable read of the configuration, and Kubernetes restarts the
 //! pods on their volumes without help. If too many disks are lost for that, an administrator must decide
-//! (`order::recovery`).
+//! (`request::recovery`).
 
 use crate::observed::MemberPhase;
 

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use crate::crd::VolumePolicy;
-use crate::observed::RecordSeen;
+use crate::observed::ObservedRecord;
 use crate::record::{Rebalance, Record, RemovalReason, Work};
 
 use super::guard::VOTERS_MIN;
@@ -24,7 +24,7 @@ pub(super) fn note_scale_in(context: Context<'_>, record: &mut Record) {
 
 pub(super) fn next(context: Context<'_>) -> Option<Step> {
     let Context { desired, observed, facts, .. } = context;
-    let RecordSeen::Present { record, resource_version } = &observed.record else { return None };
+    let ObservedRecord::Present { record, resource_version } = &observed.record else { return None };
     let rebalance = record.rebalance.filter(|_| record.operation.is_none())?;
     if facts.voters.len() != desired.replicas as usize || !facts.voters.keys().all(|voter| is_whole(context, *voter)) {
         return None;
@@ -82,7 +82,7 @@ mod tests {
         let mut desired = fixture::desired(3);
         let mut observed = fixture::running(&desired, nodes.len().try_into().unwrap());
         observed.pods.values_mut().zip(nodes.chars()).for_each(|(pod, node)| pod.node = Some(node.to_string()));
-        let RecordSeen::Present { record, .. } = &mut observed.record else { panic!("no record") };
+        let ObservedRecord::Present { record, .. } = &mut observed.record else { panic!("no record") };
         record.rebalance = rebalance;
         change(&mut desired, &mut observed);
         match plan(&desired, &observed, Timestamp::UNIX_EPOCH, 7).step {

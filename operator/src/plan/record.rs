@@ -1,7 +1,7 @@
 //! Keeps the record's member list equal to the Raft configuration, and advances or ends the operation that changed it.
 //! The configuration is authoritative; the record is the fallback when there is no quorum.
 
-use crate::observed::{Configuration, RecordSeen};
+use crate::observed::{Configuration, ObservedRecord};
 use crate::record::{Disk, Operation, Record, RecordedMember, Work};
 
 use super::guard::{Guard, guard};
@@ -9,7 +9,7 @@ use super::operation::{advance, complete};
 use super::{Action, Context, Step};
 
 pub(super) fn next(context: Context<'_>) -> Option<Step> {
-    let RecordSeen::Present { record, resource_version } = &context.observed.record else { return None };
+    let ObservedRecord::Present { record, resource_version } = &context.observed.record else { return None };
     let configuration = context.observed.configuration.as_ref()?;
     let members = match members(context, record, configuration) {
         Ok(members) => members,

@@ -5,7 +5,7 @@ use jiff::SignedDuration;
 
 use crate::crd::VolumePolicy;
 use crate::desired::claim::Claim;
-use crate::observed::{Configuration, RecordSeen, VolumeSeen};
+use crate::observed::{Configuration, ObservedRecord, ObservedVolume};
 use crate::record::{Disk, Record, RemovalReason, Work};
 
 use super::facts::state;
@@ -23,7 +23,7 @@ pub(super) fn next(context: Context<'_>) -> Option<Step> {
 
 /// The next step of the current operation if it is a removal, even if other work takes precedence.
 pub(super) fn go_on(context: Context<'_>) -> Option<Step> {
-    let RecordSeen::Present { record, resource_version } = &context.observed.record else { return None };
+    let ObservedRecord::Present { record, resource_version } = &context.observed.record else { return None };
     let configuration = context.observed.configuration.as_ref()?;
     let operation = record.operation.as_ref()?;
     let ordinal = operation.ordinal;
@@ -117,7 +117,7 @@ fn await_termination(context: Context<'_>, ordinal: u32) -> Step {
 }
 
 fn cancel(context: Context<'_>, why: &'static str) -> Step {
-    let RecordSeen::Present { record, resource_version } = &context.observed.record else { return Step::Steady };
+    let ObservedRecord::Present { record, resource_version } = &context.observed.record else { return Step::Steady };
     Step::act(operation::write(record, resource_version, None, "the removal is cancelled"), why)
 }
 
@@ -144,13 +144,13 @@ fn retire(
     // A pod within the StatefulSet's replica count is not deleted; it waits on an empty disk.
     let goes = ordinal >= super::statefulset_replicas(context.desired, observed);
     let is_unwanted = goes && ordinal >= context.desired.replicas;
-    let is_to_go = |(claim, volume): &(Claim, &VolumeSeen)| {
+    let is_to_go = |(claim, volume): &(Claim, &ObservedVolume)| {
         let is_own = disk.claims().any(|own| own == (*claim, volume.uid.as_str()));
         // A PVC without annotations never held a member: its join was aborted.
         if is_own { deletes } else { is_unwanted && volume.marked.is_none() }
     };
     let left = Claim::ALL.into_iter().filter_map(|claim| Some((claim, observed.claim(claim, ordinal)?)));
-    let left: Vec<(Claim, &VolumeSeen)> = left.filter(is_to_go).collect();
+    let left: Vec<(Claim, &ObservedVolume)> = left.filter(is_to_go).collect();
     if !left.is_empty() {
         // Invariant: the volumes of a current member are never deleted.
         if !guard(Guard::MemberGone, gone) {

@@ -3,7 +3,7 @@
 //! member with a new id; the cleanup of the old volume may be postponed. An unhealthy voter without such evidence is
 //! left alone, because Kubernetes restarts its pod.
 
-use crate::observed::RecordSeen;
+use crate::observed::ObservedRecord;
 use crate::record::{Operation, RemovalReason, Work};
 
 use super::guard::{Guard, is_removed};
@@ -11,7 +11,7 @@ use super::tolerance::{Needed, dispensable};
 use super::{Context, Stall, Step, lost_nodes, operation, stuck, terminating};
 
 pub(super) fn next(context: Context<'_>) -> Option<Step> {
-    let RecordSeen::Present { record, resource_version } = &context.observed.record else { return None };
+    let ObservedRecord::Present { record, resource_version } = &context.observed.record else { return None };
     let (ordinal, reason) = candidate(context)?;
     let mut record = record.clone();
     match record.operation.take() {

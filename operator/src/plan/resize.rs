@@ -9,11 +9,11 @@ use jiff::SignedDuration;
 
 use crate::desired::claim::Claim;
 use crate::desired::{Desired, quantity_bytes};
-use crate::observed::{Observed, RecordSeen, VolumeSeen};
+use crate::observed::{Observed, ObservedRecord, ObservedVolume};
 use crate::record::Work;
 
 use super::facts::{is_full, state};
-use super::{Action, Context, Step, restore, sleeps, terminating};
+use super::{Action, Context, Step, is_hibernating, restore, terminating};
 
 /// An online expansion takes less time than this.
 const EXPANSION_TIMEOUT: SignedDuration = SignedDuration::from_mins(3);
@@ -21,28 +21,28 @@ const EXPANSION_TIMEOUT: SignedDuration = SignedDuration::from_mins(3);
 pub(super) fn next(context: Context<'_>) -> Option<Step> {
     let Context { desired, observed, .. } = context;
     let ordinals: Vec<u32> = match &observed.record {
-        RecordSeen::Present { record, .. } => record.members.iter().map(|member| member.ordinal).collect(),
-        RecordSeen::Absent if observed.restoration.is_some() => vec![restore::FIRST],
+        ObservedRecord::Present { record, .. } => record.members.iter().map(|member| member.ordinal).collect(),
+        ObservedRecord::Absent if observed.restoration.is_some() => vec![restore::FIRST],
         _ => return None,
     };
     let claims = ordinals.into_iter().flat_map(|ordinal| Claim::ALL.map(|claim| (claim, ordinal)));
-    let volumes: Vec<(Claim, u32, &VolumeSeen)> =
+    let volumes: Vec<(Claim, u32, &ObservedVolume)> =
         claims.filter_map(|(claim, ordinal)| Some((claim, ordinal, observed.claim(claim, ordinal)?))).collect();
     // During hibernation all volumes expand concurrently: they are unused, and some finish only when the next pod
     // starts.
-    let is_awaited = |(claim, _, volume): &&(Claim, u32, &VolumeSeen)| {
-        !sleeps(desired, observed)
+    let is_awaited = |(claim, _, volume): &&(Claim, u32, &ObservedVolume)| {
+        !is_hibernating(desired, observed)
             && !volume.deleting
             && volume.is_resizing()
             && reverted_size(context, *claim, volume).is_none()
     };
     let wait =
-        |(claim, ordinal, volume): &(Claim, u32, &VolumeSeen)| await_expansion(context, *claim, *ordinal, volume);
+        |(claim, ordinal, volume): &(Claim, u32, &ObservedVolume)| await_expansion(context, *claim, *ordinal, volume);
     // These wait for no other volume: that one may need a restart, which is not possible while a member is full or joining.
     let urgent =
         || volumes.iter().filter(|(_, ordinal, _)| is_full(observed, *ordinal) || is_joining(context, *ordinal));
     let first = urgent().find_map(|(claim, ordinal, volume)| request(context, *claim, *ordinal, volume));
-    let responds = |(_, ordinal, _): &&(Claim, u32, &VolumeSeen)| state(observed, *ordinal).is_some();
+    let responds = |(_, ordinal, _): &&(Claim, u32, &ObservedVolume)| state(observed, *ordinal).is_some();
     if let Some(step) = first.or_else(|| urgent().filter(responds).find(is_awaited).map(wait)) {
         return Some(step);
     }
@@ -56,7 +56,7 @@ pub(super) fn next(context: Context<'_>) -> Option<Step> {
     asked.or_else(|| volumes.iter().find(is_awaited).map(wait))
 }
 
-fn await_expansion(context: Context<'_>, claim: Claim, ordinal: u32, volume: &VolumeSeen) -> Step {
+fn await_expansion(context: Context<'_>, claim: Claim, ordinal: u32, volume: &ObservedVolume) -> Step {
     let Context { desired, observed, now, .. } = context;
     let (claim, given) = (desired.claim(claim, ordinal), volume.capacity.as_deref().unwrap_or("nothing"));
     let message = format!("PVC {claim} requests {} and has {given}: {}", volume.request, volume.growth);
@@ -87,7 +87,7 @@ fn is_joining(context: Context<'_>, ordinal: u32) -> bool {
 pub(crate) fn grown_size<'a>(desired: &Desired, observed: &'a Observed) -> Option<&'a str> {
     let (least, most) = (quantity_bytes(&desired.storage.size).ok()?, desired.storage.max_bytes?);
     let volumes = observed.record.record()?.members.iter().filter_map(|member| observed.volumes.get(&member.ordinal));
-    let has_grown = |volume: &&VolumeSeen| {
+    let has_grown = |volume: &&ObservedVolume| {
         volume
             .request_bytes()
             .is_some_and(|bytes| least < bytes && bytes <= most && Some(bytes) <= volume.capacity_bytes())
@@ -97,11 +97,11 @@ pub(crate) fn grown_size<'a>(desired: &Desired, observed: &'a Observed) -> Optio
 
 /// Whether a volume of this member is being expanded.
 pub(super) fn is_expanding(context: Context<'_>, ordinal: u32) -> bool {
-    Claim::ALL.iter().any(|claim| context.observed.claim(*claim, ordinal).is_some_and(VolumeSeen::is_resizing))
+    Claim::ALL.iter().any(|claim| context.observed.claim(*claim, ordinal).is_some_and(ObservedVolume::is_resizing))
 }
 
 /// Requests a new size for a volume, if it needs one.
-fn request(context: Context<'_>, claim: Claim, ordinal: u32, volume: &VolumeSeen) -> Option<Step> {
+fn request(context: Context<'_>, claim: Claim, ordinal: u32, volume: &ObservedVolume) -> Option<Step> {
     if volume.deleting {
         return None;
     }
@@ -130,8 +130,8 @@ fn wanted<'a>(context: Context<'a>, claim: Claim) -> Option<(&'static str, &'a s
 
 /// The size to revert to if a pending expansion exceeds what the spec now allows. It is the spec's size or, if the
 /// volume already has that, the smallest size above its capacity that the API server accepts. Such a small remainder is
-/// not awaited (`VolumeSeen::is_resizing`).
-fn reverted_size(context: Context<'_>, claim: Claim, volume: &VolumeSeen) -> Option<String> {
+/// not awaited (`ObservedVolume::is_resizing`).
+fn reverted_size(context: Context<'_>, claim: Claim, volume: &ObservedVolume) -> Option<String> {
     // Only data volumes grow automatically.
     let limit = context.desired.storage.max_bytes.filter(|_| claim == Claim::Data);
     let (_, size) = wanted(context, claim)?;
@@ -151,7 +151,7 @@ mod tests {
     use super::*;
     use crate::backup::fixture::asks;
     use crate::desired::Desired;
-    use crate::observed::{JobSeen, JobState, Observed};
+    use crate::observed::{JobState, Observed, ObservedJob};
     use crate::plan::{fixture, plan};
 
     /// The resize of this reconcile: the PVC, the size and the reason.
@@ -169,14 +169,14 @@ mod tests {
         desired.backup = Some(asks("0 0 * * *"));
         desired.bootstrap = Some(serde_json::from_value(json!({"backup": {}})).unwrap());
         let said = r#"{"reason":"NotRestored","message":"no space for the restored state in /data"}"#.to_owned();
-        let failed = JobSeen {
+        let failed = ObservedJob {
             uid: "job".to_owned(),
             owner_uid: desired.uid.clone(),
             deleting: false,
             made_of: crate::desired::restore::restore_made_of(&desired),
             state: JobState::Failed { said: Some(said), why: String::new() },
         };
-        let volumes = [(0, VolumeSeen { marked: None, ..fixture::volume(0) })].into();
+        let volumes = [(0, ObservedVolume { marked: None, ..fixture::volume(0) })].into();
         let observed = Observed { restoration: Some(failed), volumes, ..fixture::nothing() };
         let Step::Stall(stall) = plan(&desired, &observed, Timestamp::UNIX_EPOCH, 7).step else { panic!("it failed") };
         assert!(stall.message.contains("raise spec.storage.size"), "{}", stall.message);
@@ -278,7 +278,7 @@ mod tests {
         let volume = observed.volumes.get_mut(&0).unwrap();
         (volume.request, volume.capacity) = ("2Gi".to_owned(), Some("2Gi".to_owned()));
         assert_eq!(asked(&desired, &observed), None, "voters grow when they are full");
-        let RecordSeen::Present { record, .. } = &mut observed.record else { panic!("no record") };
+        let ObservedRecord::Present { record, .. } = &mut observed.record else { panic!("no record") };
         record.operation = Some(fixture::operation(2, Work::Join { disk: None }));
         let mut facts = crate::plan::Facts::new(&desired, &observed);
         facts.voters.remove(&2);

@@ -9,7 +9,7 @@
 
 use crate::crd::id;
 use crate::desired::restore;
-use crate::observed::{JobState, MemberPhase, RecordSeen, Restored, failure};
+use crate::observed::{JobState, MemberPhase, ObservedRecord, Restored, failure};
 use crate::record::{Phase, Record, RecordedMember};
 
 use super::facts::state;
@@ -23,7 +23,7 @@ const NO_SPACE: [&str; 2] = ["no space for the restored state", "No space left o
 pub(super) fn next(context: Context<'_>) -> Option<Step> {
     let Context { desired, observed, .. } = context;
     desired.bootstrap.as_ref().filter(|_| observed.statefulset.is_none())?;
-    if !matches!(observed.record, RecordSeen::Absent) {
+    if !matches!(observed.record, ObservedRecord::Absent) {
         return abort(context);
     }
     if restore::source(desired).is_none() {
@@ -81,7 +81,7 @@ fn abort(context: Context<'_>) -> Option<Step> {
 pub(super) fn record(context: Context<'_>) -> Option<Record> {
     let Context { desired, observed, .. } = context;
     let restored = state(observed, FIRST).filter(|state| state.phase == MemberPhase::AwaitingAdoption)?;
-    let member_id = id::founding_member(&desired.peer_url(FIRST), &desired.uid);
+    let member_id = id::bootstrap_member_id(&desired.peer_url(FIRST), &desired.uid);
     let is_its_own = restored.owner_uid.is_empty() && restored.member_id == Some(member_id);
     let is_marked = observed.claims().any(|(.., volume)| volume.marked.is_some());
     // Only the member knows the cluster id, which depends on the restored state.
@@ -113,7 +113,7 @@ mod tests {
     use super::*;
     use crate::backup::fixture::asks;
     use crate::desired::Desired;
-    use crate::observed::{Child, Drift, JobSeen, MemberState, Observed, VolumeSeen};
+    use crate::observed::{Child, Drift, MemberState, Observed, ObservedJob, ObservedVolume};
     use crate::plan::{fixture, plan};
 
     fn desired() -> Desired {
@@ -129,7 +129,7 @@ mod tests {
 
     fn with_job(desired: &Desired, state: JobState) -> Observed {
         let (uid, owner_uid, made_of) = ("job".to_owned(), desired.uid.clone(), restore::restore_made_of(desired));
-        let restoration = Some(JobSeen { uid, owner_uid, deleting: false, made_of, state });
+        let restoration = Some(ObservedJob { uid, owner_uid, deleting: false, made_of, state });
         Observed { restoration, ..fixture::nothing() }
     }
 
@@ -138,7 +138,7 @@ mod tests {
 
     /// The first pod on a disk that was restored.
     fn restored(desired: &Desired) -> Observed {
-        let member_id = id::founding_member(&desired.peer_url(0), &desired.uid);
+        let member_id = id::bootstrap_member_id(&desired.peer_url(0), &desired.uid);
         let whole = fixture::running(desired, 1);
         let state = MemberState {
             phase: MemberPhase::AwaitingAdoption,
@@ -151,7 +151,7 @@ mod tests {
         Observed {
             statefulset: whole.statefulset,
             pods: whole.pods,
-            volumes: [(0, VolumeSeen { marked: None, ..fixture::volume(0) })].into(),
+            volumes: [(0, ObservedVolume { marked: None, ..fixture::volume(0) })].into(),
             members: [(0, fixture::answered(state))].into(),
             ..fixture::nothing()
         }
@@ -193,7 +193,7 @@ mod tests {
         };
         assert!(why.starts_with("b up to revision 9; the later changes up to revision 30 are missing"), "{why}");
         assert_eq!((record.phase, record.members.len(), record.cluster_id), (Phase::Founded, 1, RESTORED));
-        observed.record = RecordSeen::Present { record, resource_version: "1".to_owned() };
+        observed.record = ObservedRecord::Present { record, resource_version: "1".to_owned() };
         let Step::Act { action, .. } = step(&desired, &observed) else { panic!("{:?}", step(&desired, &observed)) };
         assert_eq!(action, Action::Adopt { ordinal: 0, cluster_id: RESTORED });
     }
@@ -202,11 +202,11 @@ mod tests {
     fn adopted_copies_take_precedence_and_abort_the_restore_before_a_pod_exists() {
         let desired = desired();
         let mut observed = with_job(&desired, JobState::Running { trouble: String::new() });
-        let RecordSeen::Present { mut record, resource_version } = fixture::running(&desired, 3).record else {
+        let ObservedRecord::Present { mut record, resource_version } = fixture::running(&desired, 3).record else {
             panic!("no record")
         };
         record.copied = true;
-        observed.record = RecordSeen::Present { record, resource_version };
+        observed.record = ObservedRecord::Present { record, resource_version };
         observed.drift =
             vec![Drift { child: Child::StatefulSet, reason: "it does not exist".to_owned(), conflict: None }];
         assert!(matches!(step(&desired, &observed), Step::Act { action: Action::DeleteRestoration { .. }, .. }));

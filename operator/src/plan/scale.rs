@@ -1,6 +1,6 @@
 //! Scales the number of voters to `spec.replicas`, one operation at a time.
 
-use crate::observed::RecordSeen;
+use crate::observed::ObservedRecord;
 use crate::record::{Operation, Record, RemovalReason, Work};
 
 use super::facts::{has_its_claims, vacancies};
@@ -8,7 +8,7 @@ use super::operation::{self, begin};
 use super::{Context, Step, health, open_requests, rebalance, replace, stuck, terminating, tolerance, update};
 
 pub(super) fn next(context: Context<'_>) -> Option<Step> {
-    let RecordSeen::Present { record, resource_version } = &context.observed.record else { return None };
+    let ObservedRecord::Present { record, resource_version } = &context.observed.record else { return None };
     if update::is_between(context, record) {
         return None;
     }
@@ -102,7 +102,7 @@ mod tests {
 
     use super::*;
     use crate::desired::Desired;
-    use crate::observed::{MemberSeen, Observed, OrderSeen, Task};
+    use crate::observed::{Observed, ObservedMember, OperationRequest, Task};
     use crate::plan::{Action, fixture, plan};
 
     fn step(desired: &Desired, observed: &Observed) -> Step {
@@ -113,7 +113,7 @@ mod tests {
     fn shrinking(away: u32) -> (Desired, Observed) {
         let desired = fixture::desired(3);
         let mut observed = fixture::running(&desired, 5);
-        observed.members.insert(away, MemberSeen::Silent { reason: "refused".to_owned() });
+        observed.members.insert(away, ObservedMember::Silent { reason: "refused".to_owned() });
         observed.pods.get_mut(&away).unwrap().ready = false;
         (desired, observed)
     }
@@ -125,7 +125,7 @@ mod tests {
             panic!("the record was to be written, not {:?}", step(desired, observed))
         };
         let operation = record.operation.as_ref().map(|operation| (operation.ordinal, operation.work.clone()));
-        observed.record = RecordSeen::Present { record, resource_version };
+        observed.record = ObservedRecord::Present { record, resource_version };
         operation
     }
 
@@ -159,7 +159,7 @@ mod tests {
         assert!(matches!(written(&desired, &mut observed), Some((4, Work::Remove { .. }))));
         let refused = step(&desired, &observed);
         assert_eq!(refused.stalled().map(|stall| stall.reason), Some("MembershipGuard"));
-        observed.orders.push(OrderSeen {
+        observed.orders.push(OperationRequest {
             name: "replace".to_owned(),
             uid: "order".to_owned(),
             resource_version: "1".to_owned(),

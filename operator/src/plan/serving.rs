@@ -5,12 +5,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::desired::Desired;
-use crate::observed::{MemberPhase, MemberState, Observed, PodSeen, RecordSeen};
+use crate::observed::{MemberPhase, MemberState, Observed, ObservedPod, ObservedRecord};
 use crate::record::{Phase, Record, Work};
 
 use super::identity::is_copy;
-use super::tolerance::{Hindrance, may_go};
-use super::{Action, Context, Facts, Step, request, sleeps};
+use super::tolerance::{Obstacle, may_go};
+use super::{Action, Context, Facts, Step, is_hibernating, request};
 
 /// The reason for the actions of `unheard`.
 pub const UNHEARD: &str = "its member does not respond, and the other members have a quorum";
@@ -21,12 +21,12 @@ pub const UNHEARD: &str = "its member does not respond, and the other members ha
 pub fn unheard(
     desired: &Desired,
     observed: &Observed,
-    pods: &BTreeMap<u32, PodSeen>,
+    pods: &BTreeMap<u32, ObservedPod>,
     heard: &BTreeSet<u32>,
     heard_before: &BTreeSet<u32>,
 ) -> Vec<Action> {
     let is_ours = |record: &&Record| record.owner_uid == desired.uid && record.phase == Phase::Founded;
-    let is_left_alone = desired.deleting || desired.paused || sleeps(desired, observed);
+    let is_left_alone = desired.deleting || desired.paused || is_hibernating(desired, observed);
     if is_left_alone || observed.record.record().filter(is_ours).is_none() {
         return Vec::new();
     }
@@ -52,7 +52,7 @@ pub fn unheard(
 }
 
 pub(super) fn next(context: Context<'_>) -> Option<Step> {
-    let RecordSeen::Present { record, .. } = &context.observed.record else { return None };
+    let ObservedRecord::Present { record, .. } = &context.observed.record else { return None };
     if record.owner_uid != context.desired.uid {
         return None;
     }
@@ -86,7 +86,7 @@ fn member(context: Context<'_>, record: &Record) -> Option<Step> {
 }
 
 /// Puts a pod into or out of service, according to its member's state.
-fn update_label(context: Context<'_>, record: &Record, ordinal: u32, pod: &PodSeen) -> Option<Step> {
+fn update_label(context: Context<'_>, record: &Record, ordinal: u32, pod: &ObservedPod) -> Option<Step> {
     let state = super::facts::state(context.observed, ordinal)?;
     // Its pod stays ready for some seconds after the removal, and must not return to service.
     if state.phase == MemberPhase::Removed {
@@ -128,7 +128,7 @@ fn fitness(context: Context<'_>, record: &Record, ordinal: u32, state: &MemberSt
 }
 
 /// Whether this member is being removed or its pod recreated. `depart` then decides when it stops serving.
-fn leaves(context: Context<'_>, record: &Record, ordinal: u32, pod: &PodSeen) -> bool {
+fn leaves(context: Context<'_>, record: &Record, ordinal: u32, pod: &ObservedPod) -> bool {
     let operation = record.operation.as_ref().filter(|operation| operation.ordinal == ordinal);
     let is_under_way = operation.is_some_and(|one| match one.work {
         // The server decides for itself whether a survivor can serve.
@@ -136,7 +136,7 @@ fn leaves(context: Context<'_>, record: &Record, ordinal: u32, pod: &PodSeen) ->
         // While another member is down, this one must keep serving.
         Work::Update { edition } => {
             let is_asked_for = pod.edition != edition && record.edition(&context.desired.template) == Some(edition);
-            is_asked_for && !matches!(may_go(context, ordinal, pod), Err(Hindrance::Lasting(_)))
+            is_asked_for && !matches!(may_go(context, ordinal, pod), Err(Obstacle::Lasting(_)))
         }
         Work::Join { .. } | Work::Retire { .. } => false,
     });
@@ -155,7 +155,7 @@ fn is_configured(context: Context<'_>, state: &MemberState) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::observed::MemberSeen;
+    use crate::observed::ObservedMember;
     use crate::plan::fixture;
 
     #[test]
@@ -178,9 +178,9 @@ mod tests {
             "it answered the round, and only this way is closed"
         );
         let mut restarted = observed.clone();
-        restarted.members.insert(1, MemberSeen::Silent { reason: "it starts".to_owned() });
+        restarted.members.insert(1, ObservedMember::Silent { reason: "it starts".to_owned() });
         assert_eq!(leave(&desired, &restarted, &two, &all), ["main-2"], "the other is back since the last round");
-        observed.members.insert(2, MemberSeen::Silent { reason: "no connection".to_owned() });
+        observed.members.insert(2, ObservedMember::Silent { reason: "no connection".to_owned() });
         assert_eq!(leave(&desired, &observed, &two, &two), ["main-2"], "it was lost before this operator began");
         observed.pods.get_mut(&2).unwrap().ready = false;
         assert!(leave(&desired, &observed, &two, &all).is_empty(), "Kubernetes knows");

@@ -4,7 +4,7 @@ use crate::desired::Desired;
 use crate::observed::Observed;
 use crate::record::{RecordedMember, Work};
 
-use super::sleeps;
+use super::is_hibernating;
 
 /// Replicas of the StatefulSet: one more than the highest ordinal in the configuration, the record and the operations,
 /// or 0 during hibernation. A paused cluster keeps its current replicas.
@@ -12,7 +12,7 @@ pub fn statefulset_replicas(desired: &Desired, observed: &Observed) -> u32 {
     if let Some(set) = observed.statefulset.as_ref().filter(|_| desired.paused) {
         return set.replicas;
     }
-    if sleeps(desired, observed) {
+    if is_hibernating(desired, observed) {
         return 0;
     }
     let Some(record) = observed.record.record() else { return 1 };

@@ -8,7 +8,7 @@ use jiff::{SignedDuration, Timestamp};
 use crate::crd::id::Id;
 use crate::desired::claim::Claim;
 use crate::desired::{Desired, Limits};
-use crate::observed::{MEBIBYTE, MemberPhase, MemberState, Observed, VolumeSeen};
+use crate::observed::{MEBIBYTE, MemberPhase, MemberState, Observed, ObservedVolume};
 
 use super::facts::answered;
 use super::{Action, Context, Facts, Step};
@@ -157,7 +157,7 @@ fn of_disk(desired: &Desired, observed: &Observed, now: Timestamp, ordinal: u32,
 }
 
 /// One and a half times the size, in whole MiB, up to the limit.
-fn larger(volume: &VolumeSeen, max_bytes: Option<i64>) -> Option<String> {
+fn larger(volume: &ObservedVolume, max_bytes: Option<i64>) -> Option<String> {
     // A provisioner may give more than was requested.
     let has = volume.request_bytes().max(volume.capacity_bytes())?;
     let wanted = has.saturating_add(has / 2).min(max_bytes?) / MEBIBYTE;
@@ -334,7 +334,7 @@ mod tests {
 
     #[test]
     fn volume_that_is_larger_than_requested_grows_from_its_capacity() {
-        let volume = VolumeSeen { capacity: Some("10Gi".to_owned()), ..fixture::volume(0) };
+        let volume = ObservedVolume { capacity: Some("10Gi".to_owned()), ..fixture::volume(0) };
         assert_eq!(larger(&volume, Some(100 << 30)).as_deref(), Some("15360Mi"));
         assert_eq!(larger(&volume, Some(8 << 30)), None);
     }

@@ -4,7 +4,9 @@ use jiff::Timestamp;
 
 use crate::desired::Desired;
 use crate::desired::claim::Claim;
-use crate::observed::{Child, Drift, MemberPhase, MemberSeen, MemberState, Observed, RecordSeen, VolumeSeen};
+use crate::observed::{
+    Child, Drift, MemberPhase, MemberState, Observed, ObservedMember, ObservedRecord, ObservedVolume,
+};
 use crate::record::{Disk, Operation, RemovalReason, Work};
 use crate::tls::{LeafKind, SecretKind};
 
@@ -42,7 +44,7 @@ fn removed(operation: &Operation) -> (u32, RemovalReason) {
 }
 
 fn with_operation(observed: &mut Observed, operation: Operation) {
-    let RecordSeen::Present { record, .. } = &mut observed.record else { panic!("no record") };
+    let ObservedRecord::Present { record, .. } = &mut observed.record else { panic!("no record") };
     record.operation = Some(operation);
 }
 
@@ -60,11 +62,11 @@ fn record_is_created_before_bootstrap_and_bootstrap_needs_the_same_disk() {
     let desired = desired(1);
     let mut observed = fixture::nothing();
     observed.pods.insert(0, fixture::pod(0));
-    observed.volumes.insert(0, crate::observed::VolumeSeen { marked: None, ..fixture::volume(0) });
+    observed.volumes.insert(0, crate::observed::ObservedVolume { marked: None, ..fixture::volume(0) });
     observed.members.insert(0, awaiting(&desired, 0, "disk-0"));
     let Action::CreateRecord(record) = action(&desired, &observed) else { panic!("the record comes first") };
     assert_eq!((record.founder.disk_id.as_str(), record.founder.pvc_uid.as_str()), ("disk-0", "pvc-0"));
-    observed.record = RecordSeen::Present { record, resource_version: "1".to_owned() };
+    observed.record = ObservedRecord::Present { record, resource_version: "1".to_owned() };
     assert!(matches!(action(&desired, &observed), Action::MarkVolume { ordinal: 0, .. }));
     observed.members.insert(0, awaiting(&desired, 0, "disk-new"));
     assert_eq!(stalled(&desired, &observed), "FoundingDiskLost");
@@ -137,7 +139,7 @@ fn retained_disks_wait_for_the_annotation_and_are_then_taken_over() {
 fn record_adopted_during_bootstrap_keeps_its_disk_or_bootstraps_for_the_new_owner() {
     let mut desired = desired(1);
     let mut observed = running(&desired, 1);
-    let RecordSeen::Present { record, .. } = &mut observed.record else { panic!("no record") };
+    let ObservedRecord::Present { record, .. } = &mut observed.record else { panic!("no record") };
     (record.phase, record.members) = (crate::record::Phase::Founding, Vec::new());
     (record.owner_uid, record.adopted_from) = ("uid-2".to_owned(), Some("uid-1".to_owned()));
     desired.uid = "uid-2".to_owned();
@@ -150,8 +152,8 @@ fn record_adopted_during_bootstrap_keeps_its_disk_or_bootstraps_for_the_new_owne
     // It had not.
     observed.members.insert(0, awaiting(&desired, 0, "disk-0"));
     let Action::WriteRecord { record, .. } = action(&desired, &observed) else { panic!("new ids come first") };
-    assert_eq!(record.founder.member_id, crate::crd::id::founding_member(&desired.peer_url(0), "uid-2"));
-    assert_eq!(record.cluster_id, crate::crd::id::founding_cluster(record.founder.member_id));
+    assert_eq!(record.founder.member_id, crate::crd::id::bootstrap_member_id(&desired.peer_url(0), "uid-2"));
+    assert_eq!(record.cluster_id, crate::crd::id::bootstrap_cluster_id(record.founder.member_id));
     assert_eq!((record.founder.disk_id.as_str(), record.founder.pvc_uid.as_str()), ("disk-0", "pvc-0"));
 }
 
@@ -168,7 +170,7 @@ fn copy_of_a_disk_is_not_trusted_and_is_replaced_once_it_is_deleted() {
     observed.members.insert(1, answered(state));
     assert_eq!(stalled(&desired, &observed), "CopiedDisk");
     observed.volumes.remove(&1);
-    observed.members.insert(1, MemberSeen::Silent { reason: "gone".to_owned() });
+    observed.members.insert(1, ObservedMember::Silent { reason: "gone".to_owned() });
     let operation = written_operation(&desired, &observed).unwrap();
     assert_eq!(removed(&operation), (1, RemovalReason::DiskLost));
 }
@@ -192,7 +194,8 @@ fn pods_whose_member_does_not_belong_to_the_cluster_are_taken_out_of_service_fir
     unknown.configuration.as_mut().unwrap().members.pop();
     assert_eq!(taken_out(&unknown), "main-2");
     let mut stranger = whole.clone();
-    let pod = |serving| crate::observed::StrangerSeen { name: "copy".to_owned(), uid: "pod-x".to_owned(), serving };
+    let pod =
+        |serving| crate::observed::ObservedForeignPod { name: "copy".to_owned(), uid: "pod-x".to_owned(), serving };
     stranger.strangers.push(pod(true));
     assert_eq!(taken_out(&stranger), "copy");
     stranger.strangers = vec![pod(false)];
@@ -205,7 +208,7 @@ fn pod_returns_to_service_when_its_member_responds_and_belongs_to_the_cluster() 
     let mut observed = running(&desired, 3);
     observed.pods.get_mut(&1).unwrap().serving = false;
     assert!(matches!(action(&desired, &observed), Action::SetServing { serving: true, .. }));
-    observed.members.insert(1, MemberSeen::Silent { reason: "refused".to_owned() });
+    observed.members.insert(1, ObservedMember::Silent { reason: "refused".to_owned() });
     assert!(matches!(step(&desired, &observed), Step::Steady));
 }
 
@@ -232,7 +235,7 @@ fn learner_has_the_voters_timers_before_it_votes() {
         observed.members.insert(ordinal, answered(MemberState { timers: slow, ..state }));
     }
     observed.configuration.as_mut().unwrap().members[2].learner = true;
-    let RecordSeen::Present { record, .. } = &mut observed.record else { panic!("no record") };
+    let ObservedRecord::Present { record, .. } = &mut observed.record else { panic!("no record") };
     record.members[2].voter = false;
     record.tuning.timers = slow;
     let joined = fixture::operation(2, Work::Join { disk: Some(fixture::disk(2)) });
@@ -250,7 +253,7 @@ fn learner_has_the_voters_timers_before_it_votes() {
 fn lost_disk_of_one_of_three_is_replaced_and_a_silent_one_is_not() {
     let desired = desired(3);
     let mut observed = running(&desired, 3);
-    observed.members.insert(1, MemberSeen::Silent { reason: "refused".to_owned() });
+    observed.members.insert(1, ObservedMember::Silent { reason: "refused".to_owned() });
     assert!(matches!(step(&desired, &observed), Step::Steady), "silence is no evidence");
     observed.pods.remove(&1);
     assert!(matches!(step(&desired, &observed), Step::Steady), "neither is a missing pod");
@@ -265,7 +268,7 @@ fn lost_disk_of_one_of_three_is_replaced_and_a_silent_one_is_not() {
 }
 
 /// A member that has its data directory but no WAL.
-fn without_log(desired: &Desired, ordinal: u32) -> MemberSeen {
+fn without_log(desired: &Desired, ordinal: u32) -> ObservedMember {
     let state = fixture::state(desired, ordinal, 3);
     let refusal = "/var/lib/quorate-wal/wal holds no write-ahead log although one was begun".to_owned();
     answered(MemberState { phase: MemberPhase::Refused, refusal, ..state })
@@ -273,7 +276,7 @@ fn without_log(desired: &Desired, ordinal: u32) -> MemberSeen {
 
 fn retire(desired: &Desired, observed: &mut Observed, ordinal: u32, reason: RemovalReason) {
     observed.configuration.as_mut().unwrap().members.retain(|member| member.id != fixture::member(ordinal));
-    let RecordSeen::Present { record, .. } = &mut observed.record else { panic!("no record") };
+    let ObservedRecord::Present { record, .. } = &mut observed.record else { panic!("no record") };
     record.members.retain(|member| member.ordinal != ordinal);
     let disk = fixture::disk_of(desired, ordinal);
     record.operation = Some(fixture::operation(ordinal, Work::Retire { disk, reason }));
@@ -302,7 +305,7 @@ fn lost_wal_counts_as_a_lost_disk_and_the_data_volume_is_deleted_too() {
     assert!(matches!(action(&desired, &observed), Action::DeletePod { ordinal: 1, .. }), "the new log is nobody's");
     // The reverse case: a new data directory rejects the leftover WAL.
     observed.volumes.get_mut(&1).unwrap().uid = "pvc-new".to_owned();
-    observed.wal_volumes.insert(1, VolumeSeen { uid: "wal-1".to_owned(), ..fixture::volume(1) });
+    observed.wal_volumes.insert(1, ObservedVolume { uid: "wal-1".to_owned(), ..fixture::volume(1) });
     assert_eq!(deleted(&observed), Claim::Wal);
 }
 
@@ -353,7 +356,7 @@ fn copy_of_a_wal_is_not_trusted_and_never_adopted() {
 fn first_member_is_recorded_and_annotated_with_both_its_volumes() {
     let desired = fixture::desired_with_wal(1);
     let mut observed = fixture::nothing();
-    let unmarked = |uid: &str| VolumeSeen { uid: uid.to_owned(), marked: None, ..fixture::volume(0) };
+    let unmarked = |uid: &str| ObservedVolume { uid: uid.to_owned(), marked: None, ..fixture::volume(0) };
     observed.pods.insert(0, fixture::pod(0));
     observed.volumes.insert(0, unmarked("pvc-0"));
     observed.members.insert(0, awaiting(&desired, 0, "disk-0"));
@@ -363,7 +366,7 @@ fn first_member_is_recorded_and_annotated_with_both_its_volumes() {
     let Action::CreateRecord(record) = action(&desired, &observed) else { panic!("the record comes first") };
     let member_id = record.founder.member_id;
     assert_eq!(record.founder, Disk { member_id, ..fixture::disk_of(&desired, 0) });
-    observed.record = RecordSeen::Present { record, resource_version: "1".to_owned() };
+    observed.record = ObservedRecord::Present { record, resource_version: "1".to_owned() };
     for expected in Claim::ALL {
         let Action::MarkVolume { claim, ordinal: 0, mark, .. } = action(&desired, &observed) else {
             panic!("{expected:?} was to be marked")
@@ -376,7 +379,7 @@ fn first_member_is_recorded_and_annotated_with_both_its_volumes() {
     observed.wal_volumes.insert(0, unmarked("wal-new"));
     assert_eq!(stalled(&desired, &observed), "FoundingDiskLost");
     // Without a record, the annotations of the WAL PVC prove that a cluster exists.
-    observed.record = RecordSeen::Absent;
+    observed.record = ObservedRecord::Absent;
     observed.volumes.clear();
     observed.wal_volumes.insert(0, fixture::volume(0));
     assert_eq!(stalled(&desired, &observed), "LatchMissing");
@@ -391,14 +394,14 @@ fn joining_member_is_recorded_with_its_wal_and_removed_when_that_is_replaced() {
     observed.volumes.insert(2, fixture::volume(2));
     with_operation(&mut observed, fixture::operation(2, Work::Join { disk: None }));
     assert!(matches!(step(&desired, &observed), Step::Wait { reason: "AwaitVolume", .. }));
-    observed.wal_volumes.insert(2, VolumeSeen { uid: "wal-2".to_owned(), ..fixture::volume(2) });
+    observed.wal_volumes.insert(2, ObservedVolume { uid: "wal-2".to_owned(), ..fixture::volume(2) });
     let recorded = written_operation(&desired, &observed).unwrap();
     let disk = recorded.disk().unwrap().clone();
     assert_eq!(disk, Disk { member_id: disk.member_id, ..fixture::disk_of(&desired, 2) });
     // The learner is in the configuration. Its WAL volume is lost before or after admission.
     let mut observed = running(&desired, 3);
     observed.configuration.as_mut().unwrap().members[2].learner = true;
-    let RecordSeen::Present { record, .. } = &mut observed.record else { panic!("no record") };
+    let ObservedRecord::Present { record, .. } = &mut observed.record else { panic!("no record") };
     record.members[2].voter = false;
     with_operation(&mut observed, fixture::operation(2, Work::Join { disk: Some(fixture::disk_of(&desired, 2)) }));
     observed.members.insert(2, awaiting(&desired, 2, "disk-2"));
@@ -464,7 +467,7 @@ fn clients_are_drained_for_a_bounded_time_before_their_member_is_removed() {
     // The removal is cancelled.
     let mut desired = desired.clone();
     desired.replicas = 3;
-    let RecordSeen::Present { record, .. } = &mut observed.record else { panic!("no record") };
+    let ObservedRecord::Present { record, .. } = &mut observed.record else { panic!("no record") };
     record.operation = None;
     assert_eq!(action(&desired, &observed), Action::Drain { ordinal: 2, draining: false });
 }
@@ -489,7 +492,7 @@ fn leader_transfers_leadership_before_it_is_removed() {
 fn healthy_member_is_not_removed_while_another_is_down() {
     let desired = desired(1);
     let mut observed = running(&desired, 3);
-    observed.members.insert(0, MemberSeen::Silent { reason: "refused".to_owned() });
+    observed.members.insert(0, ObservedMember::Silent { reason: "refused".to_owned() });
     let operation = written_operation(&desired, &observed).unwrap();
     with_operation(&mut observed, operation);
     assert_eq!(stalled(&desired, &observed), "MembershipGuard");
@@ -515,11 +518,11 @@ fn raised_election_timeout_reaches_all_before_heartbeats_change() {
         match step(&desired, &observed) {
             Step::Steady => break,
             Step::Act { action: Action::WriteRecord { record, resource_version, .. }, .. } => {
-                observed.record = RecordSeen::Present { record, resource_version };
+                observed.record = ObservedRecord::Present { record, resource_version };
             }
             Step::Act { action: Action::SetTimers { ordinal, generation, timers }, .. } => {
                 pushed.push((generation, timers.heartbeat_milliseconds, timers.election_milliseconds));
-                let Some(MemberSeen::Answered(state)) = observed.members.get_mut(&ordinal) else { panic!() };
+                let Some(ObservedMember::Answered(state)) = observed.members.get_mut(&ordinal) else { panic!() };
                 (state.timers, state.timers_generation) = (timers, generation);
             }
             other => panic!("{other:?}"),
@@ -580,9 +583,9 @@ fn deletion_retains_or_deletes_volumes_record_and_cas_together() {
     observed.volumes.clear();
     assert!(matches!(action(&desired, &observed), Action::DeleteRecord { .. }));
     let (with_wal, wal) =
-        (running(&fixture::desired_with_wal(1), 1), VolumeSeen { marked: None, ..fixture::volume(0) });
+        (running(&fixture::desired_with_wal(1), 1), ObservedVolume { marked: None, ..fixture::volume(0) });
     let mut with_wal = Observed { statefulset: None, volumes: observed.volumes.clone(), ..with_wal };
-    with_wal.wal_volumes.insert(0, VolumeSeen { uid: "wal-0".to_owned(), ..wal });
+    with_wal.wal_volumes.insert(0, ObservedVolume { uid: "wal-0".to_owned(), ..wal });
     let expected = Action::DeleteVolume {
         claim: Claim::Wal,
         ordinal: 0,
@@ -590,6 +593,6 @@ fn deletion_retains_or_deletes_volumes_record_and_cas_together() {
         resource_version: "1".to_owned(),
     };
     assert_eq!(action(&desired, &with_wal), expected, "it is recorded as the log of the founder");
-    observed.record = RecordSeen::Absent;
+    observed.record = ObservedRecord::Absent;
     assert_eq!(action(&desired, &observed), Action::RemoveFinalizer);
 }

@@ -2,7 +2,7 @@
 
 use jiff::SignedDuration;
 
-use crate::observed::{Observed, PodSeen};
+use crate::observed::{Observed, ObservedPod};
 
 use super::facts::{is_full, staying};
 use super::guard::{self, Guard, Refusal, VOTERS_MIN, Votes, guard, is_removed};
@@ -13,7 +13,7 @@ use super::{Context, Facts, Step, resize, terminating};
 pub(super) const AWAY_MAX: SignedDuration = SignedDuration::from_mins(1);
 
 /// Why a pod may not be deleted right now.
-pub(super) enum Hindrance {
+pub(super) enum Obstacle {
     /// A transient obstacle, such as a leader change or one missed response.
     Passing(Box<Step>),
     /// An obstacle of unknown duration.
@@ -24,7 +24,7 @@ pub(super) enum Hindrance {
 /// serve. A pod that is not running may be deleted unless the quorum depends on members that the operator cannot reach.
 /// A full disk counts as a missing member: writes need a majority with free space, and a member that starts on a full
 /// disk waits for space.
-pub(super) fn may_go(context: Context<'_>, ordinal: u32, pod: &PodSeen) -> Result<(), Hindrance> {
+pub(super) fn may_go(context: Context<'_>, ordinal: u32, pod: &ObservedPod) -> Result<(), Obstacle> {
     let Context { desired, observed, facts, .. } = context;
     let holds_data = pod.node.is_some() && terminating::includes(observed, ordinal);
     if !holds_data && (health::trouble(observed, ordinal).is_some() || pod.node.is_none()) {
@@ -34,30 +34,30 @@ pub(super) fn may_go(context: Context<'_>, ordinal: u32, pod: &PodSeen) -> Resul
             return Ok(());
         }
         let message = format!("{} is recreated once more of the other members respond", desired.pod(ordinal));
-        return Err(Hindrance::Passing(Box::new(Step::wait("AwaitMember", message))));
+        return Err(Obstacle::Passing(Box::new(Step::wait("AwaitMember", message))));
     }
     if let Some(why) = terminating::hindrance(context) {
-        return Err(Hindrance::Lasting(why));
+        return Err(Obstacle::Lasting(why));
     }
     if facts.voters.len() == 2 && facts.voters.contains_key(&ordinal) {
-        return Err(Hindrance::Lasting("a cluster of two voters needs both for a quorum".to_owned()));
+        return Err(Obstacle::Lasting("a cluster of two voters needs both for a quorum".to_owned()));
     }
     // Some drivers expand a volume only when its pod restarts.
     let gains_space = |voter: u32| voter == ordinal && resize::is_expanding(context, ordinal);
     if let Some(full) = facts.voters.keys().find(|voter| is_full(observed, **voter) && !gains_space(**voter)) {
-        return Err(Hindrance::Lasting(format!("the disk of {} is full", desired.pod(*full))));
+        return Err(Obstacle::Lasting(format!("the disk of {} is full", desired.pod(*full))));
     }
     let others = || facts.voters.keys().filter(move |other| **other != ordinal && !is_removed(Guard::OneAtATime));
     if let Some(other) = others().find(|other| !is_ready(context, **other)) {
-        return Err(Hindrance::Lasting(format!("{} is not ready", desired.pod(*other))));
+        return Err(Obstacle::Lasting(format!("{} is not ready", desired.pod(*other))));
     }
     let Some(other) = others().find(|other| !is_whole(context, **other)) else { return Ok(()) };
     let operation = observed.record.record().and_then(|record| record.operation.as_ref());
     let is_away = operation.filter(|operation| operation.ordinal == ordinal);
     if is_away.is_some_and(|operation| context.now.duration_since(operation.started_at) >= AWAY_MAX) {
-        return Err(Hindrance::Lasting(format!("{} does not respond, or is lagging", desired.pod(*other))));
+        return Err(Obstacle::Lasting(format!("{} does not respond, or is lagging", desired.pod(*other))));
     }
-    Err(Hindrance::Passing(Box::new(await_member(context, *other))))
+    Err(Obstacle::Passing(Box::new(await_member(context, *other))))
 }
 
 /// Why the cluster cannot do without a voter.

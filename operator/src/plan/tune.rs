@@ -4,7 +4,7 @@
 
 use crate::crd::raft::Timers;
 use crate::desired::Desired;
-use crate::observed::{MemberPhase, MemberState, RecordSeen};
+use crate::observed::{MemberPhase, MemberState, ObservedRecord};
 use crate::record::{self, Record, Tuning};
 
 use super::facts::answered;
@@ -65,7 +65,7 @@ pub(super) fn timers(context: Context<'_>) -> Option<Step> {
 /// The record, once the cluster is bootstrapped.
 fn bootstrapped(context: Context<'_>) -> Option<(&Record, &str)> {
     match &context.observed.record {
-        RecordSeen::Present { record, resource_version } if record.phase == record::Phase::Founded => {
+        ObservedRecord::Present { record, resource_version } if record.phase == record::Phase::Founded => {
             Some((record, resource_version))
         }
         _ => None,

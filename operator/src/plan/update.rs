@@ -3,12 +3,12 @@
 //! served for the soak period.
 
 use crate::crd::UpdateStrategy;
-use crate::observed::RecordSeen;
+use crate::observed::ObservedRecord;
 use crate::record::{Operation, Record, Work};
 
 use super::facts::{answered, defragmenting, is_full, state};
 use super::health::{self, await_member, has_soaked, is_ready, is_whole};
-use super::tolerance::{Hindrance, may_go};
+use super::tolerance::{Obstacle, may_go};
 use super::{Action, Context, Step, backup_first, depart, operation, stuck, template};
 
 /// Reasons of waits that end only when an administrator lets the update continue.
@@ -17,7 +17,7 @@ const CANARY: &str = "Canary";
 const MANUAL: &str = "Manual";
 
 pub(super) fn next(context: Context<'_>) -> Option<Step> {
-    let RecordSeen::Present { record, resource_version } = &context.observed.record else { return None };
+    let ObservedRecord::Present { record, resource_version } = &context.observed.record else { return None };
     // `template` records the spec's revision, and reports when it has failed.
     let wanted = record.edition(&context.desired.template)?;
     let update = Update { context, record, resource_version, wanted };
@@ -114,8 +114,8 @@ impl Update<'_> {
         // Do not start an operation that would be cancelled immediately.
         match may_go(context, ordinal, observed.pods.get(&ordinal)?) {
             Ok(()) => {}
-            Err(Hindrance::Passing(step)) => return Some(*step),
-            Err(Hindrance::Lasting(why)) => {
+            Err(Obstacle::Passing(step)) => return Some(*step),
+            Err(Obstacle::Lasting(why)) => {
                 return Some(Step::wait("AwaitMember", format!("{pod} is not yet updated: {why}")));
             }
         }
@@ -167,8 +167,8 @@ impl Update<'_> {
         };
         match may_go(context, ordinal, pod) {
             Ok(()) => {}
-            Err(Hindrance::Passing(step)) => return *step,
-            Err(Hindrance::Lasting(why)) => {
+            Err(Obstacle::Passing(step)) => return *step,
+            Err(Obstacle::Lasting(why)) => {
                 return self.write("the member update is cancelled", &why, |record| record.operation = None);
             }
         }
@@ -214,7 +214,7 @@ mod tests {
 
     use super::*;
     use crate::desired::Desired;
-    use crate::observed::{MemberSeen, Observed, PodSeen};
+    use crate::observed::{Observed, ObservedMember, ObservedPod};
     use crate::plan::fixture::{self, state_of};
     use crate::plan::tolerance::AWAY_MAX;
     use crate::plan::{in_force, plan};
@@ -233,7 +233,7 @@ mod tests {
             match action {
                 Action::WriteRecord { record, resource_version, .. }
                 | Action::ProposeTemplate { record, resource_version } => {
-                    observed.record = RecordSeen::Present { record, resource_version };
+                    observed.record = ObservedRecord::Present { record, resource_version };
                 }
                 Action::SetServing { pod, serving, .. } => {
                     observed.pods.get_mut(&desired.ordinal(&pod).unwrap()).unwrap().serving = serving;
@@ -259,7 +259,7 @@ mod tests {
                 Action::DeletePod { ordinal, .. } => {
                     let (edition, template) = in_force(desired, observed);
                     done.push(format!("{ordinal} gets {}", template.version));
-                    observed.pods.insert(ordinal, PodSeen { edition, ..fixture::pod(ordinal) });
+                    observed.pods.insert(ordinal, ObservedPod { edition, ..fixture::pod(ordinal) });
                     state_of(observed, ordinal).draining = false;
                     assert_eq!(
                         in_force(desired, observed).0,
@@ -281,7 +281,7 @@ mod tests {
                     Action::WriteRecord { record, resource_version, .. }
                     | Action::ProposeTemplate { record, resource_version },
                 ..
-            } => observed.record = RecordSeen::Present { record, resource_version },
+            } => observed.record = ObservedRecord::Present { record, resource_version },
             other => panic!("the record was to be written, not {other:?}"),
         }
     }
@@ -306,9 +306,9 @@ mod tests {
     fn all_members_are_updated_while_a_joining_pod_is_unschedulable() {
         let mut desired = fixture::desired(5);
         let mut observed = fixture::running(&desired, 3);
-        let RecordSeen::Present { record: own, .. } = &mut observed.record else { panic!("no record") };
+        let ObservedRecord::Present { record: own, .. } = &mut observed.record else { panic!("no record") };
         own.operation = Some(fixture::operation(3, Work::Join { disk: None }));
-        observed.pods.insert(3, PodSeen { ready: false, unschedulable: true, node: None, ..fixture::pod(3) });
+        observed.pods.insert(3, ObservedPod { ready: false, unschedulable: true, node: None, ..fixture::pod(3) });
         desired.template.version = "0.2.0".to_owned();
         let expected = ["2 drains", "2 gets 0.2.0", "1 drains", "1 gets 0.2.0", "0 drains", "1 leads", "0 gets 0.2.0"];
         assert_eq!(run_to_idle(&desired, &mut observed), expected);
@@ -354,7 +354,7 @@ mod tests {
         desired.template.version = "0.2.0".to_owned();
         let at = |seconds| Timestamp::UNIX_EPOCH + SignedDuration::from_secs(seconds);
         take(&desired, &mut observed, at(0));
-        let made = PodSeen { edition: 1, readiness_since: Some(at(0)), ..fixture::pod(2) };
+        let made = ObservedPod { edition: 1, readiness_since: Some(at(0)), ..fixture::pod(2) };
         observed.pods.insert(2, made.clone());
         let step = |observed: &Observed, seconds| plan(&desired, observed, at(seconds), 7).step;
         let Step::Wait { reason: "AwaitSoak", message } = step(&observed, 59) else {
@@ -362,10 +362,11 @@ mod tests {
         };
         assert!(message.contains("main-2") && message.contains("60 s"), "{message}");
         // It is OOM-killed before any other member gets its revision.
-        let killed = PodSeen { ready: false, readiness_since: Some(at(50)), trouble: "OOMKilled".to_owned(), ..made };
+        let killed =
+            ObservedPod { ready: false, readiness_since: Some(at(50)), trouble: "OOMKilled".to_owned(), ..made };
         let mut failing = observed.clone();
         failing.pods.insert(2, killed);
-        failing.members.insert(2, MemberSeen::Silent { reason: "refused".to_owned() });
+        failing.members.insert(2, ObservedMember::Silent { reason: "refused".to_owned() });
         assert_eq!(step(&failing, 70).stalled().map(|stall| stall.reason), Some("UpdateStopped"));
         assert_eq!(record(&failing).editions.proven, 0);
         take(&desired, &mut observed, at(60));
@@ -419,10 +420,10 @@ mod tests {
         let mut desired = fixture::desired(3);
         let mut observed = fixture::running(&desired, 3);
         desired.template.version = "0.2.0".to_owned();
-        let RecordSeen::Present { record, .. } = &mut observed.record else { panic!("no record") };
+        let ObservedRecord::Present { record, .. } = &mut observed.record else { panic!("no record") };
         record.add_edition(desired.template.clone());
         let mut busy = observed.clone();
-        let Some(MemberSeen::Answered(state)) = busy.members.get_mut(&0) else { panic!("it answers") };
+        let Some(ObservedMember::Answered(state)) = busy.members.get_mut(&0) else { panic!("it answers") };
         state.defragmentation.running = true;
         let step = plan(&desired, &busy, Timestamp::UNIX_EPOCH, 7).step;
         assert!(matches!(step, Step::Wait { reason: "AwaitDefragmentation", .. }), "{step:?}");

@@ -118,7 +118,7 @@ mod tests {
     use jiff::Timestamp;
 
     use super::*;
-    use crate::observed::{MemberSeen, PodSeen, RecordSeen};
+    use crate::observed::{ObservedMember, ObservedPod, ObservedRecord};
     use crate::plan::{Action, fixture, plan};
     use crate::record::{Finalized, Work};
 
@@ -133,13 +133,13 @@ mod tests {
 
     fn states(observed: &mut Observed) -> impl Iterator<Item = &mut MemberState> {
         observed.members.values_mut().filter_map(|seen| match seen {
-            MemberSeen::Answered(state) => Some(&mut **state),
-            MemberSeen::Silent { .. } => None,
+            ObservedMember::Answered(state) => Some(&mut **state),
+            ObservedMember::Silent { .. } => None,
         })
     }
 
     fn record(observed: &mut Observed) -> &mut Record {
-        let RecordSeen::Present { record, .. } = &mut observed.record else { panic!("no record") };
+        let ObservedRecord::Present { record, .. } = &mut observed.record else { panic!("no record") };
         record
     }
 
@@ -193,7 +193,7 @@ mod tests {
         (desired.template.image.digest, desired.template.version) = (digest("b"), "0.2.0".to_owned());
         assert_eq!(refusal(&desired, &observed, "0.2.0"), None, "nobody runs it yet");
         let edition = record(&mut observed).add_edition(desired.template.clone());
-        observed.pods.insert(2, PodSeen { edition, ..fixture::pod(2) });
+        observed.pods.insert(2, ObservedPod { edition, ..fixture::pod(2) });
         let why = refusal(&desired, &observed, "0.2.0").unwrap();
         assert!(why.contains("which main-2 runs"), "{why}");
         fixture::state_of(&mut observed, 2).version = "0.2.0".to_owned();
@@ -221,14 +221,14 @@ mod tests {
         states(&mut told).for_each(|state| state.known_feature_level = 3);
         assert_eq!(possible(&desired, &told), ["0.2", "0.3"], "the members are about to use new features");
         let mut silent = observed.clone();
-        silent.members.insert(1, MemberSeen::Silent { reason: "refused".to_owned() });
+        silent.members.insert(1, ObservedMember::Silent { reason: "refused".to_owned() });
         assert!(refusal(&desired, &silent, "0.1.0").is_some(), "nobody knows what is on its disk");
         assert_eq!(possible(&desired, &observed), ["0.1", "0.2", "0.3"], "a downgrade is enabled");
         desired.template.version = "0.1.0".to_owned();
         match plan(&desired, &observed, Timestamp::UNIX_EPOCH, 7).step {
             Step::Act { action: Action::WriteRecord { record, resource_version, .. }, .. } => {
                 assert_eq!(record.editions.finalized, None);
-                silent.record = RecordSeen::Present { record, resource_version };
+                silent.record = ObservedRecord::Present { record, resource_version };
             }
             other => panic!("the record forgets the upgrade first, and not {other:?}"),
         }
@@ -251,7 +251,7 @@ mod tests {
         let (mut desired, mut observed) = members("0.1.0", "0.1.0");
         desired.template.version = "0.2.0".to_owned();
         record(&mut observed).add_edition(desired.template.clone());
-        observed.pods.insert(2, PodSeen { edition: 1, ..fixture::pod(2) });
+        observed.pods.insert(2, ObservedPod { edition: 1, ..fixture::pod(2) });
         assert_eq!(possible(&desired, &observed), ["0.1", "0.2"]);
         assert!(refusal(&desired, &observed, "0.3.0").unwrap().contains("members run 0.1.0"));
     }

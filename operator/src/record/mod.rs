@@ -14,13 +14,14 @@ use crate::crd::raft::Timers;
 use crate::desired::claim::Claim;
 use crate::desired::{Limits, TEMPLATE_EPOCH, Template};
 
+pub use crate::compat::in_record::*;
 pub use operation::{Operation, RemovalReason, Work};
-pub use template_revision::{Edition, Editions, Finalized, Turn};
+pub use template_revision::{Finalized, PodReplacement, TemplateRevision, TemplateRevisions};
 
 /// Format of a record whose pods all have the bootstrap template.
 pub const FORMAT: u32 = 1;
 /// Format of a record with further template revisions. Operator versions without them leave such a record alone.
-pub const FORMAT_WITH_EDITIONS: u32 = 2;
+pub const FORMAT_WITH_REVISIONS: u32 = 2;
 /// Format while a member is removed for a reason that earlier operator versions do not know. The format is lowered
 /// afterwards, so that they can take over again.
 const FORMAT_WITH_REASONS: u32 = 3;
@@ -53,8 +54,8 @@ pub struct Record {
     /// The last known good template, which a pod gets if it is recreated at any moment.
     pub template: Template,
     /// The revision number of `template`, and the other template revisions.
-    #[serde(default, skip_serializing_if = "Editions::is_first")]
-    pub editions: Editions,
+    #[serde(default, skip_serializing_if = "TemplateRevisions::is_first")]
+    pub editions: TemplateRevisions,
     /// The current operation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub operation: Option<Operation>,
@@ -63,7 +64,7 @@ pub struct Record {
     pub postponed: Vec<Operation>,
     /// Members whose volume is bound to a node that was deleted.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub homeless: Vec<Homeless>,
+    pub homeless: Vec<LostNodeMember>,
     /// Set from a scale-in until the placement of the remaining members was checked. Earlier operators ignore it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rebalance: Option<Rebalance>,
@@ -112,7 +113,7 @@ pub struct RecordedMember {
 /// A member that is unschedulable because its node was deleted, and when that was noticed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Homeless {
+pub struct LostNodeMember {
     pub ordinal: u32,
     pub since: Timestamp,
 }
@@ -187,7 +188,7 @@ impl Record {
         }
         let mut record: Self = serde_json::from_str(text).map_err(unreadable)?;
         if record.format >= FORMAT_WITH_REASONS {
-            record.format = if record.editions.is_first() { FORMAT } else { FORMAT_WITH_EDITIONS };
+            record.format = if record.editions.is_first() { FORMAT } else { FORMAT_WITH_REVISIONS };
         }
         Ok(record)
     }
@@ -215,13 +216,13 @@ impl Record {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::observed::RecordSeen;
+    use crate::observed::ObservedRecord;
     use crate::plan::fixture;
 
     #[test]
     fn record_of_a_newer_operator_is_reported_and_left_alone() {
         let desired = fixture::desired(1);
-        let RecordSeen::Present { record, .. } = fixture::running(&desired, 1).record else { panic!("a record") };
+        let ObservedRecord::Present { record, .. } = fixture::running(&desired, 1).record else { panic!("a record") };
         assert_eq!(Record::parse(&record.to_text()), Ok((*record).clone()));
         let newer = Record { format: FORMAT_MAX + 1, ..(*record).clone() };
         assert_eq!(Record::parse(&newer.to_text()), Err(Error::Newer { found: FORMAT_MAX + 1 }));
@@ -237,7 +238,7 @@ mod tests {
         assert_eq!(record.edition(&record.template), Some(0));
         let other = Template { version: "0.2.0".to_owned(), ..record.template.clone() };
         assert_eq!((record.edition(&other), record.add_edition(other.clone())), (None, 1));
-        assert_eq!((record.format, record.edition(&other)), (FORMAT_WITH_EDITIONS, Some(1)));
+        assert_eq!((record.format, record.edition(&other)), (FORMAT_WITH_REVISIONS, Some(1)));
         assert!(record.to_text().contains("\"late\": 0"), "other releases know the turns that were not taken by this");
         assert_eq!(Record::parse(&record.to_text()), Ok(record.clone()));
         let first = record.template.clone();
@@ -270,7 +271,7 @@ mod tests {
     #[test]
     fn wal_pvc_is_optional_in_the_record() {
         let desired = fixture::desired_with_wal(1);
-        let RecordSeen::Present { record, .. } = fixture::running(&desired, 1).record else { panic!("a record") };
+        let ObservedRecord::Present { record, .. } = fixture::running(&desired, 1).record else { panic!("a record") };
         let text = record.to_text();
         assert_eq!(Record::parse(&text), Ok((*record).clone()));
         let claims: Vec<_> = record.founder.claims().collect();

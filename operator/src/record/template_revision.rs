@@ -1,17 +1,17 @@
-//! Pod template revisions (`Edition`), identified by numbers that the pods carry. The record's template is the last
+//! Pod template revisions (`TemplateRevision`), identified by numbers that the pods carry. The record's template is the last
 //! known good one. This module stores its number, the other revisions that are in use or requested, and the current pod
-//! replacement (`Turn`).
+//! replacement (`PodReplacement`).
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use super::{FORMAT_WITH_EDITIONS, Record, Work};
+use super::{FORMAT_WITH_REVISIONS, Record, Work};
 use crate::desired::Template;
 
 /// A template revision other than the last known good one.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Edition {
+pub struct TemplateRevision {
     pub number: u32,
     pub template: Template,
     /// Why the revision was abandoned. No further pod gets it until the spec changes.
@@ -25,7 +25,7 @@ pub struct Edition {
 /// A pod replacement: the pod that is being recreated, and the revision that it gets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Turn {
+pub struct PodReplacement {
     pub ordinal: u32,
     pub edition: u32,
     /// When the replacement started. Earlier pod rejections do not count against it.
@@ -46,16 +46,16 @@ pub struct Finalized {
 /// All template revisions that are in use or requested.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct Editions {
+pub struct TemplateRevisions {
     /// Number of the last known good revision. 0 is the bootstrap template, whose pods carry no number.
     pub proven: u32,
     /// The highest number so far. Numbers are never reused, or a pod that is created late could be attributed to the
     /// wrong revision.
     pub last: u32,
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub others: Vec<Edition>,
+    pub others: Vec<TemplateRevision>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub turn: Option<Turn>,
+    pub turn: Option<PodReplacement>,
     /// The spec's template at the time of an upgrade from an operator release without rolling updates. It triggers no
     /// update until the spec changes.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -65,7 +65,7 @@ pub struct Editions {
     pub finalized: Option<Finalized>,
 }
 
-impl Editions {
+impl TemplateRevisions {
     /// Whether the bootstrap template is the only revision that ever existed.
     pub fn is_first(&self) -> bool {
         *self == Self::default()
@@ -83,7 +83,7 @@ impl Record {
     }
 
     /// A revision other than the last known good one.
-    pub fn other_edition(&self, number: u32) -> Option<&Edition> {
+    pub fn other_edition(&self, number: u32) -> Option<&TemplateRevision> {
         self.editions.others.iter().find(|one| one.number == number)
     }
 
@@ -98,8 +98,8 @@ impl Record {
         self.editions.passed_over = None;
         self.editions.last += 1;
         let number = self.editions.last;
-        self.editions.others.push(Edition { number, template, failure: None, not_taken: 0 });
-        self.format = self.format.max(FORMAT_WITH_EDITIONS);
+        self.editions.others.push(TemplateRevision { number, template, failure: None, not_taken: 0 });
+        self.format = self.format.max(FORMAT_WITH_REVISIONS);
         number
     }
 
@@ -108,7 +108,12 @@ impl Record {
         let Some(index) = self.editions.others.iter().position(|one| one.number == number) else { return };
         let proven = self.editions.others.remove(index);
         let template = std::mem::replace(&mut self.template, proven.template);
-        self.editions.others.push(Edition { number: self.editions.proven, template, failure: None, not_taken: 0 });
+        self.editions.others.push(TemplateRevision {
+            number: self.editions.proven,
+            template,
+            failure: None,
+            not_taken: 0,
+        });
         self.editions.proven = number;
     }
 

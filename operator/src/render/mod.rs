@@ -13,9 +13,10 @@ use serde_json::Value;
 use crate::crd::{GROUP, LABEL_CLUSTER};
 use crate::desired::claim::Claim;
 use crate::desired::{Desired, Template, is_same_quantity, quantity_bytes};
-use crate::observed::{Child, Drift, Observed, VolumeSeen};
+use crate::observed::{Child, Drift, Observed, ObservedVolume};
 use crate::plan;
 
+pub use crate::compat::in_render::*;
 pub use compare::holds;
 pub use statefulset::{METRICS_PORT, claims_of, edition, is_lenient, made_of, patch as statefulset_patch};
 
@@ -57,7 +58,7 @@ pub fn claims_to_come(desired: &Desired, observed: &Observed) -> Vec<Value> {
         let size = document.pointer("/spec/resources/requests/storage").and_then(Value::as_str);
         let Some((made, wanted)) = set.claim_sizes.get(&claim).zip(size) else { return false };
         let least = quantity_bytes(wanted).ok();
-        let is_given = |volume: &VolumeSeen| volume.request_bytes().min(volume.capacity_bytes()) >= least;
+        let is_given = |volume: &ObservedVolume| volume.request_bytes().min(volume.capacity_bytes()) >= least;
         let mut volumes = record.members.iter().filter_map(|member| observed.claim(claim, member.ordinal));
         !is_same_quantity(made, wanted) && observed.claim(claim, ordinal).is_none() && volumes.any(is_given)
     };

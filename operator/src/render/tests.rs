@@ -2,7 +2,7 @@
 
 use crate::backup::fixture::backup;
 use crate::kubernetes::platform::Platform;
-use crate::observed::RecordSeen;
+use crate::observed::ObservedRecord;
 use crate::plan::fixture;
 use crate::record::Work;
 
@@ -90,7 +90,7 @@ fn statefulset_with_all_that_is_passed_on_to_pods() {
     desired.template.image.digest = Some(format!("sha256:{}", "0a".repeat(32)));
     desired.template.pre_vote = false;
     let mut observed = fixture::running(&desired, 1);
-    observed.record = RecordSeen::Absent;
+    observed.record = ObservedRecord::Absent;
     insta::assert_snapshot!(yaml(&Child::StatefulSet, &desired, &observed));
 }
 
@@ -117,7 +117,7 @@ fn variables_of_pods_cannot_set_what_the_command_line_does() {
     plain.tls = crate::desired::Tls { client: false, require_client_certificates: false, peer: false };
     plain.template.pre_vote = false;
     for desired in [fixture::desired(1), plain] {
-        let observed = Observed { record: RecordSeen::Absent, ..fixture::running(&desired, 1) };
+        let observed = Observed { record: ObservedRecord::Absent, ..fixture::running(&desired, 1) };
         let document = Child::StatefulSet.document(&desired, &observed).unwrap();
         let arguments = &document["spec"]["template"]["spec"]["containers"][0]["args"];
         for argument in arguments.as_array().unwrap() {
@@ -143,7 +143,7 @@ fn pvcs_of_new_pods_have_the_expanded_size_and_otherwise_follow_the_template() {
     let mut observed = fixture::running(&desired, 3);
     let sizes = [(Claim::Data, "1Gi".to_owned()), (Claim::Wal, "512Mi".to_owned())];
     observed.statefulset.as_mut().unwrap().claim_sizes = sizes.into();
-    let RecordSeen::Present { record, .. } = &mut observed.record else { panic!("no record") };
+    let ObservedRecord::Present { record, .. } = &mut observed.record else { panic!("no record") };
     record.operation = Some(fixture::operation(3, Work::Join { disk: None }));
     assert_eq!(claims_to_come(&desired, &observed), Vec::<Value>::new(), "the StatefulSet makes the same");
     desired.storage.size = "2Gi".to_owned();
@@ -169,7 +169,7 @@ fn pvcs_of_new_pods_have_the_expanded_size_and_otherwise_follow_the_template() {
 fn child_of_another_owner_is_a_conflict_and_never_forced() {
     let desired = fixture::desired(1);
     let mut observed = fixture::running(&desired, 1);
-    observed.record = RecordSeen::Absent;
+    observed.record = ObservedRecord::Absent;
     let mut live = Child::ClientService.document(&desired, &observed).unwrap();
     assert_eq!(drift(&desired, &observed, Child::ClientService, Some(&live)), None);
     let conflict =

@@ -9,7 +9,7 @@ use crate::crd::QuorateClusterStatus;
 use super::{LACKING, outdated_crd};
 
 /// Whether a status differs from the current one, ignoring those numbers and the fields that the CRD lacks.
-pub fn is_news(shown: Option<&QuorateClusterStatus>, status: &QuorateClusterStatus) -> bool {
+pub fn is_significant_change(shown: Option<&QuorateClusterStatus>, status: &QuorateClusterStatus) -> bool {
     shown.is_none_or(|shown| shown != status && differs_significantly(shown, status, &LACKING.latest()))
 }
 
@@ -80,7 +80,7 @@ mod tests {
         let mut smaller = status(Some(1), 16 << 20);
         smaller.members.pop();
         assert!(differs_significantly(&shown, &led_by_another, &[]) && differs_significantly(&shown, &smaller, &[]));
-        assert!(is_news(None, &shown) && !is_news(Some(&shown), &shown));
+        assert!(is_significant_change(None, &shown) && !is_significant_change(Some(&shown), &shown));
     }
 
     #[test]

@@ -7,9 +7,9 @@ use crate::backup;
 use crate::crd::{QuorateClusterStatus, whole_seconds};
 use crate::desired::Desired;
 use crate::kubernetes::protection::CLUSTERS;
-use crate::observed::{Bundles, Child, Drift, MemberPhase, PodSeen};
+use crate::observed::{Bundles, Child, Drift, MemberPhase, ObservedPod};
 use crate::plan::{
-    MaintenanceState, Step, awaited_feature_level, is_at_rest, maintenance_state, misnamed, shortages, sleeps,
+    MaintenanceState, Step, awaited_feature_level, is_at_rest, is_hibernating, maintenance_state, misnamed, shortages,
 };
 use crate::record::Work;
 use crate::tls::{LeafKind, SecretKind};
@@ -103,7 +103,7 @@ pub(super) fn all(view: &View<'_>) -> Vec<Condition> {
 /// Why members are expected to be down: the cluster is hibernated or resuming. A paused cluster ignores the spec.
 pub(super) fn at_rest(view: &View<'_>) -> Option<(&'static str, &'static str)> {
     let (desired, pods) = (view.desired, &view.observed.pods);
-    if sleeps(desired, view.observed) {
+    if is_hibernating(desired, view.observed) {
         return match pods.is_empty() {
             true => Some((HIBERNATED, "spec.hibernated is true: no pods run, and the volumes are kept")),
             false if desired.paused => None,
@@ -112,7 +112,7 @@ pub(super) fn at_rest(view: &View<'_>) -> Option<(&'static str, &'static str)> {
     }
     let before = view.previous?.conditions.iter().find(|one| one.type_ == type_::READY)?;
     let is_new = |since: Timestamp| view.now.duration_since(since) < RESUMING_MAX;
-    let starts = |pod: &PodSeen| pod.readiness_since.is_none_or(is_new) && pod.trouble.is_empty();
+    let starts = |pod: &ObservedPod| pod.readiness_since.is_none_or(is_new) && pod.trouble.is_empty();
     let was_hibernated = match before.reason.as_str() {
         HIBERNATING | HIBERNATED => true,
         // Ready became false when the cluster resumed.

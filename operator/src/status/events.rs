@@ -1,9 +1,11 @@
 //! Builds the Kubernetes events that `kubectl describe qc` shows. Pure, like the rest of `status`.
 
+pub use crate::compat::in_status_events::*;
+
 use crate::crd::QuorateClusterStatus;
 use crate::crd::operation::OperationPhase;
 use crate::desired::Desired;
-use crate::observed::RecordSeen;
+use crate::observed::ObservedRecord;
 use crate::plan::{Action, MembershipChange};
 use crate::reason::NewEvent;
 use crate::record::{Operation, Phase, Record};
@@ -16,7 +18,7 @@ fn normal(reason: &'static str, subject: impl Into<String>, note: String) -> Opt
 }
 
 /// The event for a completed action; `None` for preparatory actions.
-pub fn of_action(desired: &Desired, record: &RecordSeen, action: &Action, why: &str) -> Option<NewEvent> {
+pub fn of_action(desired: &Desired, record: &ObservedRecord, action: &Action, why: &str) -> Option<NewEvent> {
     let pod = |ordinal: &u32| desired.pod(*ordinal);
     match action {
         Action::AddFinalizer
@@ -301,12 +303,12 @@ mod tests {
     fn operation_has_events_when_it_starts_and_ends() {
         let desired = fixture::desired(3);
         let observed = fixture::running(&desired, 2);
-        let RecordSeen::Present { record: idle, .. } = observed.record else { panic!("no record") };
+        let ObservedRecord::Present { record: idle, .. } = observed.record else { panic!("no record") };
         let operation = fixture::operation(2, Work::Join { disk: None });
         let busy = Box::new(Record { operation: Some(operation.clone()), ..(*idle).clone() });
         let event = |before: &Record, written: &Record| {
             let (before, written) = (Box::new(before.clone()), Box::new(written.clone()));
-            let before = RecordSeen::Present { record: before, resource_version: "1".to_owned() };
+            let before = ObservedRecord::Present { record: before, resource_version: "1".to_owned() };
             let write = Action::WriteRecord { record: written, resource_version: "1".to_owned(), what: "it says so" };
             of_action(&desired, &before, &write, "").map(|event| (event.reason, event.note))
         };

@@ -21,7 +21,8 @@ use serde_json::json;
 
 use crate::crd::{GROUP, QuorateCluster, QuorateClusterStatus};
 
-pub use changes::is_news;
+pub use crate::compat::in_status::*;
+pub use changes::is_significant_change;
 pub use conditions::{invalid, type_};
 pub use view::{View, view};
 
@@ -31,7 +32,7 @@ const FIELD_MANAGER: &str = "quorate-operator-status";
 /// Most retries after the API server rejects unknown fields. It usually names all of them in one response.
 const REFUSALS_MAX: usize = 4;
 /// Global, because all clusters share one CRD.
-static LACKING: outdated_crd::Lacking = outdated_crd::Lacking::nothing();
+static LACKING: outdated_crd::MissingCrdFields = outdated_crd::MissingCrdFields::nothing();
 
 /// Writes the status unless it equals `known`. Fields that the installed CRD lacks are omitted and reported. Returns
 /// the new resource version if the status was written.

@@ -16,9 +16,9 @@ use super::conditions::stalled_besides;
 const CACHE_TTL: Duration = Duration::from_secs(60);
 
 /// The fields that the API server last reported as missing from the CRD.
-pub struct Lacking(Mutex<Option<(Instant, Vec<String>)>>);
+pub struct MissingCrdFields(Mutex<Option<(Instant, Vec<String>)>>);
 
-impl Lacking {
+impl MissingCrdFields {
     /// Nothing is known to be missing.
     pub const fn nothing() -> Self {
         Self(Mutex::new(None))
@@ -101,7 +101,7 @@ mod tests {
 
     #[test]
     fn missing_fields_are_cached_for_a_minute() {
-        let (lacking, now) = (Lacking::nothing(), Instant::now());
+        let (lacking, now) = (MissingCrdFields::nothing(), Instant::now());
         assert!(lacking.fields(now).is_empty());
         lacking.note(now, &["status.voters".to_owned()]);
         assert_eq!(lacking.fields(now), ["status.voters"]);

@@ -23,7 +23,7 @@ pub(crate) const TRIES_MIN: u32 = 3;
 
 /// An action that keeps failing its preconditions, although it is replanned each time.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Lasting {
+pub struct PersistentRejection {
     /// Name of the action.
     pub action: &'static str,
     pub said: String,
@@ -72,7 +72,7 @@ mod tests {
     use crate::act::rejection::stall;
     use crate::desired::claim::Claim;
     use crate::observed::{Child, Observed};
-    use crate::plan::{Action, Answer, Lane, fixture, plan};
+    use crate::plan::{Action, Lane, LaneStep, fixture, plan};
     use crate::status::{View, view};
 
     fn status(generation: i64, step: &Step, previous: Option<&QuorateClusterStatus>) -> QuorateClusterStatus {
@@ -138,7 +138,7 @@ mod tests {
         let (now, entropy) = (Timestamp::UNIX_EPOCH, 7);
         let facts = plan(&desired, &observed, now, entropy).facts;
         let lane = Stall { reason: "UpdateStopped", message: "main-0 does not run".to_owned() };
-        let answers = [Answer { lane: Lane::Children, step: Step::Stall(lane) }];
+        let answers = [LaneStep { lane: Lane::Children, step: Step::Stall(lane) }];
         let shown = |stall: Stall, previous: Option<&QuorateClusterStatus>| {
             view(&View {
                 desired: &desired,

@@ -15,8 +15,9 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 
 use crate::desired::Desired;
 
+pub use crate::compat::in_tls::*;
 pub use issue::{Authority, Pair, authority, leaf, operator_client, token};
-pub use rotation::{Held, outdated, signer, spent, succeed, trusts, worn};
+pub use rotation::{Held, outdated, rotate, signer, spent, trusts, worn};
 
 /// Lifetime of a CA: ten years.
 pub const AUTHORITY_LIFE: SignedDuration = SignedDuration::from_hours(3_650 * 24);
@@ -25,7 +26,7 @@ pub const LEAF_LIFE: SignedDuration = SignedDuration::from_hours(90 * 24);
 /// A leaf is renewed this long before it expires: 30 days.
 pub const RENEW_BEFORE: SignedDuration = SignedDuration::from_hours(30 * 24);
 /// A CA is replaced this long before it expires, so that it outlives every leaf that it signs.
-pub const SUCCEED_BEFORE: SignedDuration = LEAF_LIFE;
+pub const ROTATE_BEFORE: SignedDuration = LEAF_LIFE;
 /// Certificates are backdated by this much, to tolerate clock skew.
 pub const BACKDATE: SignedDuration = SignedDuration::from_hours(1);
 
@@ -169,7 +170,7 @@ pub fn life(pem: &[u8]) -> Result<Life, Error> {
     let (_, certificate) = X509Certificate::from_der(&block.contents).map_err(|error| unreadable(error.to_string()))?;
     let seconds = certificate.validity().not_after.timestamp();
     let not_after = Timestamp::from_second(seconds).map_err(|_| Error::Time { seconds })?;
-    let before = if certificate.is_ca() { SUCCEED_BEFORE } else { RENEW_BEFORE };
+    let before = if certificate.is_ca() { ROTATE_BEFORE } else { RENEW_BEFORE };
     let renew_at = not_after.checked_sub(before).map_err(|_| Error::Time { seconds })?;
     Ok(Life { not_after, renew_at })
 }

@@ -28,7 +28,7 @@ pub struct Held {
 }
 
 /// The desired contents of a leaf's Secret. `other` is the Secret of its [counterpart](LeafKind::counterpart).
-pub fn succeed(
+pub fn rotate(
     desired: &Desired,
     kind: LeafKind,
     authority: &Authority,
@@ -165,7 +165,7 @@ mod tests {
 
     use super::*;
     use crate::plan::fixture;
-    use crate::tls::{Plane, SUCCEED_BEFORE, authority};
+    use crate::tls::{Plane, ROTATE_BEFORE, authority};
 
     #[test]
     fn certificate_needs_its_own_key_and_a_ca_outlives_its_leaves() {
@@ -179,11 +179,11 @@ mod tests {
         assert!(spent(&mixed(&first), now).is_some() && spent(&damaged, now).is_some());
         assert!(worn(&desired, LeafKind::Peer, &mixed(&leaf), now).is_some());
         let end = life(first.certificate.as_bytes()).unwrap().not_after;
-        let last = end - SUCCEED_BEFORE - SignedDuration::from_secs(1);
+        let last = end - ROTATE_BEFORE - SignedDuration::from_secs(1);
         assert_eq!(spent(&first, last), None);
         let leaf = issue::leaf(&desired, LeafKind::Peer, &first, last).unwrap();
         assert!(life(leaf.certificate.as_bytes()).unwrap().not_after < end);
-        assert!(spent(&first, end - SUCCEED_BEFORE).is_some());
+        assert!(spent(&first, end - ROTATE_BEFORE).is_some());
     }
 
     #[test]
@@ -193,7 +193,7 @@ mod tests {
         let day = |days: i64| first + SignedDuration::from_hours(24 * days);
         let [lost, next] = [0, 20].map(|days| authority(&desired, Plane::Peers, day(days)).unwrap());
         let at = |days, authority, held: Option<&Held>| {
-            succeed(&desired, LeafKind::Peer, authority, held.cloned(), None, day(days)).unwrap()
+            rotate(&desired, LeafKind::Peer, authority, held.cloned(), None, day(days)).unwrap()
         };
         let before = at(0, &lost, None);
         assert_eq!(before.trust, lost.certificate);

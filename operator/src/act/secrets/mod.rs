@@ -84,8 +84,7 @@ fn content(
             // `needed` lists CAs before leaves, so the CA has been observed. Otherwise the action fails.
             let authority = secrets.authority(leaf.plane()).ok_or(Error::NoMember)?;
             let other = secrets.counterpart(leaf);
-            let Held { leaf, trust } =
-                tls::succeed(desired, leaf, &authority, secrets.held(leaf), other.as_ref(), now)?;
+            let Held { leaf, trust } = tls::rotate(desired, leaf, &authority, secrets.held(leaf), other.as_ref(), now)?;
             pair(leaf, trust)
         }
         SecretKind::Token => vec![(TOKEN, tls::token())],

@@ -3,6 +3,8 @@
 //!
 //! Continuous backup starts after the first full backup, which fails if another cluster owns the destination.
 
+pub use crate::compat::in_backup_continuous::*;
+
 use jiff::SignedDuration;
 use serde_json::Value;
 
@@ -10,7 +12,7 @@ use crate::crd::QuorateClusterStatus;
 use crate::crd::destination::DestinationSpec;
 use crate::crd::status::ContinuousBackupStatus;
 use crate::desired::Desired;
-use crate::observed::{Failure, Observed, Shipped};
+use crate::observed::{Failure, FollowReport, Observed};
 use crate::render::{self, job};
 
 use super::{Act, Backups, Cluster};
@@ -66,7 +68,7 @@ pub fn trouble(observed: &Observed) -> Option<Failure> {
     observed.configuration.as_ref()?;
     let failure = |reason: &str, message: &str| Failure { reason: reason.to_owned(), message: message.to_owned() };
     let Failure { reason, message } = match &seen.report {
-        Some(Shipped { reason, message, .. }) if !reason.is_empty() => failure(reason, message),
+        Some(FollowReport { reason, message, .. }) if !reason.is_empty() => failure(reason, message),
         Some(_) => failure(
             "Behind",
             "the cluster is written to faster than the changes can be stored, or the destination is slow",

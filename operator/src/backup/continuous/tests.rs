@@ -107,7 +107,7 @@ fn foreign_or_terminating_deployment_is_left_alone() {
 fn high_lag_is_reported_with_its_reason() {
     let mut observed = fixture::running(&fixture::desired(3), 3);
     assert_eq!((trouble(&observed), shown(&observed, None)), (None, None));
-    let report = |reason: &str| Shipped {
+    let report = |reason: &str| FollowReport {
         behind_revisions: 900,
         inventory: None,
         behind_seconds: Some(1),
@@ -124,7 +124,7 @@ fn high_lag_is_reported_with_its_reason() {
         (99, None, None, (128, None), Some(("NoAnswer", "does not respond"))),
     ] {
         let behind = SignedDuration::from_secs(seconds);
-        let seen = ContinuousSeen { report: answer, trouble: pod, behind, ..ContinuousSeen::default() };
+        let seen = ObservedContinuousBackup { report: answer, trouble: pod, behind, ..ObservedContinuousBackup::default() };
         observed.continuous = Some(seen);
         let shown = shown(&observed, None).unwrap();
         assert_eq!((shown.behind_seconds, shown.behind_revisions), status, "{seconds} s");
@@ -142,7 +142,7 @@ fn missed_query_changes_nothing_while_the_lag_is_normal() {
     let mut observed = fixture::running(&fixture::desired(3), 3);
     let mut revisions = |seconds, before: Option<i64>| {
         observed.continuous =
-            Some(ContinuousSeen { behind: SignedDuration::from_secs(seconds), ..ContinuousSeen::default() });
+            Some(ObservedContinuousBackup { behind: SignedDuration::from_secs(seconds), ..ObservedContinuousBackup::default() });
         let before = ContinuousBackupStatus { behind_seconds: 0, behind_revisions: before };
         shown(&observed, Some(&before)).unwrap().behind_revisions
     };

@@ -10,11 +10,11 @@ use crate::crd::backup::{BackupPhase, QuorateBackupStatus};
 use crate::crd::destination::DestinationSpec;
 use crate::crd::whole_seconds;
 use crate::desired::restore;
-use crate::observed::report::{self, Made, Verified};
-use crate::observed::{BackupSeen, Failure, JobSeen, JobState};
+use crate::observed::report::{self, CreateReport, Verified};
+use crate::observed::{Failure, JobState, ObservedBackup, ObservedJob};
 use crate::render::job;
 
-use super::status::{NOT_VERIFIED, POD_BLOCKED, STUCK, since, tell};
+use super::status::{NOT_VERIFIED, POD_BLOCKED, STUCK, since, write_status};
 use super::{Act, Backups, Cluster, inventory, origin, retention};
 
 /// A backup that is not complete after this time fails, regardless of retries.
@@ -41,23 +41,23 @@ pub(super) fn next(cluster: Option<&Cluster<'_>>, seen: &Backups, now: Timestamp
 }
 
 /// Fails a backup for an external reason, such as a Job that Kubernetes rejects.
-pub fn refused(backup: &BackupSeen, why: &str, now: Timestamp) -> Option<(Act, String)> {
+pub fn refused(backup: &ObservedBackup, why: &str, now: Timestamp) -> Option<(Act, String)> {
     let failure = Failure { reason: "Refused".to_owned(), message: why.to_owned() };
     fails(backup, &failure, now)
 }
 
 /// Why the pod of an unfinished backup is not running, prefixed with a colon. Empty if no cause is known.
-pub(super) fn stuck(backup: &BackupSeen) -> String {
+pub(super) fn stuck(backup: &ObservedBackup) -> String {
     let message = &backup.status.message;
     if message.starts_with(STUCK) { format!(": {message}") } else { String::new() }
 }
 
 /// Whether its pod has been unable to run for too long.
-pub(super) fn is_blocked(backup: &BackupSeen, now: Timestamp) -> bool {
+pub(super) fn is_blocked(backup: &ObservedBackup, now: Timestamp) -> bool {
     since(backup, POD_BLOCKED).is_some_and(|since| now.duration_since(since) >= BLOCKED_MAX)
 }
 
-fn without_cluster(backup: &BackupSeen, now: Timestamp) -> Option<(Act, String)> {
+fn without_cluster(backup: &ObservedBackup, now: Timestamp) -> Option<(Act, String)> {
     let (name, reason) = (&backup.spec.cluster, "NoSuchCluster");
     let message = format!("there is no QuorateCluster {name} in this namespace");
     match backup.status.phase {
@@ -66,19 +66,19 @@ fn without_cluster(backup: &BackupSeen, now: Timestamp) -> Option<(Act, String)>
     }
 }
 
-fn waits(backup: &BackupSeen, reason: &str, message: String, now: Timestamp) -> Option<(Act, String)> {
-    tell(backup, BackupPhase::Waiting, reason, message, now, |_| {})
+fn waits(backup: &ObservedBackup, reason: &str, message: String, now: Timestamp) -> Option<(Act, String)> {
+    write_status(backup, BackupPhase::Waiting, reason, message, now, |_| {})
 }
 
-fn fails(backup: &BackupSeen, failure: &Failure, now: Timestamp) -> Option<(Act, String)> {
-    tell(backup, BackupPhase::Failed, &failure.reason, failure.message.clone(), now, |_| {})
+fn fails(backup: &ObservedBackup, failure: &Failure, now: Timestamp) -> Option<(Act, String)> {
+    write_status(backup, BackupPhase::Failed, &failure.reason, failure.message.clone(), now, |_| {})
 }
 
 struct Run<'a> {
     cluster: &'a Cluster<'a>,
     seen: &'a Backups,
     /// The backup, with the settings that apply now.
-    backup: &'a BackupSeen,
+    backup: &'a ObservedBackup,
     /// The destination that it was created with.
     requested: Option<&'a DestinationSpec>,
     now: Timestamp,
@@ -122,7 +122,7 @@ impl Run<'_> {
                 let begun = |status: &mut QuorateBackupStatus| {
                     (status.started_at, status.place) = (Some(whole_seconds(now)), Some(place));
                 };
-                tell(backup, BackupPhase::Running, "Creating", COPYING.to_owned(), now, begun)
+                write_status(backup, BackupPhase::Running, "Creating", COPYING.to_owned(), now, begun)
             }
             BackupPhase::Running if cluster.sleeps && !self.is_made() => self.interrupted(),
             // The Job was not created before the quorum was lost, or has been deleted.
@@ -136,12 +136,12 @@ impl Run<'_> {
                     unless_taken: self.is_new_to(&place),
                     archive: self.own_in(&place).find_map(|one| one.status.archive.clone()),
                 };
-                self.job(&job::create_name(&backup.name), create, |made: Made| self.made(made))
+                self.job(&job::create_name(&backup.name), create, |made: CreateReport| self.made(made))
             }
             BackupPhase::Verifying if backup.spec.verification.as_ref().is_some_and(|one| !one.enabled) => {
                 let message = format!("the backup is stored, and verification is disabled{}", self.snapshot());
                 self.stop_job(&message)
-                    .or_else(|| tell(backup, BackupPhase::Complete, NOT_VERIFIED, message, now, |_| {}))
+                    .or_else(|| write_status(backup, BackupPhase::Complete, NOT_VERIFIED, message, now, |_| {}))
             }
             BackupPhase::Verifying => {
                 let verify = Act::Verify {
@@ -164,7 +164,7 @@ impl Run<'_> {
     }
 
     /// The cluster's backups in a destination, newest first.
-    fn own_in(&self, place: &str) -> impl Iterator<Item = &BackupSeen> {
+    fn own_in(&self, place: &str) -> impl Iterator<Item = &ObservedBackup> {
         self.seen.made.iter().rev().filter(move |one| one.is_of(self.cluster.desired) && one.is_stored_in(place))
     }
 
@@ -183,8 +183,8 @@ impl Run<'_> {
     fn interrupted(&self) -> Option<(Act, String)> {
         let job = job::create_name(&self.backup.name);
         match self.seen.jobs.get(&job) {
-            Some(JobSeen { deleting: true, .. }) => None,
-            Some(JobSeen { uid, .. }) => Some((Act::DeleteJob { job, uid: uid.clone() }, HIBERNATED.to_owned())),
+            Some(ObservedJob { deleting: true, .. }) => None,
+            Some(ObservedJob { uid, .. }) => Some((Act::DeleteJob { job, uid: uid.clone() }, HIBERNATED.to_owned())),
             None => waits(self.backup, "Hibernated", HIBERNATED.to_owned(), self.now),
         }
     }
@@ -197,7 +197,7 @@ impl Run<'_> {
         done: impl FnOnce(T) -> Option<(Act, String)>,
     ) -> Option<(Act, String)> {
         let Self { backup, now, .. } = *self;
-        let Some(JobSeen { uid, owner_uid, deleting, state, made_of }) = self.seen.jobs.get(name) else {
+        let Some(ObservedJob { uid, owner_uid, deleting, state, made_of }) = self.seen.jobs.get(name) else {
             return Some((act, format!("{name} does not exist")));
         };
         // A Job of an earlier backup with the same name is garbage collected with that backup.
@@ -219,7 +219,7 @@ impl Run<'_> {
                     "" => "restoring the backup to verify it".to_owned(),
                     trouble => format!("{STUCK}{trouble}"),
                 };
-                tell(backup, *phase, reason, said, now, |_| {})
+                write_status(backup, *phase, reason, said, now, |_| {})
             }
             JobState::Complete { said: Some(said) } => match report::read(Some(said.as_str())) {
                 Some(report) => done(report),
@@ -246,7 +246,7 @@ impl Run<'_> {
         }
     }
 
-    fn made(&self, made: Made) -> Option<(Act, String)> {
+    fn made(&self, made: CreateReport) -> Option<(Act, String)> {
         // The report is only read in phase Running, so handle the pruned backups first.
         if let Some(forgotten) = retention::deleted(self.seen, self.backup, &made, self.now) {
             return Some(forgotten);
@@ -258,7 +258,7 @@ impl Run<'_> {
         }
         let message =
             format!("{} holds {} keys at revision {}, and is being verified", made.name, made.keys, made.revision);
-        tell(self.backup, BackupPhase::Verifying, "Restoring", message, self.now, |status| {
+        write_status(self.backup, BackupPhase::Verifying, "Restoring", message, self.now, |status| {
             status.name = Some(made.name);
             status.archive = Some(made.cluster);
             status.time = Some(whole_seconds(made.time));
@@ -287,7 +287,7 @@ impl Run<'_> {
             verified.seconds,
             revision.unwrap_or_default()
         );
-        tell(self.backup, BackupPhase::Complete, "Verified", message, self.now, |status| {
+        write_status(self.backup, BackupPhase::Complete, "Verified", message, self.now, |status| {
             status.restore_seconds = Some(verified.seconds.ceil() as i64);
         })
     }
@@ -299,7 +299,7 @@ impl Run<'_> {
 
     /// Deletes its running Job, which would otherwise outlive the backup.
     fn stop_job(&self, why: &str) -> Option<(Act, String)> {
-        let is_running = |job: &JobSeen| !job.deleting && matches!(job.state, JobState::Running { .. });
+        let is_running = |job: &ObservedJob| !job.deleting && matches!(job.state, JobState::Running { .. });
         let (name, job) = self.seen.jobs.iter().find(|(_, job)| job.owner_uid == self.backup.uid && is_running(job))?;
         Some((Act::DeleteJob { job: name.clone(), uid: job.uid.clone() }, why.to_owned()))
     }

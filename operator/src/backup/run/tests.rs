@@ -142,7 +142,7 @@ fn job_without_a_result_is_repeated_after_operator_downtime() {
     assert_eq!(status.reason, "NotSupported");
     seen.jobs.get_mut("b-create").unwrap().deleting = true;
     assert_eq!(act(&seen, 2), None);
-    let of_another = JobSeen { owner_uid: "uid-before".to_owned(), ..job(&seen.made[0], complete(MADE)) };
+    let of_another = ObservedJob { owner_uid: "uid-before".to_owned(), ..job(&seen.made[0], complete(MADE)) };
     seen.jobs.insert("b-create".to_owned(), of_another);
     assert_eq!(act(&seen, 2), None, "it goes with the backup before, which had the same name");
 }

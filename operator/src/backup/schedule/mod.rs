@@ -9,7 +9,7 @@ use crate::crd::backup::{BackupPhase, OF_CLUSTER, QuorateBackupSpec};
 use crate::crd::schedule::{QuorateBackupScheduleSpec, QuorateBackupScheduleStatus};
 use crate::crd::whole_seconds;
 use crate::desired::{Desired, InvalidTimes, Times};
-use crate::observed::{BackupSeen, Key, ScheduleSeen};
+use crate::observed::{ObjectKey, ObservedBackup, ObservedSchedule};
 
 use super::due::{due, last, overdue};
 use super::{Act, Backups, Cluster, run};
@@ -29,15 +29,15 @@ struct Schedule<'a> {
     /// The scheduled time of the most recently started backup.
     last: Option<Timestamp>,
     /// The unfinished backup.
-    open: Option<&'a BackupSeen>,
+    open: Option<&'a ObservedBackup>,
     /// The most recently finished backup.
-    ended: Option<&'a BackupSeen>,
+    ended: Option<&'a ObservedBackup>,
     /// When to retry a failed backup ahead of the schedule, because there is no successful one yet.
     retry_at: Option<Timestamp>,
     /// Whether the spec requests hibernation. The data does not change during it, and a missed run is caught up
     /// afterwards.
     is_hibernated: bool,
-    object: Option<&'a ScheduleSeen>,
+    object: Option<&'a ObservedSchedule>,
 }
 
 /// Creates the next backup that is due, or writes the next status.
@@ -66,7 +66,7 @@ pub(super) fn wakes(cluster: &Cluster<'_>, seen: &Backups, now: Timestamp) -> Op
 }
 
 /// Why the next backup of `spec.backup` is overdue, if it is.
-pub(super) fn late(desired: &Desired, made: &[BackupSeen], now: Timestamp) -> Option<String> {
+pub(super) fn late(desired: &Desired, made: &[ObservedBackup], now: Timestamp) -> Option<String> {
     of_cluster(desired, made, now)?.late(now)
 }
 
@@ -87,7 +87,7 @@ fn schedules<'a>(desired: &'a Desired, seen: &'a Backups, now: Timestamp) -> imp
     of_cluster(desired, &seen.made, now).into_iter().chain(objects)
 }
 
-fn of_cluster<'a>(desired: &'a Desired, made: &'a [BackupSeen], now: Timestamp) -> Option<Schedule<'a>> {
+fn of_cluster<'a>(desired: &'a Desired, made: &'a [ObservedBackup], now: Timestamp) -> Option<Schedule<'a>> {
     let backup = desired.backup.as_ref()?;
     let spec = QuorateBackupScheduleSpec {
         cluster: desired.name.clone(),
@@ -107,18 +107,18 @@ impl<'a> Schedule<'a> {
         key: &'a str,
         prefix: &'a str,
         spec: QuorateBackupScheduleSpec,
-        (desired, made): (&Desired, &'a [BackupSeen]),
+        (desired, made): (&Desired, &'a [ObservedBackup]),
         now: Timestamp,
     ) -> Self {
-        let is_own = |backup: &BackupSeen| backup.spec.schedule.as_deref() == Some(key) && backup.is_of(desired);
-        let own: Vec<&BackupSeen> = made.iter().filter(|backup| is_own(backup)).collect();
+        let is_own = |backup: &ObservedBackup| backup.spec.schedule.as_deref() == Some(key) && backup.is_of(desired);
+        let own: Vec<&ObservedBackup> = made.iter().filter(|backup| is_own(backup)).collect();
         // Backups to another destination or with another key do not count, so the first backup after such a change
         // starts immediately.
-        let is_here = |backup: &&&BackupSeen| match (&spec.destination, &backup.spec.destination) {
+        let is_here = |backup: &&&ObservedBackup| match (&spec.destination, &backup.spec.destination) {
             (Some(here), Some(there)) => here.continues(there),
             (_, there) => there.is_none(),
         };
-        let here: Vec<&BackupSeen> = own.iter().copied().filter(|backup| is_here(&backup)).collect();
+        let here: Vec<&ObservedBackup> = own.iter().copied().filter(|backup| is_here(&backup)).collect();
         let begun = here.iter().filter_map(|backup| Some(backup.spec.scheduled_at.as_ref()?.0));
         let last = last(begun, now);
         let failed = || here.iter().filter(|backup| backup.status.phase == BackupPhase::Failed);
@@ -196,7 +196,7 @@ impl<'a> Schedule<'a> {
 
     /// The last backup, if it failed. The object of a later successful one may already have been deleted by another
     /// schedule's retention.
-    fn failed(&self) -> Option<&BackupSeen> {
+    fn failed(&self) -> Option<&ObservedBackup> {
         let failed = self.ended.filter(|ended| ended.status.phase == BackupPhase::Failed)?;
         let is_last = failed.spec.scheduled_at.as_ref().map(|at| at.0) == self.last;
         (is_last || self.open.is_some()).then_some(failed)
@@ -231,7 +231,7 @@ impl<'a> Schedule<'a> {
 /// Plans a write of a schedule's status, unless it is unchanged: the Ready condition and the times of the last and next
 /// run.
 fn write(
-    object: &ScheduleSeen,
+    object: &ObservedSchedule,
     (is_ready, reason, message): (bool, &str, String),
     last: Option<Timestamp>,
     next: Option<Timestamp>,
@@ -253,8 +253,8 @@ fn write(
         next_run_at: next.map(whole_seconds),
         conditions: vec![condition],
     };
-    let ScheduleSeen { name, uid, resource_version, .. } = object;
-    let schedule = Key { name: name.clone(), uid: uid.clone(), resource_version: resource_version.clone() };
+    let ObservedSchedule { name, uid, resource_version, .. } = object;
+    let schedule = ObjectKey { name: name.clone(), uid: uid.clone(), resource_version: resource_version.clone() };
     (status != object.status).then(|| (Act::WriteScheduleStatus { schedule, status: Box::new(status) }, message))
 }
 

@@ -6,9 +6,9 @@ use super::*;
 use crate::backup::fixture::{asks, cluster, complete, time};
 use crate::plan::fixture::desired;
 
-fn object(name: &str, suspend: bool) -> ScheduleSeen {
+fn object(name: &str, suspend: bool) -> ObservedSchedule {
     let spec = json!({"cluster": "main", "schedule": "0 3 * * *", "suspend": suspend});
-    ScheduleSeen {
+    ObservedSchedule {
         name: name.to_owned(),
         uid: name.to_owned(),
         resource_version: "1".to_owned(),
@@ -25,7 +25,8 @@ fn asked(desired: &Desired, seen: &mut Backups, hour: i64) -> Vec<String> {
     while let Some((act, _)) = next(&cluster(desired), seen, now) {
         match act {
             Act::Ask { name, spec } => {
-                let made = BackupSeen { spec: *spec, created_at: Some(now), ..crate::backup::fixture::backup(&name) };
+                let made =
+                    ObservedBackup { spec: *spec, created_at: Some(now), ..crate::backup::fixture::backup(&name) };
                 seen.made.push(made);
                 names.push(name);
             }

@@ -24,7 +24,7 @@ pub enum Lane {
 
 /// The next step of one lane: an action, a wait or a stall.
 #[derive(Clone, Debug)]
-pub struct Answer {
+pub struct LaneStep {
     pub lane: Lane,
     pub step: Step,
 }
@@ -36,14 +36,14 @@ pub(super) enum Concern {
     Service,
     Owner,
     Members,
-    Marks,
+    Annotations,
     Fences,
     Turns,
     Secrets,
     Services,
-    Restoration,
+    Restore,
     Pods,
-    Founding,
+    Bootstrap,
     Record,
     Recovery,
     Quorum,
@@ -52,7 +52,7 @@ pub(super) enum Concern {
     Leaving,
     Joining,
     Scaling,
-    Orders,
+    Requests,
     Limits,
     Timers,
     Growth,
@@ -63,7 +63,7 @@ pub(super) enum Concern {
     Pending,
     Space,
     Defragmentation,
-    EndedOrders,
+    EndedRequests,
     LastBackup,
 }
 
@@ -102,25 +102,20 @@ pub(super) static TABLE: [Row; 33] = {
         row((C::Service, Identity), "selects the pods that serve clients", serving::next, &[]),
         row((C::Owner, Identity), "checks volume ownership", identity::owner, &[]),
         row((C::Members, Identity), "detects copied volumes and unknown members", identity::members, &[]),
-        row((C::Marks, Identity), "annotates objects that must survive", annotations::next, &[]),
+        row((C::Annotations, Identity), "annotates objects that must survive", annotations::next, &[]),
         row((C::Fences, Identity), "lifts fences that are no longer requested", request::fence::lift, &[]),
         row((C::Turns, Children), "aborts overdue pod replacements", template::late, &[C::Owner]),
         row((C::Secrets, Certificates), "issues CAs and certificates", children::secrets, &[C::Owner]),
         row((C::Services, Children), "applies Services and the PDB", children::services, &[C::Owner, C::Secrets]),
-        row(
-            (C::Restoration, Membership),
-            "restores the first member's volume from a backup",
-            restore::next,
-            &[C::Owner],
-        ),
+        row((C::Restore, Membership), "restores the first member's volume from a backup", restore::next, &[C::Owner]),
         row(
             (C::Pods, Children),
             "applies the StatefulSet and handles unschedulable pods",
             children::pods,
-            &[C::Owner, C::Secrets, C::Restoration],
+            &[C::Owner, C::Secrets, C::Restore],
         ),
         row(
-            (C::Founding, Membership),
+            (C::Bootstrap, Membership),
             "bootstraps the cluster",
             bootstrap::next,
             &[C::Owner, C::Members, C::Secrets, C::Services, C::Pods],
@@ -149,7 +144,7 @@ pub(super) static TABLE: [Row; 33] = {
         row((C::Joining, Membership), "adds a member", join::next, &[C::Owner, C::Members]),
         row((C::Scaling, Membership), "scales to `spec.replicas`", scale::next, &[C::Owner, C::Members]),
         row(
-            (C::Orders, Membership),
+            (C::Requests, Membership),
             "runs `QuorateOperation`s",
             request::next,
             &[C::Owner, C::Members, C::Turns, C::Pods],
@@ -201,11 +196,11 @@ pub(super) static TABLE: [Row; 33] = {
                 C::Leaving,
                 C::Joining,
                 C::Scaling,
-                C::Orders,
+                C::Requests,
             ],
         ),
         row(
-            (C::EndedOrders, Maintenance),
+            (C::EndedRequests, Maintenance),
             "deletes a `QuorateOperation` after its `ttlSecondsAfterFinished`",
             request::ended,
             &[C::Owner],
@@ -215,12 +210,12 @@ pub(super) static TABLE: [Row; 33] = {
 };
 
 /// The step of each lane that has unfinished work, in order of priority.
-pub(super) fn ask(context: Context<'_>) -> Vec<Answer> {
+pub(super) fn ask(context: Context<'_>) -> Vec<LaneStep> {
     ask_some(context, |_| true)
 }
 
 /// Like `ask`, but for a subset of the concerns, ignoring all others.
-pub(super) fn ask_some(context: Context<'_>, is_asked: impl Fn(Concern) -> bool) -> Vec<Answer> {
+pub(super) fn ask_some(context: Context<'_>, is_asked: impl Fn(Concern) -> bool) -> Vec<LaneStep> {
     let mut active: Vec<(&Row, Step)> = Vec::new();
     for row in TABLE.iter().filter(|row| is_asked(row.concern)) {
         let is_blocker =
@@ -231,7 +226,7 @@ pub(super) fn ask_some(context: Context<'_>, is_asked: impl Fn(Concern) -> bool)
             active.push((row, step));
         }
     }
-    active.into_iter().map(|(row, step)| Answer { lane: row.lane, step }).collect()
+    active.into_iter().map(|(row, step)| LaneStep { lane: row.lane, step }).collect()
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 use jiff::Timestamp;
 
 use crate::desired::Desired;
-use crate::observed::{Child, Drift, MemberSeen, Observed, RecordSeen};
+use crate::observed::{Child, Drift, Observed, ObservedMember, ObservedRecord};
 use crate::plan::fixture::{self, desired, running};
 use crate::plan::{Action, Decision, MembershipChange, plan};
 use crate::record::{RecordedMember, RemovalReason, Work};
@@ -48,8 +48,8 @@ fn action(desired: &Desired, observed: &Observed) -> Action {
     }
 }
 
-fn silent() -> MemberSeen {
-    MemberSeen::Silent { reason: "no space left on device".to_owned() }
+fn silent() -> ObservedMember {
+    ObservedMember::Silent { reason: "no space left on device".to_owned() }
 }
 
 /// The reason of the membership lane's wait or stall.
@@ -128,7 +128,7 @@ fn quota_reaches_running_members_while_a_pod_is_pending() {
         panic!("intent first")
     };
     assert!(record.operation.is_some(), "the joining goes on");
-    observed.record = RecordSeen::Present { record, resource_version };
+    observed.record = ObservedRecord::Present { record, resource_version };
     let Action::SetLimits { ordinal: 0, limits, .. } = action(&desired, &observed) else { panic!("it is pushed") };
     assert_eq!(limits, desired.limits);
 }
@@ -179,7 +179,7 @@ fn lost_voter_is_replaced_while_a_learner_is_stuck_and_cleanup_is_postponed() {
 }
 
 fn record(observed: &mut Observed) -> &mut crate::record::Record {
-    let RecordSeen::Present { record, .. } = &mut observed.record else { panic!("no record") };
+    let ObservedRecord::Present { record, .. } = &mut observed.record else { panic!("no record") };
     record
 }
 
@@ -193,6 +193,6 @@ fn written(desired: &Desired, observed: &mut Observed) -> Option<Work> {
         panic!("the record was to be written, not {:?}", decide(desired, observed).step)
     };
     let work = record.operation.as_ref().map(|operation| operation.work.clone());
-    observed.record = RecordSeen::Present { record, resource_version };
+    observed.record = ObservedRecord::Present { record, resource_version };
     work
 }

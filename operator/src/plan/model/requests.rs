@@ -2,7 +2,7 @@
 
 use crate::crd::operation::OperationPhase;
 use crate::desired::claim::Claim;
-use crate::observed::{MemberSeen, Task};
+use crate::observed::{ObservedMember, Task};
 use crate::plan::Action;
 
 use super::world::{Planned, World};
@@ -68,7 +68,7 @@ fn deleting_the_request_cancels_a_recovery_until_the_survivor_has_left_its_clust
     let called_off = |world: World, steps: usize| {
         let (end, step) = rest(world).unwrap();
         assert!(matches!(&step, Step::Stall(stall) if stall.reason == "DisksLost"), "after {steps} steps: {step:?}");
-        let is_fenced = end.observe(None).members.values().filter_map(MemberSeen::state).any(|state| state.fenced);
+        let is_fenced = end.observe(None).members.values().filter_map(ObservedMember::state).any(|state| state.fenced);
         assert!(cluster(&end) == cluster(&lost) && !is_fenced, "after {steps} steps");
         end
     };

@@ -2,9 +2,9 @@
 //! for inspection. It stays fenced while its `QuorateOperation` exists, even during other operations, unless the other
 //! members need it for a quorum.
 
-use crate::observed::{MemberPhase, MemberState, OrderSeen, Task};
+use crate::observed::{MemberPhase, MemberState, OperationRequest, Task};
 
-use super::{Order, Progress, Refused};
+use super::{Progress, Refused, Request};
 use crate::plan::facts::{answered, state};
 use crate::plan::open_requests::is_running;
 use crate::plan::{Action, Context, Step};
@@ -19,7 +19,7 @@ pub(in crate::plan) fn lift(context: Context<'_>) -> Option<Step> {
     let record = observed.record.record()?;
     let is_needed = are_needed_for_quorum(context);
     let is_asked_for = |ordinal: u32, state: &MemberState| {
-        let is_it = |seen: &OrderSeen| match &seen.task {
+        let is_it = |seen: &OperationRequest| match &seen.task {
             Task::Fence { member } => is_running(seen) && desired.ordinal(member) == Some(ordinal),
             _ => false,
         };
@@ -48,7 +48,7 @@ fn are_needed_for_quorum(context: Context<'_>) -> bool {
         && healthy + fenced >= facts.quorum()
 }
 
-impl Order<'_> {
+impl Request<'_> {
     pub(super) fn fence(&self, member: &str) -> Result<Progress, Refused> {
         let observed = self.context.observed;
         let (ordinal, id) = self.voter(member)?;

@@ -11,13 +11,15 @@ use jiff::SignedDuration;
 use crate::crd::UpdateStrategy;
 use crate::crd::id::Id;
 use crate::crd::operation::OperationPhase;
-use crate::observed::{EndedDefragmentation, MemberState, OrderSeen, OrderStatus, PodSeen, RecordSeen, Task};
+use crate::observed::{
+    EndedDefragmentation, MemberState, ObservedPod, ObservedRecord, OperationRequest, OperationRequestStatus, Task,
+};
 use crate::record::{Operation, Record, RemovalReason, Work};
 
 use super::facts::{defragmenting, is_full, state};
 use super::health::{is_ready, is_whole};
 use super::open_requests::disrupts;
-use super::tolerance::{AWAY_MAX, Hindrance, Needed, dispensable, may_go};
+use super::tolerance::{AWAY_MAX, Needed, Obstacle, dispensable, may_go};
 use super::{Action, Context, Step, awaited_feature_level, backup_first, depart, finalize, operation, stuck};
 
 /// Timeout for a leadership transfer or a compaction, which normally take moments.
@@ -54,18 +56,18 @@ pub(super) fn next(context: Context<'_>) -> Option<Step> {
 
 /// The next step of the unfinished requests whose task matches.
 fn open(context: Context<'_>, is: fn(&Task) -> bool) -> Option<Step> {
-    let RecordSeen::Present { record, resource_version } = &context.observed.record else { return None };
-    let phase = |seen: &OrderSeen| seen.status.as_ref().map_or(OperationPhase::Waiting, |status| status.phase);
+    let ObservedRecord::Present { record, resource_version } = &context.observed.record else { return None };
+    let phase = |seen: &OperationRequest| seen.status.as_ref().map_or(OperationPhase::Waiting, |status| status.phase);
     let of = |wanted: OperationPhase| {
         context.observed.orders.iter().filter(move |seen| is(&seen.task) && phase(seen) == wanted)
     };
     let mut open = of(OperationPhase::Running).chain(of(OperationPhase::Waiting));
-    open.find_map(|seen| Order { context, record, resource_version, seen }.next())
+    open.find_map(|seen| Request { context, record, resource_version, seen }.next())
 }
 
 /// Deletes finished requests whose TTL has expired.
 pub(super) fn ended(context: Context<'_>) -> Option<Step> {
-    let is_old = |seen: &&OrderSeen| {
+    let is_old = |seen: &&OperationRequest| {
         let finished_at = seen.status.as_ref().and_then(|status| status.finished_at);
         finished_at.zip(seen.kept).is_some_and(|(at, kept)| context.now.duration_since(at) >= kept)
     };
@@ -80,7 +82,7 @@ fn misses_an_answer(context: Context<'_>) -> bool {
 }
 
 /// Whether this pod is being drained for a requested restart or fence.
-pub(super) fn sends_away(context: Context<'_>, ordinal: u32, pod: &PodSeen) -> bool {
+pub(super) fn sends_away(context: Context<'_>, ordinal: u32, pod: &ObservedPod) -> bool {
     // While an operation on another member is running, the restart waits, and the pod can serve clients.
     let is_free = context
         .observed
@@ -89,24 +91,24 @@ pub(super) fn sends_away(context: Context<'_>, ordinal: u32, pod: &PodSeen) -> b
         .is_some_and(|record| record.operation.as_ref().is_none_or(|operation| stuck::hangs(context, operation)));
     is_free
         && disrupts(context.desired, context.observed, ordinal, pod)
-        && !matches!(may_go(context, ordinal, pod), Err(Hindrance::Lasting(_)))
+        && !matches!(may_go(context, ordinal, pod), Err(Obstacle::Lasting(_)))
 }
 
-impl OrderSeen {
+impl OperationRequest {
     /// Name, UID and version.
     fn key(&self) -> (String, String, String) {
         (self.name.clone(), self.uid.clone(), self.resource_version.clone())
     }
 }
 
-struct Order<'a> {
+struct Request<'a> {
     context: Context<'a>,
     record: &'a Record,
     resource_version: &'a str,
-    seen: &'a OrderSeen,
+    seen: &'a OperationRequest,
 }
 
-impl Order<'_> {
+impl Request<'_> {
     fn next(&self) -> Option<Step> {
         if !self.seen.is_owned {
             let (name, uid, resource_version) = self.seen.key();
@@ -193,7 +195,7 @@ impl Order<'_> {
         let (known, now) = (self.seen.status.as_ref(), self.context.now);
         let is_over = matches!(phase, OperationPhase::Complete | OperationPhase::Failed);
         let begins = before.is_some().then_some(now);
-        let status = OrderStatus {
+        let status = OperationRequestStatus {
             phase,
             reason: reason.to_owned(),
             message: message.clone(),
@@ -329,7 +331,7 @@ impl Order<'_> {
     }
 
     /// The template revision that a restart applies to this pod under the `Manual` update strategy.
-    fn update_of(&self, pod: &PodSeen) -> Option<u32> {
+    fn update_of(&self, pod: &ObservedPod) -> Option<u32> {
         let desired = self.context.desired;
         let is_manual = desired.strategy == UpdateStrategy::Manual && !desired.update_paused;
         let wanted = self.record.edition(&desired.template).filter(|wanted| is_manual && *wanted != pod.edition)?;
@@ -338,12 +340,12 @@ impl Order<'_> {
     }
 
     /// The backup that must complete first if the restart changes this pod's version.
-    fn backup_of(&self, pod: &PodSeen) -> Option<Step> {
+    fn backup_of(&self, pod: &ObservedPod) -> Option<Step> {
         backup_first::of_update(self.context, self.record, self.update_of(pod)?)
     }
 
     /// What must happen before this pod may be deleted; an error if it must not be deleted.
-    fn check_restart(&self, member: &str, ordinal: u32, pod: &PodSeen) -> Result<Option<Progress>, Refused> {
+    fn check_restart(&self, member: &str, ordinal: u32, pod: &ObservedPod) -> Result<Option<Progress>, Refused> {
         let Context { desired, observed, facts, .. } = self.context;
         // During another pod's replacement, or before the StatefulSet controller has seen the current template, the pod
         // would be recreated from the wrong template.
@@ -356,15 +358,22 @@ impl Order<'_> {
             Ok(()) => Ok(defragmenting(observed, facts).map(|other| {
                 Progress::Waits(format!("{member} is not restarted until {} has been defragmented", desired.pod(other)))
             })),
-            Err(Hindrance::Passing(_)) => self
+            Err(Obstacle::Passing(_)) => self
                 .wait_or_fail_for_quorum(format!("cannot restart {member} while another member does not respond"))
                 .map(Some),
-            Err(Hindrance::Lasting(why)) => Err(Refused("QuorumAtRisk", format!("cannot restart {member}: {why}"))),
+            Err(Obstacle::Lasting(why)) => Err(Refused("QuorumAtRisk", format!("cannot restart {member}: {why}"))),
         }
     }
 
     /// Moves clients and leadership to other members, if there are any, and then performs `last`.
-    fn leave(&self, ordinal: u32, id: Id, pod: &PodSeen, last: Action, why: &'static str) -> Result<Progress, Refused> {
+    fn leave(
+        &self,
+        ordinal: u32,
+        id: Id,
+        pod: &ObservedPod,
+        last: Action,
+        why: &'static str,
+    ) -> Result<Progress, Refused> {
         let context = self.context;
         let started_at = self.seen.status.as_ref().and_then(|status| status.started_at).unwrap_or(context.now);
         let work = Work::Update { edition: pod.edition };

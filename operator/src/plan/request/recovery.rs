@@ -6,10 +6,10 @@
 use std::cmp::Reverse;
 
 use crate::crd::id;
-use crate::observed::{LostMember, MemberPhase, RecordSeen, Task};
+use crate::observed::{LostMember, MemberPhase, ObservedRecord, Task};
 use crate::record::{Disk, Operation, Record, RecordedMember, RemovalReason, Work};
 
-use super::{Order, Progress, Refused, open};
+use super::{Progress, Refused, Request, open};
 use crate::plan::bootstrap::await_pod;
 use crate::plan::facts::state;
 use crate::plan::guard::{Guard, guard};
@@ -17,7 +17,7 @@ use crate::plan::{Action, Context, Step, advice, operation};
 
 /// Unlike every other membership operation, a recovery runs without a quorum.
 pub(in crate::plan) fn next(context: Context<'_>) -> Option<Step> {
-    let RecordSeen::Present { record, resource_version } = &context.observed.record else { return None };
+    let ObservedRecord::Present { record, resource_version } = &context.observed.record else { return None };
     match &record.operation {
         Some(operation @ Operation { work: Work::Recover { disk, incident, cluster_id }, .. }) => {
             let (ordinal, to) = (operation.ordinal, *cluster_id);
@@ -142,7 +142,7 @@ impl Recovery<'_> {
     }
 }
 
-impl Order<'_> {
+impl Request<'_> {
     pub(super) fn recover_quorum(&self, lost: &[LostMember]) -> Result<Progress, Refused> {
         let Context { desired, observed, facts, .. } = self.context;
         let cluster = self.record.cluster_id;

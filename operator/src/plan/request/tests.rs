@@ -6,7 +6,7 @@ use super::*;
 use crate::crd::id;
 use crate::desired::Desired;
 use crate::observed::{
-    Configuration, Defragmentation, LostMember, MemberPhase, MemberSeen, Observed, Progress as Replicated,
+    Configuration, Defragmentation, LostMember, MemberPhase, Observed, ObservedMember, Progress as Replicated,
 };
 use crate::plan::fixture::state_of;
 use crate::plan::{fixture, plan};
@@ -19,7 +19,7 @@ fn at(seconds: i64) -> Timestamp {
 fn asked(replicas: u32, tasks: impl IntoIterator<Item = Task>) -> (Desired, Observed) {
     let desired = fixture::desired(replicas);
     let mut observed = fixture::running(&desired, replicas);
-    let orders = tasks.into_iter().enumerate().map(|(index, task)| OrderSeen {
+    let orders = tasks.into_iter().enumerate().map(|(index, task)| OperationRequest {
         name: format!("order-{index}"),
         uid: format!("uid-{index}"),
         resource_version: "1".to_owned(),
@@ -81,11 +81,11 @@ fn member_is_restarted_when_its_clients_and_its_leadership_are_elsewhere() {
     assert_eq!(act(&desired, &mut observed, 2), Some(Action::HandOver { to: fixture::member(1) }));
     lead(&mut observed, 1);
     let Some(Action::DeletePod { ordinal: 0, .. }) = act(&desired, &mut observed, 3) else { panic!("it may go") };
-    let state = observed.members.insert(0, MemberSeen::Silent { reason: "refused".to_owned() }).unwrap();
+    let state = observed.members.insert(0, ObservedMember::Silent { reason: "refused".to_owned() }).unwrap();
     observed.pods.remove(&0);
     assert_eq!(act(&desired, &mut observed, 4), None);
     assert_eq!(said(&observed), (OperationPhase::Running, "Going", "main-0 is restarting"));
-    observed.pods.insert(0, PodSeen { uid: "pod-new".to_owned(), ..fixture::pod(0) });
+    observed.pods.insert(0, ObservedPod { uid: "pod-new".to_owned(), ..fixture::pod(0) });
     observed.members.insert(0, state);
     state_of(&mut observed, 0).draining = false;
     assert_eq!(act(&desired, &mut observed, 5), None);
@@ -138,13 +138,13 @@ fn replacement_removes_the_member_and_completes_with_its_successor() {
     assert_eq!(work, Some(Work::Remove { disk: fixture::disk(2), reason: RemovalReason::Asked }));
     // The removal is cancelled before anything has changed. The request then restarts it or fails.
     let mut at_risk = observed.clone();
-    at_risk.record = RecordSeen::Present { record, resource_version };
-    at_risk.members.insert(1, MemberSeen::Silent { reason: "refused".to_owned() });
+    at_risk.record = ObservedRecord::Present { record, resource_version };
+    at_risk.members.insert(1, ObservedMember::Silent { reason: "refused".to_owned() });
     let Some(Action::WriteRecord { record, .. }) = act(&desired, &mut at_risk, 1) else { panic!("it is called off") };
     assert_eq!(record.operation, None);
     // Another disk, and so another member, under the same name.
     let id = Id(0x999);
-    let RecordSeen::Present { record, .. } = &mut observed.record else { panic!("no record") };
+    let ObservedRecord::Present { record, .. } = &mut observed.record else { panic!("no record") };
     record.members[2].disk.member_id = id;
     observed.configuration.as_mut().unwrap().members[2].id = id;
     observed.volumes.get_mut(&2).unwrap().marked.as_mut().unwrap().member_id = id;
@@ -179,7 +179,7 @@ fn member_that_does_not_return_blocks_other_requests_until_the_timeout() {
     observed.pods.get_mut(&2).unwrap().serving = false;
     state_of(&mut observed, 2).draining = true;
     let Some(Action::DeletePod { ordinal: 2, .. }) = act(&desired, &mut observed, 0) else { panic!("it may go") };
-    observed.members.insert(2, MemberSeen::Silent { reason: "refused".to_owned() });
+    observed.members.insert(2, ObservedMember::Silent { reason: "refused".to_owned() });
     observed.pods.remove(&2);
     assert_eq!(act(&desired, &mut observed, 899), None, "it is waited for");
     assert_eq!(act(&desired, &mut observed, 900), Some(Action::Compact { revision: 1 }));
@@ -279,7 +279,7 @@ fn upgrade_is_finalized_once_and_never_the_next_one() {
     let Some(Action::WriteRecord { record, resource_version, .. }) = act(&desired, &mut observed, 0) else {
         panic!("the record comes first")
     };
-    observed.record = RecordSeen::Present { record, resource_version };
+    observed.record = ObservedRecord::Present { record, resource_version };
     assert_eq!(act(&desired, &mut observed, 0), Some(Action::RaiseFeatureLevel { level: 3 }));
     (0..3).for_each(|ordinal| state_of(&mut observed, ordinal).feature_level = 3);
     assert_eq!(act(&desired, &mut observed, 1), None);
@@ -298,7 +298,7 @@ fn restart_updates_a_member_under_the_manual_strategy() {
     let Some(Action::ProposeTemplate { record, resource_version }) = act(&desired, &mut observed, 0) else {
         panic!("it is tried on the API server")
     };
-    observed.record = RecordSeen::Present { record, resource_version };
+    observed.record = ObservedRecord::Present { record, resource_version };
     assert_eq!(act(&desired, &mut observed, 0), None, "no member is updated by itself");
     observed.orders = orders;
     let Some(Action::WriteRecord { record, resource_version, .. }) = act(&desired, &mut observed, 0) else {
@@ -306,15 +306,15 @@ fn restart_updates_a_member_under_the_manual_strategy() {
     };
     let operation = record.operation.clone().unwrap();
     assert_eq!((operation.ordinal, operation.work), (1, Work::Update { edition: 1 }));
-    observed.record = RecordSeen::Present { record, resource_version };
+    observed.record = ObservedRecord::Present { record, resource_version };
     let next = act(&desired, &mut observed, 0);
     assert!(matches!(next, Some(Action::SetServing { serving: false, .. })), "{next:?}");
     // It has been updated.
-    observed.pods.insert(1, PodSeen { uid: "pod-new".to_owned(), edition: 1, ..fixture::pod(1) });
+    observed.pods.insert(1, ObservedPod { uid: "pod-new".to_owned(), edition: 1, ..fixture::pod(1) });
     let Some(Action::WriteRecord { record, resource_version, .. }) = act(&desired, &mut observed, 1) else {
         panic!("the operation is over")
     };
-    observed.record = RecordSeen::Present { record, resource_version };
+    observed.record = ObservedRecord::Present { record, resource_version };
     assert_eq!(act(&desired, &mut observed, 1), None);
     assert_eq!(said(&observed).0, OperationPhase::Complete);
 }
@@ -339,13 +339,13 @@ fn request_is_owned_by_its_cluster_yields_to_an_update_and_expires_after_its_ttl
     observed.orders[0].is_owned = false;
     assert!(matches!(act(&desired, &mut observed, 0), Some(Action::OwnOrder { .. })));
     observed.orders[0].is_owned = true;
-    let RecordSeen::Present { record, .. } = &mut observed.record else { panic!("no record") };
+    let ObservedRecord::Present { record, .. } = &mut observed.record else { panic!("no record") };
     record.operation = Some(fixture::operation(1, Work::Update { edition: 0 }));
     let Some(Action::WriteRecord { record, resource_version, .. }) = act(&desired, &mut observed, 0) else {
         panic!("the update ends")
     };
     assert_eq!(said(&observed).2, "waiting for Update of main-1");
-    observed.record = RecordSeen::Present { record, resource_version };
+    observed.record = ObservedRecord::Present { record, resource_version };
     state_of(&mut observed, 0).compact_revision = 1;
     assert_eq!(act(&desired, &mut observed, 10), None);
     assert_eq!(said(&observed).0, OperationPhase::Complete);
@@ -378,7 +378,7 @@ fn status_is_not_written_on_every_missed_response() {
         let (answers, mut written) = (observed.members.clone(), 0);
         for round in 0..20 {
             observed.members = answers.clone();
-            observed.members.insert(round % 3, MemberSeen::Silent { reason: "cut off".to_owned() });
+            observed.members.insert(round % 3, ObservedMember::Silent { reason: "cut off".to_owned() });
             let Step::Act { action: Action::WriteOrderStatus { status, .. }, .. } =
                 plan(&desired, &observed, at(0), 7).step
             else {
@@ -430,7 +430,7 @@ fn fence_lasts_until_its_request_is_deleted_and_a_second_fence_fails() {
 #[test]
 fn fence_ends_when_the_others_have_no_quorum_without_its_member() {
     let (desired, mut observed) = asked(3, [Task::Fence { member: "main-2".to_owned() }]);
-    observed.orders[0].status = Some(OrderStatus {
+    observed.orders[0].status = Some(OperationRequestStatus {
         phase: OperationPhase::Running,
         reason: fence::FENCED.to_owned(),
         message: String::new(),
@@ -444,7 +444,7 @@ fn fence_ends_when_the_others_have_no_quorum_without_its_member() {
     (pod.ready, pod.serving) = (false, false);
     assert_eq!(act(&desired, &mut observed, 9), None);
     let configuration = observed.configuration.take();
-    observed.members.insert(1, MemberSeen::Silent { reason: "refused".to_owned() });
+    observed.members.insert(1, ObservedMember::Silent { reason: "refused".to_owned() });
     observed.pods.get_mut(&1).unwrap().ready = false;
     assert_eq!(act(&desired, &mut observed, 9), None, "a leader may be elected");
     state_of(&mut observed, 0).leaderless = true;
@@ -481,7 +481,7 @@ fn written(observed: &mut Observed, action: Option<Action>) -> Record {
     let Some(Action::WriteRecord { record, resource_version, .. }) = action else {
         panic!("the record was to be written, not {action:?}")
     };
-    observed.record = RecordSeen::Present { record: record.clone(), resource_version };
+    observed.record = ObservedRecord::Present { record: record.clone(), resource_version };
     *record
 }
 
@@ -490,7 +490,7 @@ fn survivor_with_the_newest_log_continues_alone_and_the_other_is_replaced_last()
     let (desired, mut observed) = without_quorum(5, 2, &[2, 3, 4]);
     state_of(&mut observed, 0).log_end = (2, 900);
     (state_of(&mut observed, 1).log_end, state_of(&mut observed, 1).revision) = ((3, 800), 70);
-    let RecordSeen::Present { record, .. } = &mut observed.record else { panic!("no record") };
+    let ObservedRecord::Present { record, .. } = &mut observed.record else { panic!("no record") };
     record.postponed.push(fixture::operation(5, Work::Join { disk: None }));
     let begun = act(&desired, &mut observed, 0);
     let to = id::recovered_cluster(fixture::CLUSTER, fixture::member(1), "uid-0");
@@ -577,7 +577,7 @@ fn recovery_is_rejected_while_the_quorum_could_return() {
     assert_eq!(refused((desired, served)).1, "QuorumHeld");
     // Another survivor may know more.
     let (desired, mut observed) = without_quorum(5, 2, &[2, 3, 4]);
-    observed.members.insert(1, MemberSeen::Silent { reason: "refused".to_owned() });
+    observed.members.insert(1, ObservedMember::Silent { reason: "refused".to_owned() });
     let (phase, _, message) = refused((desired, observed));
     assert_eq!(phase, OperationPhase::Waiting);
     assert!(message.starts_with("main-1 must respond, because its log may be the newest"), "{message}");
@@ -586,7 +586,7 @@ fn recovery_is_rejected_while_the_quorum_could_return() {
 #[test]
 fn member_is_replaced_although_its_update_waits_for_a_node_that_is_gone() {
     let (desired, mut observed) = asked(3, [Task::Replace { member: "main-2".to_owned(), id: fixture::member(2) }]);
-    let RecordSeen::Present { record, .. } = &mut observed.record else { panic!("no record") };
+    let ObservedRecord::Present { record, .. } = &mut observed.record else { panic!("no record") };
     record.operation = Some(fixture::operation(2, Work::Update { edition: 0 }));
     let pod = observed.pods.get_mut(&2).unwrap();
     (pod.ready, pod.node, pod.unschedulable) = (false, None, true);

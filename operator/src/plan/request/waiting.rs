@@ -6,9 +6,9 @@ use jiff::Timestamp;
 use super::{fence, misses_an_answer};
 use crate::crd::operation::OperationPhase;
 use crate::desired::Desired;
-use crate::observed::{Observed, OrderSeen, OrderStatus};
+use crate::observed::{Observed, OperationRequest, OperationRequestStatus};
 use crate::plan::open_requests::is_running;
-use crate::plan::{Action, Context, Decision, Step, sleeps};
+use crate::plan::{Action, Context, Decision, Step, is_hibernating};
 
 const PAUSED: &str = "Paused";
 const HIBERNATED: &str = "Hibernated";
@@ -20,35 +20,35 @@ const OWN: [&str; 4] = [PAUSED, HIBERNATED, LATER, NO_SUCH_CLUSTER];
 const WRITES_MAX: usize = 16;
 
 /// The status of a request for a cluster that does not exist.
-pub fn without_cluster(name: &str) -> OrderStatus {
+pub fn without_cluster(name: &str) -> OperationRequestStatus {
     let message = format!("QuorateCluster {name} does not exist in this namespace; the operation starts once it does");
     status(NO_SUCH_CLUSTER, message)
 }
 
 /// The status writes, with their reasons, that follow a reconcile without an action.
-pub fn tell(desired: &Desired, observed: &Observed, decision: &Decision, now: Timestamp) -> Vec<(Action, String)> {
+pub fn report(desired: &Desired, observed: &Observed, decision: &Decision, now: Timestamp) -> Vec<(Action, String)> {
     if desired.deleting || matches!(decision.step, Step::Act { .. } | Step::Gone) {
         return Vec::new();
     }
     let context = Context { desired, observed, facts: &decision.facts, now, entropy: 0 };
     let (reason, message) = waits_for(context, &decision.step);
     let wanted = status(reason, message.clone());
-    let is_outdated = |seen: &&OrderSeen| match &seen.status {
+    let is_outdated = |seen: &&OperationRequest| match &seen.status {
         None => true,
         Some(known) if known.phase != OperationPhase::Waiting || *known == wanted => false,
         // Otherwise every missed response would cause a status write.
         Some(known) if reason == LATER => OWN.contains(&known.reason.as_str()) && !misses_an_answer(context),
         Some(_) => true,
     };
-    let write = |seen: &OrderSeen| {
+    let write = |seen: &OperationRequest| {
         let ((name, uid, resource_version), status) = (seen.key(), Box::new(wanted.clone()));
         (Action::WriteOrderStatus { name, uid, resource_version, status }, message.clone())
     };
     observed.orders.iter().filter(is_outdated).take(WRITES_MAX).map(write).collect()
 }
 
-fn status(reason: &str, message: String) -> OrderStatus {
-    OrderStatus {
+fn status(reason: &str, message: String) -> OperationRequestStatus {
+    OperationRequestStatus {
         phase: OperationPhase::Waiting,
         reason: reason.to_owned(),
         message,
@@ -64,11 +64,12 @@ fn waits_for(context: Context<'_>, step: &Step) -> (&'static str, String) {
     if desired.paused {
         return (PAUSED, "the operation starts when the cluster is no longer paused".to_owned());
     }
-    if sleeps(desired, observed) {
+    if is_hibernating(desired, observed) {
         return (HIBERNATED, "the operation starts when the cluster is no longer hibernated".to_owned());
     }
     // An active fence blocks nothing.
-    let is_active_fence = |seen: &OrderSeen| seen.status.as_ref().is_some_and(|status| status.reason == fence::FENCED);
+    let is_active_fence =
+        |seen: &OperationRequest| seen.status.as_ref().is_some_and(|status| status.reason == fence::FENCED);
     let running = observed.orders.iter().find(|seen| is_running(seen) && !is_active_fence(seen));
     let operation = observed.record.record().and_then(|record| record.operation.as_ref());
     let message = match (running, operation, step) {
@@ -90,12 +91,12 @@ fn waits_for(context: Context<'_>, step: &Step) -> (&'static str, String) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::observed::{RecordSeen, Task};
+    use crate::observed::{ObservedRecord, Task};
     use crate::plan::{fixture, plan};
     use crate::record::Work;
 
-    fn order(name: &str, status: Option<OrderStatus>) -> OrderSeen {
-        OrderSeen {
+    fn order(name: &str, status: Option<OperationRequestStatus>) -> OperationRequest {
+        OperationRequest {
             name: name.to_owned(),
             uid: name.to_owned(),
             resource_version: "1".to_owned(),
@@ -111,7 +112,7 @@ mod tests {
     fn write_statuses(desired: &Desired, observed: &mut Observed) -> Vec<String> {
         let decision = plan(desired, observed, Timestamp::UNIX_EPOCH, 7);
         let mut names = Vec::new();
-        for (action, _) in tell(desired, observed, &decision, Timestamp::UNIX_EPOCH) {
+        for (action, _) in report(desired, observed, &decision, Timestamp::UNIX_EPOCH) {
             let Action::WriteOrderStatus { name, status, .. } = action else { panic!("{action:?}") };
             observed.orders.iter_mut().find(|order| order.name == name).unwrap().status = Some(*status);
             names.push(name);
@@ -133,8 +134,8 @@ mod tests {
         for (desired, mut observed, expected) in
             [(paused, fixture::running(&awake, 3), PAUSED), (hibernated, asleep, HIBERNATED)]
         {
-            let asked = OrderStatus { reason: "Waiting".to_owned(), ..without_cluster("main") };
-            let begun = OrderStatus { phase: OperationPhase::Running, ..asked.clone() };
+            let asked = OperationRequestStatus { reason: "Waiting".to_owned(), ..without_cluster("main") };
+            let begun = OperationRequestStatus { phase: OperationPhase::Running, ..asked.clone() };
             observed.orders = vec![order("new", None), order("asked", Some(asked)), order("begun", Some(begun))];
             assert_eq!(write_statuses(&desired, &mut observed), ["new", "asked"]);
             assert_eq!(reason(&observed), expected);
@@ -153,7 +154,7 @@ mod tests {
     fn blocked_request_reports_what_it_waits_for() {
         let desired = fixture::desired(5);
         let mut observed = fixture::running(&desired, 3);
-        let RecordSeen::Present { record, .. } = &mut observed.record else { panic!("no record") };
+        let ObservedRecord::Present { record, .. } = &mut observed.record else { panic!("no record") };
         record.operation = Some(fixture::operation(3, Work::Join { disk: None }));
         observed.orders = vec![order("new", Some(without_cluster("main")))];
         assert_eq!(write_statuses(&desired, &mut observed), ["new"], "there is a cluster now");

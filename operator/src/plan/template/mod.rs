@@ -1,4 +1,4 @@
-//! Manages the pod template revisions (`Edition`) and pod replacements (`Turn`). Normally the StatefulSet has the last
+//! Manages the pod template revisions (`TemplateRevision`) and pod replacements (`PodReplacement`). Normally the StatefulSet has the last
 //! known good template, so that a pod that is recreated at any moment runs. It has another revision only during a
 //! replacement, from just before the pod is deleted until the new pod exists.
 //!
@@ -8,13 +8,13 @@
 use jiff::SignedDuration;
 
 use crate::desired::{Desired, Template};
-use crate::observed::{Child, MemberPhase, Observed, PodSeen, RecordSeen, RefusedPod};
-use crate::record::{Record, Turn, Work};
+use crate::observed::{Child, MemberPhase, Observed, ObservedPod, ObservedRecord, RejectedPod};
+use crate::record::{PodReplacement, Record, Work};
 
 use super::bootstrap::await_pod;
 use super::facts::state;
 use super::health::{self, trouble};
-use super::tolerance::{self, Hindrance};
+use super::tolerance::{self, Obstacle};
 use super::{Action, Context, Step, backup_first, disruption, is_lenient, operation, terminating, version};
 
 /// Time for a pod to terminate and be recreated, excluding its grace period.
@@ -38,19 +38,19 @@ pub fn in_force<'a>(desired: &'a Desired, observed: &'a Observed) -> (u32, &'a T
 }
 
 /// Whether the pod has yet to be recreated, and the spec still requests that revision.
-fn is_open(desired: &Desired, observed: &Observed, record: &Record, turn: &Turn) -> bool {
+fn is_open(desired: &Desired, observed: &Observed, record: &Record, turn: &PodReplacement) -> bool {
     record.edition(&desired.template) == Some(turn.edition) && !is_recreated(observed, turn)
 }
 
 /// Whether the replacement pod exists, with the intended revision.
-fn is_recreated(observed: &Observed, turn: &Turn) -> bool {
-    let is_it = |pod: &&PodSeen| !pod.deleting && pod.edition == turn.edition && !is_too_strict(observed, pod);
+fn is_recreated(observed: &Observed, turn: &PodReplacement) -> bool {
+    let is_it = |pod: &&ObservedPod| !pod.deleting && pod.edition == turn.edition && !is_too_strict(observed, pod);
     observed.pods.get(&turn.ordinal).filter(is_it).is_some()
 }
 
 /// Whether the pod is unscheduled and its inter-pod scheduling rules differ from the current choice of required or
 /// preferred.
-fn is_too_strict(observed: &Observed, pod: &PodSeen) -> bool {
+fn is_too_strict(observed: &Observed, pod: &ObservedPod) -> bool {
     pod.node.is_none() && pod.lenient != is_lenient(observed)
 }
 
@@ -59,7 +59,7 @@ fn is_too_strict(observed: &Observed, pod: &PodSeen) -> bool {
 /// revision.
 pub(super) fn pass_over(context: Context<'_>) -> Option<Step> {
     let Context { desired, observed, .. } = context;
-    let RecordSeen::Present { record, resource_version } = &observed.record else { return None };
+    let ObservedRecord::Present { record, resource_version } = &observed.record else { return None };
     let is_earlier = observed.statefulset.as_ref().is_some_and(|set| set.ours && set.made_of.is_none());
     let is_left =
         record.adopted_from.is_some() && record.editions.is_first() && !record.template.is_alike(&desired.template);
@@ -92,7 +92,7 @@ fn is_late(context: Context<'_>) -> bool {
 
 pub(super) fn next(context: Context<'_>) -> Option<Step> {
     let Context { desired, observed, .. } = context;
-    let RecordSeen::Present { record, resource_version } = &observed.record else { return None };
+    let ObservedRecord::Present { record, resource_version } = &observed.record else { return None };
     let write = |record: Record, what: &'static str, why: &str| {
         Some(Step::act(Action::write_record(record, resource_version, what), why))
     };
@@ -165,9 +165,9 @@ pub(super) fn next(context: Context<'_>) -> Option<Step> {
 }
 
 /// A pod replacement that starts now.
-pub(super) fn turn(context: Context<'_>, ordinal: u32, edition: u32) -> Turn {
+pub(super) fn turn(context: Context<'_>, ordinal: u32, edition: u32) -> PodReplacement {
     let (since, limit) = (context.now, REPLACEMENT_TIMEOUT + operation::grace(context.desired));
-    Turn { ordinal, edition, since, until: since.saturating_add(limit).unwrap_or(jiff::Timestamp::MAX) }
+    PodReplacement { ordinal, edition, since, until: since.saturating_add(limit).unwrap_or(jiff::Timestamp::MAX) }
 }
 
 /// Why a pod replacement ends.
@@ -186,7 +186,7 @@ enum Ended {
 
 impl Ended {
     /// Updates the record accordingly, and returns the reason.
-    fn record(self, turn: &Turn, record: &mut Record) -> String {
+    fn record(self, turn: &PodReplacement, record: &mut Record) -> String {
         record.editions.turn = None;
         let mut own = record.editions.others.iter_mut().filter(|one| one.number == turn.edition);
         match self {
@@ -222,7 +222,7 @@ impl Ended {
     }
 }
 
-fn go_on(context: Context<'_>, record: &Record, turn: &Turn) -> Result<Step, Ended> {
+fn go_on(context: Context<'_>, record: &Record, turn: &PodReplacement) -> Result<Step, Ended> {
     let Context { desired, observed, .. } = context;
     let over = |why: &str| Ended::Over(why.to_owned());
     let is_proven = turn.edition == record.editions.proven;
@@ -240,7 +240,7 @@ fn go_on(context: Context<'_>, record: &Record, turn: &Turn) -> Result<Step, End
     let Some(pod) = observed.pods.get(&turn.ordinal).filter(|pod| !pod.deleting) else {
         // After a failure, the pod can be created from the last known good revision.
         let speaks =
-            |refused: &&RefusedPod| refused.at >= turn.since && counts_as_failure(record, turn.edition, refused);
+            |refused: &&RejectedPod| refused.at >= turn.since && counts_as_failure(record, turn.edition, refused);
         let refused = observed.refused_pods.get(&turn.ordinal).filter(|_| !is_proven).filter(speaks);
         return match refused {
             Some(refused) if is_late(context) || is_lasting(context, refused.since.max(turn.since)) => {
@@ -252,9 +252,9 @@ fn go_on(context: Context<'_>, record: &Record, turn: &Turn) -> Result<Step, End
     };
     match tolerance::may_go(context, turn.ordinal, pod) {
         Ok(()) => {}
-        Err(Hindrance::Passing(_)) if is_late(context) => return Err(Ended::Late),
-        Err(Hindrance::Passing(step)) => return Ok(*step),
-        Err(Hindrance::Lasting(why)) => return Err(Ended::Over(why)),
+        Err(Obstacle::Passing(_)) if is_late(context) => return Err(Ended::Late),
+        Err(Obstacle::Passing(step)) => return Ok(*step),
+        Err(Obstacle::Lasting(why)) => return Err(Ended::Over(why)),
     }
     let drift = observed.drift.iter().find(|drift| drift.child == Child::StatefulSet);
     if is_late(context) {
@@ -276,7 +276,7 @@ fn go_on(context: Context<'_>, record: &Record, turn: &Turn) -> Result<Step, End
 
 /// Whether a rejected pod counts as a failure of its revision. An unreachable webhook has not evaluated the pod. An
 /// exhausted quota would reject the old revision too, unless this one changes the resources.
-fn counts_as_failure(record: &Record, edition: u32, refused: &RefusedPod) -> bool {
+fn counts_as_failure(record: &Record, edition: u32, refused: &RejectedPod) -> bool {
     let asks_alike = || {
         let own = record.template_of(edition).map(|template| &template.pods.resources);
         own == Some(&record.template.pods.resources)
@@ -302,7 +302,7 @@ fn trouble_without(observed: &Observed, record: &Record, ordinal: u32, other: &T
 
 /// Whether the scheduler reports only that the pod's volume node is missing, or that nodes are cordoned. No spec change
 /// can fix that.
-fn lacks_its_node(pod: &PodSeen) -> bool {
+fn lacks_its_node(pod: &ObservedPod) -> bool {
     let says = |words: &str| pod.trouble.contains(words);
     let is_cordoned = says("were unschedulable") && !says("Insufficient");
     (pod.lacks_its_volume() || is_cordoned) && !says("Pod's node affinity")
@@ -325,7 +325,7 @@ fn to_be_repaired(context: Context<'_>, record: &Record, wanted: u32) -> Option<
     // A member that the operator cannot reach may be part of the current quorum.
     let is_needed = observed.configuration.is_some() && facts.healthy.len() < facts.quorum();
     // A pod that waits for a node or a volume has not tested the revision.
-    let has_tried = |pod: &PodSeen| pod.edition == wanted && pod.node.is_some() && !pod.awaits_volume;
+    let has_tried = |pod: &ObservedPod| pod.edition == wanted && pod.node.is_some() && !pod.awaits_volume;
     let is_tried = observed.pods.values().any(has_tried);
     if is_given_up || is_needed || is_tried && !runs(observed, wanted) {
         return None;
@@ -364,7 +364,7 @@ fn rollback_for_quorum(context: Context<'_>, record: &Record) -> Option<Rollback
     // The last known good revision may fail later, while a member still runs the previous one.
     let others = record.editions.others.iter().filter(|one| one.failure.is_none()).map(|one| one.number);
     // A crash-looping member responds between crashes.
-    let is_sound = |(ordinal, pod): (&u32, &PodSeen)| pod.trouble.is_empty() && answers(observed, *ordinal);
+    let is_sound = |(ordinal, pod): (&u32, &ObservedPod)| pod.trouble.is_empty() && answers(observed, *ordinal);
     let sound: Vec<u32> = observed.pods.iter().filter(|one| is_sound(*one)).map(|(_, pod)| pod.edition).collect();
     let remembered = || observed.pods.values().all(|pod| pod.edition != proven).then_some(proven);
     let edition = std::iter::once(proven).chain(others).find(|edition| sound.contains(edition)).or_else(remembered)?;

@@ -3,7 +3,7 @@
 use jiff::Timestamp;
 
 use crate::crd::UpdateStrategy;
-use crate::observed::{Drift, MemberSeen};
+use crate::observed::{Drift, ObservedMember};
 use crate::plan::fixture::{self, desired, running};
 use crate::plan::plan;
 
@@ -28,7 +28,7 @@ fn write_at(desired: &Desired, observed: &mut Observed, seconds: i64) {
             action:
                 Action::WriteRecord { record, resource_version, .. } | Action::ProposeTemplate { record, resource_version },
             ..
-        } => observed.record = RecordSeen::Present { record, resource_version },
+        } => observed.record = ObservedRecord::Present { record, resource_version },
         other => panic!("the record was to be written, not {other:?}"),
     }
 }
@@ -38,15 +38,16 @@ fn write(desired: &Desired, observed: &mut Observed) {
 }
 
 fn record(observed: &mut Observed) -> &mut Record {
-    let RecordSeen::Present { record, .. } = &mut observed.record else { panic!("no record") };
+    let ObservedRecord::Present { record, .. } = &mut observed.record else { panic!("no record") };
     record
 }
 
 /// Makes a pod crash-loop.
 fn fail(observed: &mut Observed, ordinal: u32, edition: u32) {
-    let pod = PodSeen { ready: false, edition, trouble: "OOMKilled, 3 restarts".to_owned(), ..fixture::pod(ordinal) };
+    let pod =
+        ObservedPod { ready: false, edition, trouble: "OOMKilled, 3 restarts".to_owned(), ..fixture::pod(ordinal) };
     observed.pods.insert(ordinal, pod);
-    observed.members.insert(ordinal, MemberSeen::Silent { reason: "refused".to_owned() });
+    observed.members.insert(ordinal, ObservedMember::Silent { reason: "refused".to_owned() });
 }
 
 /// Makes a pod unschedulable because its volume's node is gone.
@@ -115,7 +116,7 @@ fn without_a_quorum_one_failing_pod_is_recreated_and_the_others_once_that_helped
     write(&desired, &mut observed);
     write(&desired, &mut observed);
     assert_eq!(recreated(&desired, &observed), (0, "0.2.0".to_owned()));
-    observed.pods.insert(0, PodSeen { edition: 1, ready: false, ..fixture::pod(0) });
+    observed.pods.insert(0, ObservedPod { edition: 1, ready: false, ..fixture::pod(0) });
     write(&desired, &mut observed);
     assert!(matches!(step(&desired, &observed), Step::Wait { reason: "AwaitQuorum", .. }), "nobody knows if it helps");
     observed.members.insert(0, fixture::answered(fixture::state(&desired, 0, 3)));
@@ -143,7 +144,7 @@ fn unscheduled_pod_does_not_count_as_a_test_of_its_revision() {
 #[test]
 fn pod_that_waits_for_its_volume_does_not_fail_its_revision() {
     let (desired, mut observed) = edited(3);
-    observed.pods.insert(2, PodSeen { edition: 1, ..fixture::pod(2) });
+    observed.pods.insert(2, ObservedPod { edition: 1, ..fixture::pod(2) });
     record(&mut observed).prove(1);
     await_volume(&mut observed, 1, 1);
     let Step::Wait { reason: "AwaitMember", message } = step(&desired, &observed) else {
@@ -155,7 +156,7 @@ fn pod_that_waits_for_its_volume_does_not_fail_its_revision() {
 #[test]
 fn registry_outage_does_not_fail_a_revision_that_another_member_runs() {
     let (desired, mut observed) = edited(3);
-    observed.pods.insert(2, PodSeen { edition: 1, ..fixture::pod(2) });
+    observed.pods.insert(2, ObservedPod { edition: 1, ..fixture::pod(2) });
     record(&mut observed).prove(1);
     fail(&mut observed, 1, 1);
     for (trouble, is_condemned) in [
@@ -173,7 +174,7 @@ fn pod_that_waits_for_its_volume_or_node_does_not_get_the_canary_revision() {
     for has_node in [true, false] {
         let (mut desired, mut observed) = edited(3);
         desired.strategy = UpdateStrategy::Canary;
-        observed.pods.insert(2, PodSeen { edition: 1, ..fixture::pod(2) });
+        observed.pods.insert(2, ObservedPod { edition: 1, ..fixture::pod(2) });
         if has_node {
             await_volume(&mut observed, 1, 0)
         } else {
@@ -194,10 +195,11 @@ fn pod_that_waits_for_its_volume_or_node_does_not_get_the_canary_revision() {
 fn unreachable_webhook_or_exhausted_quota_does_not_fail_a_revision() {
     for why in ["Internal error occurred: failed calling webhook \"policy\"", "exceeded quota: few"] {
         let (desired, mut observed) = edited(3);
-        record(&mut observed).editions.turn = Some(Turn { ordinal: 2, edition: 1, since: at(0), until: at(180) });
+        record(&mut observed).editions.turn =
+            Some(PodReplacement { ordinal: 2, edition: 1, since: at(0), until: at(180) });
         observed.pods.remove(&2);
         observed.members.remove(&2);
-        observed.refused_pods.insert(2, RefusedPod { why: why.to_owned(), since: at(1), at: at(170) });
+        observed.refused_pods.insert(2, RejectedPod { why: why.to_owned(), since: at(1), at: at(170) });
         let waits = step_at(&desired, &observed, 179);
         assert!(matches!(waits, Step::Wait { reason: "AwaitPod", .. }), "{waits:?}");
         // A revision with different resources may itself have exceeded the quota.
@@ -246,7 +248,7 @@ fn failing_pod_is_rolled_back_after_a_while_if_the_old_version_can_read_its_disk
     write_at(&desired, &mut observed, 240);
     assert_eq!(recreated(&desired, &observed), (2, "0.1.0".to_owned()));
     let mut recovered = observed.clone();
-    recovered.pods.insert(2, PodSeen { edition: 1, ..fixture::pod(2) });
+    recovered.pods.insert(2, ObservedPod { edition: 1, ..fixture::pod(2) });
     write(&desired, &mut recovered);
     assert!(record(&mut recovered).other_edition(1).unwrap().failure.is_none(), "it runs after all");
     let whole = running(&desired, 3);
@@ -261,7 +263,7 @@ fn replacement_of_a_failing_pod_survives_a_missed_response_but_times_out() {
     fail(&mut observed, 2, 1);
     write(&desired, &mut observed);
     let mut unheard = observed.clone();
-    unheard.members.insert(1, MemberSeen::Silent { reason: "cut off".to_owned() });
+    unheard.members.insert(1, ObservedMember::Silent { reason: "cut off".to_owned() });
     let waits = step_at(&desired, &unheard, 29);
     assert!(matches!(waits, Step::Wait { reason: "AwaitMember", .. }), "{waits:?}");
     assert_eq!(recreated(&desired, &observed), (2, "0.1.0".to_owned()));
@@ -286,7 +288,7 @@ fn failing_pod_is_rolled_back_even_while_the_next_version_is_rejected() {
 #[test]
 fn failing_pod_is_rolled_back_even_if_another_pod_runs_its_revision() {
     let (desired, mut observed) = edited(3);
-    observed.pods.insert(2, PodSeen { edition: 1, ..fixture::pod(2) });
+    observed.pods.insert(2, ObservedPod { edition: 1, ..fixture::pod(2) });
     record(&mut observed).prove(1);
     fail(&mut observed, 1, 1);
     write(&desired, &mut observed);
@@ -348,7 +350,8 @@ fn only_member_is_rolled_back_after_failing_for_a_while() {
 #[test]
 fn rejected_pod_fails_its_revision_and_is_recreated_unchanged() {
     let (mut desired, mut observed) = edited(3);
-    record(&mut observed).editions.turn = Some(Turn { ordinal: 2, edition: 1, since: at(0), until: Timestamp::MAX });
+    record(&mut observed).editions.turn =
+        Some(PodReplacement { ordinal: 2, edition: 1, since: at(0), until: Timestamp::MAX });
     observed.pods.remove(&2);
     observed.members.remove(&2);
     let awaits = |observed: &Observed, seconds| {
@@ -359,9 +362,9 @@ fn rejected_pod_fails_its_revision_and_is_recreated_unchanged() {
     assert_eq!(in_force(&desired, &observed).0, 1);
     // Neither a rejection from before the replacement nor a brief one counts as a failure.
     let why = "the pod is refused: no PriorityClass with name high was found".to_owned();
-    observed.refused_pods.insert(2, RefusedPod { why: why.clone(), since: at(-600), at: at(-1) });
+    observed.refused_pods.insert(2, RejectedPod { why: why.clone(), since: at(-600), at: at(-1) });
     awaits(&observed, 90);
-    observed.refused_pods.insert(2, RefusedPod { why, since: at(30), at: at(60) });
+    observed.refused_pods.insert(2, RejectedPod { why, since: at(30), at: at(60) });
     awaits(&observed, 89);
     write_at(&desired, &mut observed, 90);
     assert_eq!(in_force(&desired, &observed).0, 0);

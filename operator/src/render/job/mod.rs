@@ -3,6 +3,8 @@
 
 pub mod continuous;
 
+pub use crate::compat::in_render_job::*;
+
 use k8s_openapi::api::batch::v1::Job;
 use kube::ResourceExt as _;
 use serde_json::Value;
@@ -16,7 +18,7 @@ use crate::crd::verification::VerificationSpec;
 use crate::desired::claim::Claim;
 use crate::desired::restore::{restore_made_of, restore_name};
 use crate::desired::{Desired, Template, hash, quantity_bytes};
-use crate::observed::BackupSeen;
+use crate::observed::ObservedBackup;
 use crate::tls::{LeafKind, SecretKind};
 
 use super::statefulset::{
@@ -97,7 +99,7 @@ pub fn verify_name(backup: &str) -> String {
 pub fn create(
     desired: &Desired,
     template: &Template,
-    backup: &BackupSeen,
+    backup: &ObservedBackup,
     destination: &DestinationSpec,
     sources: &[u32],
     unless_taken: bool,
@@ -121,7 +123,7 @@ pub fn create(
 
 /// Passes the name of the cluster's archive in the destination. It is an environment variable because earlier versions
 /// ignore unknown ones.
-pub fn tell_archive(create: &mut Value, archive: &str) {
+pub fn set_archive(create: &mut Value, archive: &str) {
     if let Value::Array(environment) = &mut create["spec"]["template"]["spec"]["containers"][0]["env"] {
         environment.push(json!({"name": "QUORATE_ARCHIVE", "value": archive}));
     }
@@ -147,7 +149,7 @@ fn as_client(desired: &Desired, arguments: &mut Vec<String>) -> (Vec<Value>, Vec
 pub fn verify(
     desired: &Desired,
     template: &Template,
-    backup: &BackupSeen,
+    backup: &ObservedBackup,
     destination: &DestinationSpec,
     stored: &str,
     size: &str,
@@ -178,7 +180,7 @@ pub fn verify(
 }
 
 /// A hash of the settings that an administrator can correct while a backup has a Job.
-pub(crate) fn backup_made_of(template: &Template, backup: &BackupSeen, destination: &DestinationSpec) -> String {
+pub(crate) fn backup_made_of(template: &Template, backup: &ObservedBackup, destination: &DestinationSpec) -> String {
     hash(&json!([template.fingerprint(), destination, backup.spec.verification]))
 }
 
@@ -195,7 +197,7 @@ fn of_backup<'a>(
     desired: &Desired,
     name: String,
     template: &'a Template,
-    backup: &BackupSeen,
+    backup: &ObservedBackup,
     destination: &'a DestinationSpec,
 ) -> Run<'a> {
     let version = format!("{GROUP}/v1alpha1");

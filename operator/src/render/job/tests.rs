@@ -52,7 +52,7 @@ fn backup_job_gets_the_name_of_the_clusters_archive() {
     let desired = fixture::desired(3);
     let place = destination(json!({"gcs": {"bucket": "b"}}));
     let mut job = create(&desired, &desired.template, &backup("b1"), &place, &[0], false);
-    tell_archive(&mut job, "00c1-ab");
+    set_archive(&mut job, "00c1-ab");
     let environment = container(&job)["env"].as_array().unwrap();
     assert_eq!(environment.last(), Some(&json!({"name": "QUORATE_ARCHIVE", "value": "00c1-ab"})));
 }

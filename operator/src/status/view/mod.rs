@@ -8,11 +8,11 @@ use crate::crd::status::{CertificateStatus, OperationStatus, QuorumStatus, RaftS
 use crate::crd::{LABEL_CLUSTER, MemberStatus, QuorateClusterStatus, whole_seconds};
 use crate::desired::claim::Claim;
 use crate::desired::{Desired, quantity_bytes};
-use crate::observed::{Bundles, MEBIBYTE, MemberPhase, MemberSeen, MemberState, Observed, Role, VolumeSeen};
-use crate::plan::{Action, Answer, Facts, Lane, Stall, Step, allowed_versions};
+use crate::observed::{Bundles, MEBIBYTE, MemberPhase, MemberState, Observed, ObservedMember, ObservedVolume, Role};
+use crate::plan::{Action, Facts, Lane, LaneStep, Stall, Step, allowed_versions};
 
 use super::conditions;
-use super::rejection::Lasting;
+use super::rejection::PersistentRejection;
 
 /// The inputs of a status.
 pub struct View<'a> {
@@ -21,11 +21,11 @@ pub struct View<'a> {
     pub facts: &'a Facts,
     pub step: &'a Step,
     /// The step of each lane that has work left.
-    pub answers: &'a [Answer],
+    pub answers: &'a [LaneStep],
     /// Set if the current operation has missed its deadline.
     pub overdue: Option<&'a Stall>,
     /// The persistent rejection of an action, if there is one.
-    pub refusal: Option<&'a Lasting>,
+    pub refusal: Option<&'a PersistentRejection>,
     pub certificates: Vec<CertificateStatus>,
     pub previous: Option<&'a QuorateClusterStatus>,
     pub now: Timestamp,
@@ -91,7 +91,7 @@ impl View<'_> {
     }
 
     pub(super) fn states(&self) -> impl Iterator<Item = &MemberState> {
-        self.observed.members.values().filter_map(MemberSeen::state)
+        self.observed.members.values().filter_map(ObservedMember::state)
     }
 
     /// The cluster ID from the previous status, if there is no record. It is evidence that the cluster exists, and must
@@ -139,11 +139,11 @@ impl View<'_> {
                 format!("{}; {remedy}", pod.trouble)
             }
             (Some(pod), _) if !pod.trouble.is_empty() => pod.trouble.clone(),
-            (Some(pod), Some(MemberSeen::Silent { reason })) => {
+            (Some(pod), Some(ObservedMember::Silent { reason })) => {
                 pod.node.iter().fold(reason.clone(), |said, node| format!("{said}; its node is {node}"))
             }
-            (Some(_), Some(MemberSeen::Answered(state))) if !state.refusal.is_empty() => state.refusal.clone(),
-            (Some(_), Some(MemberSeen::Answered(state))) => match state.phase {
+            (Some(_), Some(ObservedMember::Answered(state))) if !state.refusal.is_empty() => state.refusal.clone(),
+            (Some(_), Some(ObservedMember::Answered(state))) => match state.phase {
                 MemberPhase::Running if state.left_behind => {
                     "its disk is full, and the other members continue without it".to_owned()
                 }
@@ -269,7 +269,7 @@ fn members(view: &View<'_>) -> Vec<MemberStatus> {
     let learner = observed.configuration.as_ref().and_then(|configuration| configuration.learner());
     let learner = learner.and_then(|learner| desired.ordinal(&learner.name));
     let member = |ordinal: u32| {
-        let state = observed.members.get(&ordinal).and_then(MemberSeen::state);
+        let state = observed.members.get(&ordinal).and_then(ObservedMember::state);
         let name = desired.pod(ordinal);
         let shown = view.previous.and_then(|status| status.members.iter().find(|one| one.name == name));
         let is_healthy = facts.healthy.contains(&ordinal);
@@ -341,7 +341,7 @@ fn storage(view: &View<'_>) -> Option<StorageStatus> {
     };
     let claims = members.iter().flat_map(|member| Claim::ALL.map(|claim| (claim, member.ordinal)));
     let is_resizing =
-        |(claim, ordinal): &(Claim, u32)| observed.claim(*claim, *ordinal).is_some_and(VolumeSeen::is_resizing);
+        |(claim, ordinal): &(Claim, u32)| observed.claim(*claim, *ordinal).is_some_and(ObservedVolume::is_resizing);
     Some(StorageStatus {
         min_capacity: smallest(Claim::Data, &desired.storage.size, shown.map(|shown| &shown.min_capacity))?,
         min_wal_capacity: desired

@@ -133,8 +133,8 @@ impl World {
         if let Some(raft) = &self.raft {
             return violation(format!("cluster {} exists and another one is founded on {disk_id}", raft.cluster_id));
         }
-        let id = crate::crd::id::founding_member(&self.desired.peer_url(ordinal), &uid(owner));
-        if crate::crd::id::founding_cluster(id) != cluster_id {
+        let id = crate::crd::id::bootstrap_member_id(&self.desired.peer_url(ordinal), &uid(owner));
+        if crate::crd::id::bootstrap_cluster_id(id) != cluster_id {
             return Ok(());
         }
         self.begin(ordinal, Content::Member(id, owner));

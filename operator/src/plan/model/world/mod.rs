@@ -18,7 +18,7 @@ use crate::crd::id::Id;
 use crate::crd::raft::Timers;
 use crate::desired::claim::Claim;
 use crate::desired::{Desired, Limits};
-use crate::observed::{Child, Configuration, ConfiguredMember, Observed, OrderSeen, Task};
+use crate::observed::{Child, Configuration, ConfiguredMember, Observed, OperationRequest, Task};
 use crate::plan::guard::quorum;
 use crate::plan::{Action, budget, fixture, in_force, is_lenient, statefulset_replicas};
 use crate::record::{Operation, Record};
@@ -191,7 +191,7 @@ pub struct World {
     /// Whether the volumes are copies, which may be of different moments.
     pub copied: bool,
     /// The `QuorateOperation`s.
-    pub orders: Vec<OrderSeen>,
+    pub orders: Vec<OperationRequest>,
     /// How many volumes and pods were created.
     pub next_uid: u32,
     pub pods_made: u32,

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use crate::desired::Template;
 use crate::desired::claim::Claim;
 use crate::observed::{
-    AuthoritySeen, Child, Configuration, ConfiguredMember, Drift, MemberPhase, MemberSeen, MemberState, Observed,
-    PodSeen, Progress, RecordSeen, StatefulSetSeen, VolumeMark, VolumeSeen,
+    Child, Configuration, ConfiguredMember, Drift, MemberPhase, MemberState, Observed, ObservedCa, ObservedMember,
+    ObservedPod, ObservedRecord, ObservedStatefulSet, ObservedVolume, Progress, VolumeAnnotations,
 };
 use crate::plan::{budget, fixture, statefulset_replicas};
 use crate::tls;
@@ -23,9 +23,9 @@ impl World {
         observed.status_cluster_id = self.status;
         if let Some((record, version)) = &self.record {
             observed.record =
-                RecordSeen::Present { record: Box::new(record.clone()), resource_version: version.to_string() };
+                ObservedRecord::Present { record: Box::new(record.clone()), resource_version: version.to_string() };
         }
-        observed.statefulset = self.set.map(|set| StatefulSetSeen {
+        observed.statefulset = self.set.map(|set| ObservedStatefulSet {
             uid: format!("set-{}", set.owner),
             resource_version: set.version.to_string(),
             replicas: set.replicas,
@@ -40,11 +40,11 @@ impl World {
             retried_at: None,
         });
         for (ordinal, pod) in &self.pods {
-            observed.pods.insert(*ordinal, PodSeen { ready: self.is_ready(*ordinal), ..pod_seen(*ordinal, pod) });
+            observed.pods.insert(*ordinal, ObservedPod { ready: self.is_ready(*ordinal), ..pod_seen(*ordinal, pod) });
             let seen = if pod.made.fails() || pod.node != Node::Up {
-                MemberSeen::Silent { reason: "refused".to_owned() }
+                ObservedMember::Silent { reason: "refused".to_owned() }
             } else if silent == Some(*ordinal) {
-                MemberSeen::Silent { reason: "cut off".to_owned() }
+                ObservedMember::Silent { reason: "cut off".to_owned() }
             } else {
                 let (draining, known_feature_level) = (pod.draining, pod.made.level());
                 fixture::answered(MemberState { draining, known_feature_level, ..self.state(*ordinal, pod.owner) })
@@ -87,9 +87,9 @@ impl World {
         (set.made.edition, fingerprint)
     }
 
-    fn authorities(&self) -> Vec<AuthoritySeen> {
+    fn authorities(&self) -> Vec<ObservedCa> {
         let of_child = |(child, owner): (&Child, &Owner)| match child {
-            Child::Secret(kind) if kind.is_retained() => Some(AuthoritySeen {
+            Child::Secret(kind) if kind.is_retained() => Some(ObservedCa {
                 name: kind.name(&self.desired),
                 uid: format!("secret-{owner}"),
                 resource_version: "1".to_owned(),
@@ -131,8 +131,8 @@ impl World {
 
     fn state(&self, ordinal: u32, pod_owner: Owner) -> MemberState {
         let awaiting = |disk_id: &str| match fixture::awaiting(&self.desired, ordinal, disk_id) {
-            MemberSeen::Answered(state) => *state,
-            MemberSeen::Silent { .. } => unreachable!("the fixture answers"),
+            ObservedMember::Answered(state) => *state,
+            ObservedMember::Silent { .. } => unreachable!("the fixture answers"),
         };
         let Some(volume) = self.volumes.get(&ordinal) else { return awaiting("none") };
         let mut waiting = awaiting(&volume.disk_id());
@@ -190,14 +190,14 @@ impl World {
     }
 }
 
-fn pod_seen(ordinal: u32, pod: &Pod) -> PodSeen {
+fn pod_seen(ordinal: u32, pod: &Pod) -> ObservedPod {
     let (usual, unschedulable) = (fixture::pod(ordinal), pod.node == Node::Absent);
     let trouble = match pod.node {
         Node::Absent => "not scheduled: volume node affinity conflict",
         _ if pod.made.fails() => "OOMKilled",
         _ => "",
     };
-    PodSeen {
+    ObservedPod {
         uid: pod.uid.to_string(),
         resource_version: pod.version.to_string(),
         deleting: pod.deleting,
@@ -212,8 +212,8 @@ fn pod_seen(ordinal: u32, pod: &Pod) -> PodSeen {
     }
 }
 
-fn seen_volume(claim: &ClaimObject) -> VolumeSeen {
-    VolumeSeen {
+fn seen_volume(claim: &ClaimObject) -> ObservedVolume {
+    ObservedVolume {
         uid: claim.uid.to_string(),
         resource_version: claim.version.to_string(),
         deleting: claim.deleting,
@@ -226,7 +226,7 @@ fn seen_volume(claim: &ClaimObject) -> VolumeSeen {
         resized_at: None,
         names_claim: true,
         copy_of: (claim.marked != claim.uid).then(|| claim.marked.to_string()),
-        marked: claim.mark.as_ref().map(|(cluster_id, member_id, disk_id)| VolumeMark {
+        marked: claim.mark.as_ref().map(|(cluster_id, member_id, disk_id)| VolumeAnnotations {
             cluster_id: *cluster_id,
             member_id: *member_id,
             disk_id: disk_id.clone(),

@@ -3,7 +3,7 @@
 use jiff::Timestamp;
 
 use crate::crd::id::Id;
-use crate::observed::{Configuration, LostMember, OrderSeen, OrderStatus, Task};
+use crate::observed::{Configuration, LostMember, OperationRequest, OperationRequestStatus, Task};
 use crate::plan::guard::quorum;
 use crate::record::Disk;
 
@@ -14,7 +14,7 @@ impl World {
     pub fn ordered(&self, task: Task) -> World {
         let mut world = self.clone();
         let number = self.orders.len();
-        world.orders.push(OrderSeen {
+        world.orders.push(OperationRequest {
             name: format!("order-{number}"),
             uid: format!("order-uid-{number}"),
             resource_version: "1".to_owned(),
@@ -50,8 +50,8 @@ impl World {
         self.volumes.iter().any(is_it)
     }
 
-    pub(super) fn tell_order(&mut self, uid: &str, version: &str, status: &OrderStatus) {
-        let is_it = |one: &&mut OrderSeen| one.uid == uid && one.resource_version == version;
+    pub(super) fn tell_order(&mut self, uid: &str, version: &str, status: &OperationRequestStatus) {
+        let is_it = |one: &&mut OperationRequest| one.uid == uid && one.resource_version == version;
         if let Some(order) = self.orders.iter_mut().find(is_it) {
             order.status = Some(status.clone());
             order.resource_version.push('1');

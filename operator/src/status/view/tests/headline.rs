@@ -19,7 +19,7 @@ fn assert_headline(desired: &Desired, observed: &Observed, verdict: Verdict, sta
 }
 
 fn kill(observed: &mut Observed, ordinal: u32) {
-    observed.members.insert(ordinal, MemberSeen::Silent { reason: "timed out".to_owned() });
+    observed.members.insert(ordinal, ObservedMember::Silent { reason: "timed out".to_owned() });
     let pod = observed.pods.get_mut(&ordinal).unwrap();
     (pod.ready, pod.serving, pod.readiness_since) = (false, false, Some(Timestamp::UNIX_EPOCH));
 }

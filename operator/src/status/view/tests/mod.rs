@@ -6,7 +6,7 @@ mod paused;
 use serde_json::json;
 
 use super::*;
-use crate::observed::RecordSeen;
+use crate::observed::ObservedRecord;
 use crate::plan::{fixture, plan};
 use crate::record::Work;
 
@@ -56,7 +56,7 @@ fn fence_for_a_recovery_is_not_attributed_to_a_quorate_operation() {
     fixture::state_of(&mut observed, 2).phase = MemberPhase::Fenced;
     let said = |observed: &Observed| status(observed, 3).members[2].message.clone().unwrap_or_default();
     assert_eq!(said(&observed), "it is fenced by a QuorateOperation");
-    let RecordSeen::Present { record, .. } = &mut observed.record else { panic!("no record") };
+    let ObservedRecord::Present { record, .. } = &mut observed.record else { panic!("no record") };
     record.copied = true;
     assert_eq!(said(&observed), "it is fenced, because the cluster is being recovered from the data of one member");
 }
@@ -65,7 +65,7 @@ fn fence_for_a_recovery_is_not_attributed_to_a_quorate_operation() {
 fn operation_that_did_not_get_on_in_time_is_stalled_and_still_shown_as_it_is() {
     let desired = fixture::desired(3);
     let mut observed = fixture::running(&desired, 2);
-    let RecordSeen::Present { record, .. } = &mut observed.record else { panic!("no record") };
+    let ObservedRecord::Present { record, .. } = &mut observed.record else { panic!("no record") };
     record.operation = Some(fixture::operation(2, Work::Join { disk: None }));
     let seen = |minutes: i64| {
         let status = status_at(&observed, 3, Timestamp::from_second(minutes * 60).unwrap());
@@ -80,13 +80,13 @@ fn persistently_rejected_action_is_shown_with_the_rejection() {
     let desired = fixture::desired(3);
     let mut observed = fixture::running(&desired, 3);
     let facts = plan(&desired, &observed, Timestamp::UNIX_EPOCH, 7).facts;
-    let RecordSeen::Present { record, .. } = &mut observed.record else { panic!("no record") };
+    let ObservedRecord::Present { record, .. } = &mut observed.record else { panic!("no record") };
     record.operation = Some(fixture::operation(0, Work::Update { edition: 0 }));
     let step = Step::Act { action: Action::HandOver { to: fixture::member(1) }, why: "main-0 leads".to_owned() };
-    let answers = [Answer { lane: Lane::Membership, step: step.clone() }];
+    let answers = [LaneStep { lane: Lane::Membership, step: step.clone() }];
     let overdue = Stall { reason: "OperationOverdue", message: "it takes too long".to_owned() };
     let shown = |action: &'static str, overdue: Option<&Stall>| {
-        let refusal = Lasting { action, said: "main-0: it lags".to_owned() };
+        let refusal = PersistentRejection { action, said: "main-0: it lags".to_owned() };
         let status = view(&View {
             desired: &desired,
             observed: &observed,
@@ -120,7 +120,7 @@ fn first_and_last_backup_are_kept_while_backups_cannot_be_listed() {
     let shown = |observed: &Observed| status_after(Some(&before), &desired, observed, Timestamp::UNIX_EPOCH);
     assert_eq!(shown(&observed).last_backup, None, "it was deleted");
     let why = backup::Failure { reason: "NotRead".to_owned(), message: "nobody answers".to_owned() };
-    observed.unread_backups = Some(backup::Unread { why, may_pass: true });
+    observed.unread_backups = Some(crate::observed::BackupListError { why, may_pass: true });
     assert_eq!(shown(&observed).last_backup, last);
 }
 
@@ -133,14 +133,14 @@ fn member_with_another_ca_bundle_has_another_hash() {
     };
     let mut state = fixture::state(&desired, 1, 3);
     state.bundles.peers = "cc".repeat(32);
-    observed.members.insert(1, MemberSeen::Answered(Box::new(state.clone())));
+    observed.members.insert(1, ObservedMember::Answered(Box::new(state.clone())));
     let seen = hashes(&observed);
     // The formula in the field's description, with coreutils: printf '%s\n%s\n' aa… bb… | sha256sum
     assert_eq!(seen[0].as_deref(), Some("913f9338fb6c1725"));
     assert_eq!(seen[2], seen[0]);
     assert_ne!(seen[1], seen[0]);
     state.bundles = Bundles::default();
-    observed.members.insert(1, MemberSeen::Answered(Box::new(state)));
+    observed.members.insert(1, ObservedMember::Answered(Box::new(state)));
     assert_eq!(hashes(&observed)[1], None, "without TLS");
 }
 
@@ -232,7 +232,7 @@ fn members_are_not_unhealthy_while_hibernated_or_resuming() {
     assert_eq!(said(&desired, &observed, 0), (all("Hibernated"), false));
     desired.hibernated = false;
     let readiness_since = Timestamp::from_second(10).ok();
-    observed.pods.insert(0, crate::observed::PodSeen { ready: false, readiness_since, ..fixture::pod(0) });
+    observed.pods.insert(0, crate::observed::ObservedPod { ready: false, readiness_since, ..fixture::pod(0) });
     assert_eq!(said(&desired, &observed, 20), (all("Resuming"), false));
     let missed = ["NoQuorum", "TooFewVoters", "VotersUnhealthy", "NoMargin"].map(str::to_owned);
     assert_eq!(said(&desired, &observed, 130), (missed, true));
@@ -278,7 +278,7 @@ fn member_on_a_deleted_node_is_reported_as_replaceable_only_if_it_is() {
         let lost_node = Some(jiff::SignedDuration::from_mins(5));
         let desired = Desired { lost_node, ..fixture::desired(voters) };
         let mut observed = fixture::running(&desired, voters);
-        observed.members.insert(0, MemberSeen::Silent { reason: "it has no address".to_owned() });
+        observed.members.insert(0, ObservedMember::Silent { reason: "it has no address".to_owned() });
         observed.deleted_nodes.insert(0, "node1".to_owned());
         let status = status_of(&desired, &observed, Timestamp::UNIX_EPOCH);
         let message = status.members[0].message.clone().unwrap();
@@ -431,7 +431,7 @@ fn replacement_is_advised_only_if_the_volume_is_unreachable_and_the_others_keep_
         (forbidden, 3, false),
     ] {
         let mut observed = fixture::running(&fixture::desired(voters), voters);
-        observed.members.insert(0, MemberSeen::Silent { reason: "it has no address".to_owned() });
+        observed.members.insert(0, ObservedMember::Silent { reason: "it has no address".to_owned() });
         let pod = observed.pods.get_mut(&0).unwrap();
         (pod.node, pod.unschedulable, pod.trouble) = (None, true, trouble.to_owned());
         let message = status(&observed, voters).members[0].message.clone().unwrap();
@@ -458,7 +458,7 @@ fn member_count_during_a_scale_in_is_relative_to_the_current_voters() {
     let ready = status.conditions.iter().find(|one| one.type_ == "Ready").unwrap();
     assert_eq!(ready.status, "False");
     let mut lost = Observed { configuration: None, ..observed };
-    lost.members.insert(4, MemberSeen::Silent { reason: "refused".to_owned() });
+    lost.members.insert(4, ObservedMember::Silent { reason: "refused".to_owned() });
     let said = self::status(&lost, 3).conditions.into_iter().find(|one| one.type_ == "Ready").unwrap().message;
     assert_eq!(said, "4 of 5 members are healthy, and the spec asks for 3");
 }
@@ -468,7 +468,7 @@ fn cluster_with_an_unreadable_record_is_not_reported_as_not_bootstrapped() {
     let desired = fixture::desired(3);
     let mut observed = fixture::running(&desired, 3);
     let known = status(&observed, 3);
-    observed.record = RecordSeen::Unusable { reason: "it is torn".to_owned() };
+    observed.record = ObservedRecord::Unusable { reason: "it is torn".to_owned() };
     let decision = plan(&desired, &observed, Timestamp::UNIX_EPOCH, 7);
     let shown = |observed: &Observed| {
         view(&View {
@@ -501,7 +501,7 @@ fn cluster_with_an_unreadable_record_is_not_reported_as_not_bootstrapped() {
 fn silent_voter_degrades_and_two_lose_the_quorum() {
     let desired = fixture::desired(3);
     let mut observed = fixture::running(&desired, 3);
-    observed.members.insert(1, MemberSeen::Silent { reason: "refused".to_owned() });
+    observed.members.insert(1, ObservedMember::Silent { reason: "refused".to_owned() });
     let holds = |status: &QuorateClusterStatus, kind: &str| {
         status.conditions.iter().any(|one| one.type_ == kind && one.status == "True")
     };
@@ -509,7 +509,7 @@ fn silent_voter_degrades_and_two_lose_the_quorum() {
     for (kind, expected) in [("Ready", false), ("Available", true), ("Degraded", true), ("QuorumLost", false)] {
         assert_eq!(holds(&one, kind), expected, "{kind}");
     }
-    observed.members.insert(2, MemberSeen::Silent { reason: "refused".to_owned() });
+    observed.members.insert(2, ObservedMember::Silent { reason: "refused".to_owned() });
     observed.configuration = None;
     let two = status(&observed, 3);
     for (kind, expected) in [("Ready", false), ("Available", false), ("Degraded", true), ("QuorumLost", true)] {

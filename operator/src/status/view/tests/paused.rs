@@ -33,7 +33,7 @@ fn paused_cluster_reports_unhealthy_members_even_if_hibernation_is_requested() {
         ["Ready", "Degraded"].map(|kind| conditions.iter().find(|one| one.type_ == kind).unwrap().reason.clone())
     };
     assert_eq!(reasons(&observed), ["Paused", "AllVotersHealthy"], "its pods still run");
-    observed.members.insert(1, MemberSeen::Silent { reason: "refused".to_owned() });
+    observed.members.insert(1, ObservedMember::Silent { reason: "refused".to_owned() });
     assert_eq!(reasons(&observed), ["MembersUnhealthy", "VotersUnhealthy"]);
 }
 
@@ -42,7 +42,7 @@ fn edit_of_a_paused_cluster_stays_pending_through_member_failures() {
     let mut desired = fixture::desired(3);
     let whole = fixture::running(&desired, 3);
     let mut degraded = whole.clone();
-    degraded.members.insert(1, MemberSeen::Silent { reason: "refused".to_owned() });
+    degraded.members.insert(1, ObservedMember::Silent { reason: "refused".to_owned() });
     let mut shown: Option<QuorateClusterStatus> = None;
     let mut ready = |desired: &Desired, observed: &Observed| {
         let status = status_after(shown.as_ref(), desired, observed, Timestamp::UNIX_EPOCH);
@@ -89,7 +89,7 @@ fn paused_cluster_with_a_pending_scale_change_is_paused_and_not_unhealthy() {
         };
         assert_eq!(ready(&observed), "Paused", "{members} members, and the spec asks for {wanted}");
         if members > 0 {
-            observed.members.insert(0, MemberSeen::Silent { reason: "refused".to_owned() });
+            observed.members.insert(0, ObservedMember::Silent { reason: "refused".to_owned() });
             assert_eq!(ready(&observed), "MembersUnhealthy");
         }
     }
