@@ -1,5 +1,5 @@
 # Source of the reference page on conditions, reasons and events. The texts are Markdown.
-# docgen checks that this file lists exactly the CamelCase string literals of the operator modules that choose reasons.
+# docgen checks that this file lists exactly the reasons in operator/src/reason and store/api/src/backup.rs.
 
 sections:
 - title: Ready
@@ -428,25 +428,3 @@ sections:
     VolumeDeleted: The operator deleted a PVC.
     VolumeResized: The operator requested a new size for a PVC.
     Waiting: On a `QuorateOperation` or `QuorateBackup` that cannot start yet.
-
-# Reasons that are defined outside the scanned modules.
-external: [
-  # store/ctl/src/command/backup/report.rs
-  ClusterRefuses, Interrupted, NoSuchBackup, PlaceFails, PlaceInvalid, PlaceMissing, PlaceRefuses, PlaceTaken, SetBack, WrongKey,
-  # operator/src/crd/backup.rs
-  Deleted, Verifying,
-  ]
-
-# Literals that are not reasons.
-other: [
-  # Actions that appear only in metrics, logs and the action field of events
-  CreateBackup, ForgetBackup, Observe, Plan, RepeatBackupJob, ShipChanges, StopShipping, TellBackup, TellBackupSchedule, VerifyBackup,
-  # Other values in a status
-  Ended, "False", Learner, PodBlocked, Silent, "True",
-  # Kinds
-  Pod, QuorateCluster, Secret, StatefulSet,
-  # Values and message fragments of Kubernetes
-  Claim, ContainerCreating, ContainerStatusUnknown, ControllerResizeInProgress, DeadlineExceeded, ExternalProvisioning, FailedAttachVolume, FailedMapVolume, FailedMount,
-  FileSystemResizePending, ImagePull, In, Infeasible, Insufficient, Lost, NodeResizeInProgress, NodeResizePending, Opaque, Pending, PodInitializing, PodScheduled,
-  ReplicaFailure, ResizeError, Resizing, Succeeded, Unknown, Warning,
-  ]

@@ -5,7 +5,6 @@
 //! each is for.
 
 // The API, and access to Kubernetes.
-mod compat;
 pub mod reason;
 
 pub mod crd;
@@ -41,5 +40,3 @@ pub mod act;
 pub mod telemetry;
 
 pub mod controller;
-
-pub use compat::*;

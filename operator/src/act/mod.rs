@@ -23,7 +23,6 @@ use crate::observed::Tracked;
 use crate::plan::Action;
 use crate::{member_client, tls};
 
-pub use crate::compat::in_act::*;
 pub use secrets::replaced;
 
 /// Parameters of a write that makes the operator the owner of the written fields.

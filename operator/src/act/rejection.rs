@@ -1,7 +1,8 @@
 //! Turns the error of an action into the stall that the status shows.
 
 use crate::plan::Stall;
-use crate::status::rejection::{FAILING, NO_ANSWER, NOT_SUPPORTED, OVERRULED, REFUSED, TRIES_MIN};
+use crate::reason::StallReason;
+use crate::status::rejection::TRIES_MIN;
 
 use super::Error;
 
@@ -16,11 +17,11 @@ pub fn message(error: &Error) -> String {
 /// The stall for an action's failure, if it needs an administrator. `tries` counts the earlier failures.
 pub fn stall(action: &'static str, error: &Error, tries: u32) -> Option<Stall> {
     let reason = match error {
-        error if error.is_refused() => REFUSED,
-        error if error.is_unsupported() => NOT_SUPPORTED,
-        Error::Overruled { .. } => OVERRULED,
-        error if error.is_unanswered() => NO_ANSWER,
-        _ if tries >= TRIES_MIN => FAILING,
+        error if error.is_refused() => StallReason::Refused,
+        error if error.is_unsupported() => StallReason::NotSupported,
+        Error::Overruled { .. } => StallReason::Overruled,
+        error if error.is_unanswered() => StallReason::NoAnswer,
+        _ if tries >= TRIES_MIN => StallReason::Failing,
         _ => return None,
     };
     let said = match error {
@@ -29,5 +30,5 @@ pub fn stall(action: &'static str, error: &Error, tries: u32) -> Option<Stall> {
         }
         error => message(error),
     };
-    Some(Stall { reason, message: format!("{action}: {said}") })
+    Some(Stall::new(reason, format!("{action}: {said}")))
 }

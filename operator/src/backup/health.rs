@@ -7,6 +7,7 @@ use crate::crd::status::LastBackupStatus;
 use crate::crd::whole_seconds;
 use crate::desired::Desired;
 use crate::observed::{BackupListError, Failure, Observed, ObservedBackup};
+use crate::reason::BackupReason;
 
 use super::{continuous, inventory, run, schedule, status};
 
@@ -25,7 +26,7 @@ pub struct Health {
 pub fn health(desired: &Desired, observed: &Observed, now: Timestamp) -> Option<Health> {
     let (mut made, missing) = (observed.backups.clone(), inventory::missing(observed));
     for lost in made.iter_mut().filter(|one| missing.contains(&one.uid)) {
-        (lost.status.phase, lost.status.reason) = (BackupPhase::Deleted, inventory::MISSING.to_owned());
+        (lost.status.phase, lost.status.reason) = (BackupPhase::Deleted, BackupReason::Missing.to_string());
     }
     let health = of_backups(desired, &made, now)?;
     if let Some(BackupListError { why: Failure { reason, message }, .. }) = observed.unread_backups.clone() {
@@ -65,30 +66,30 @@ fn of_backups(desired: &Desired, made: &[ObservedBackup], now: Timestamp) -> Opt
     let ended = own.iter().filter(|one| one.status.phase.is_over()).max_by_key(|one| one.finished_at());
     let failed = ended.filter(|one| one.status.phase == BackupPhase::Failed);
     let trouble = if let Some(trouble) = schedule::trouble(desired) {
-        Some(("InvalidSchedule", trouble))
+        Some((BackupReason::InvalidSchedule.as_str(), trouble))
     } else if let Some(blocked) = own.iter().find(|one| run::is_blocked(one, now)) {
-        Some((run::NOT_RUNNING, format!("{} makes no progress{}", blocked.name, run::stuck(blocked))))
+        Some((BackupReason::NotRunning.as_str(), format!("{} makes no progress{}", blocked.name, run::stuck(blocked))))
     } else if let Some(lost) = ended.filter(|one| one.is_missing()) {
-        Some((inventory::MISSING, inventory::message(lost)))
+        Some((BackupReason::Missing.as_str(), inventory::message(lost)))
     } else if let Some(failed) = failed {
         Some((
             failed.status.reason.as_str(),
             format!("{} failed (create a QuorateBackup to retry now): {}", failed.name, failed.status.message),
         ))
     } else if let Some(why) = schedule::late(desired, made, now) {
-        Some(("RunLate", why))
+        Some((BackupReason::RunLate.as_str(), why))
     } else {
-        last.is_none().then(|| ("NoBackup", none_yet(desired, &own)))
+        last.is_none().then(|| (BackupReason::NoBackup.as_str(), none_yet(desired, &own)))
     };
     Some(match trouble {
         Some((reason, message)) => {
             Health { is_good: false, reason: reason.to_owned(), message: format!("{message}; {newest}"), first, last }
         }
-        None if ended.is_some_and(|one| one.status.reason == status::NOT_VERIFIED) => {
+        None if ended.is_some_and(|one| one.status.reason == BackupReason::NotVerified) => {
             let message = format!("{newest} (verification is disabled)");
-            Health { is_good: true, reason: status::NOT_VERIFIED.to_owned(), message, first, last }
+            Health { is_good: true, reason: BackupReason::NotVerified.to_string(), message, first, last }
         }
-        None => Health { is_good: true, reason: "Verified".to_owned(), message: newest, first, last },
+        None => Health { is_good: true, reason: BackupReason::Verified.to_string(), message: newest, first, last },
     })
 }
 

@@ -2,14 +2,14 @@
 //! each new backup, and every minute during continuous backup.
 
 use jiff::{SignedDuration, Timestamp};
+use quorate_api::backup::FailureReason;
 
 use crate::crd::backup::BackupPhase;
 use crate::observed::{Failure, Inventory, Observed, ObservedBackup};
+use crate::reason::BackupReason;
 
 use super::{Act, status};
 
-/// The reason of a backup that was deleted by something other than its retention.
-pub(super) const MISSING: &str = "Missing";
 /// Covers the truncation of both times to seconds, and clock skew between operator replicas.
 const MARGIN: SignedDuration = SignedDuration::from_secs(5);
 
@@ -43,12 +43,12 @@ pub(super) fn taken(observed: &Observed) -> Option<Failure> {
     let message = format!(
         "cluster {owner} has taken over {destination}, so a restore of the newest state returns its data: give this cluster another prefix"
     );
-    Some(Failure { reason: "PlaceTaken".to_owned(), message })
+    Some(Failure::new(FailureReason::PlaceTaken, message))
 }
 
 /// Records that a backup is gone.
 pub(super) fn mark(backup: &ObservedBackup, now: Timestamp) -> Option<(Act, String)> {
-    status::write_status(backup, BackupPhase::Deleted, MISSING, message(backup), now, |_| {})
+    status::write_status(backup, BackupPhase::Deleted, BackupReason::Missing.as_str(), message(backup), now, |_| {})
 }
 
 pub(super) fn message(backup: &ObservedBackup) -> String {
@@ -97,7 +97,7 @@ mod tests {
     fn status_drops_missing_backups_before_their_objects_are_updated() {
         let desired = Desired { backup: Some(asks("@daily")), ..fixture::desired(3) };
         let health = crate::backup::health(&desired, &listed("s3://b", "{}"), time(6)).unwrap();
-        assert_eq!((health.is_good, health.reason.as_str(), health.first, health.last), (false, MISSING, None, None));
+        assert_eq!((health.is_good, health.reason.as_str(), health.first, health.last), (false, "Missing", None, None));
     }
 
     #[test]

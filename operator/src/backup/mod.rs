@@ -25,9 +25,8 @@ use crate::crd::schedule::QuorateBackupScheduleStatus;
 use crate::desired::{Desired, Template, quantity_bytes};
 use crate::observed::{ObjectKey, Observed, ObservedBackup, ObservedJob, ObservedSchedule};
 use crate::plan::{Facts, is_hibernating};
-use crate::reason::NewEvent;
+use crate::reason::{BackupReason, EventReason, NewEvent};
 
-pub use crate::compat::in_backup::*;
 pub use health::{Health, health};
 pub(crate) use inventory::missing;
 pub use run::refused;
@@ -114,7 +113,7 @@ impl Act {
     /// The name used in metrics, logs and events. Dashboards depend on these names, so they must not change.
     pub fn name(&self) -> &'static str {
         match self {
-            Self::Ask { .. } => "AskBackup",
+            Self::Ask { .. } => EventReason::AskBackup,
             Self::WriteStatus { .. } => "TellBackup",
             Self::Create { .. } => "CreateBackup",
             Self::Verify { .. } => "VerifyBackup",
@@ -151,9 +150,9 @@ pub fn event(
     act: &Act,
     why: &str,
 ) -> Option<(&'static str, ObjectKey, NewEvent)> {
-    let event = |warning, reason, subject: &str| NewEvent {
+    let event = |warning, reason: EventReason, subject: &str| NewEvent {
         warning,
-        reason,
+        reason: reason.as_str(),
         subject: subject.to_owned(),
         note: why.to_owned(),
     };
@@ -161,23 +160,36 @@ pub fn event(
         Act::WriteStatus { backup, status } => {
             let before = seen.made.iter().find(|one| one.uid == backup.uid)?;
             let is_new = before.status.phase != status.phase;
-            let failed = status.phase == BackupPhase::Failed || status.reason == inventory::MISSING;
-            is_new.then(|| ("QuorateBackup", backup.clone(), event(failed, status.phase.as_str(), &status.reason)))
+            let failed = status.phase == BackupPhase::Failed || status.reason == BackupReason::Missing;
+            is_new.then(|| ("QuorateBackup", backup.clone(), event(failed, phase_event(status.phase), &status.reason)))
         }
         Act::WriteScheduleStatus { schedule, status } => {
             let before = seen.schedules.iter().find(|one| one.uid == schedule.uid)?;
             let trouble = status.conditions.iter().find(|one| one.status == "False")?;
             let is_new = !before.status.conditions.iter().any(|one| one.message == trouble.message);
-            is_new.then(|| ("QuorateBackupSchedule", schedule.clone(), event(true, "NotReady", &trouble.reason)))
+            is_new.then(|| {
+                ("QuorateBackupSchedule", schedule.clone(), event(true, EventReason::NotReady, &trouble.reason))
+            })
         }
         Act::Ship { .. } | Act::StopShipping { .. } => {
             let Desired { name, uid, .. } = cluster?.desired;
             let key = ObjectKey { name: name.clone(), uid: uid.clone(), resource_version: String::new() };
             let is_shipped = matches!(act, Act::Ship { .. });
-            let reason = if is_shipped { "ContinuousBackup" } else { "ContinuousBackupStopped" };
+            let reason = if is_shipped { EventReason::ContinuousBackup } else { EventReason::ContinuousBackupStopped };
             Some(("QuorateCluster", key, event(false, reason, "")))
         }
         _ => None,
+    }
+}
+
+fn phase_event(phase: BackupPhase) -> EventReason {
+    match phase {
+        BackupPhase::Waiting => EventReason::Waiting,
+        BackupPhase::Running => EventReason::Running,
+        BackupPhase::Verifying => EventReason::Verifying,
+        BackupPhase::Complete => EventReason::Complete,
+        BackupPhase::Failed => EventReason::Failed,
+        BackupPhase::Deleted => EventReason::Deleted,
     }
 }
 

@@ -8,29 +8,24 @@
 //! one.
 
 use jiff::{SignedDuration, Timestamp};
+use quorate_api::backup::FailureReason;
 
 use crate::crd::backup::{BackupPhase, OF_CLUSTER, RetentionSpec};
 use crate::observed::ObservedBackup;
 use crate::observed::report::CreateReport;
+use crate::reason::BackupReason;
 
 use super::{Act, Backups, due};
 
 /// Number of failed scheduled backups that are kept for troubleshooting.
 const FAILED_KEPT: usize = 3;
-/// The reason of a backup that failed because the destination was full.
-const FULL: &str = "PlaceFull";
-/// The reason of a corrupt backup. Later pruning does not count it.
-const DAMAGED: &str = "Damaged";
-/// The reason of a valid backup whose subsequent change log is corrupt.
-const LOG_DAMAGED: &str = "LogDamaged";
-
 /// Plans the deletion of the next object.
 pub(super) fn next(seen: &Backups, now: Timestamp) -> Option<(Act, String)> {
     expired(seen, now).or_else(|| failed(seen)).or_else(|| obsolete_last_run(seen, now))
 }
 
 fn expired(seen: &Backups, now: Timestamp) -> Option<(Act, String)> {
-    let has_pruned = |one: &&ObservedBackup| is_stored(one) || one.status.reason == FULL;
+    let has_pruned = |one: &&ObservedBackup| is_stored(one) || one.status.reason == FailureReason::PlaceFull.as_str();
     let began = |one: &&ObservedBackup| one.status.started_at.as_ref().map(|at| at.0);
     let last = seen.made.iter().filter(has_pruned).max_by_key(began)?;
     let RetentionSpec { keep_last, keep_days } = last.spec.retention;
@@ -44,10 +39,11 @@ fn expired(seen: &Backups, now: Timestamp) -> Option<(Act, String)> {
     stored.sort_by_key(|(time, _)| std::cmp::Reverse(*time));
     let newest = stored.first().map(|(_, one)| *one);
     let archive = last.status.archive.as_ref().or_else(|| newest?.status.archive.as_ref());
-    let counts = |one: &ObservedBackup| one.uid == last.uid || one.status.reason != DAMAGED;
+    let counts = |one: &ObservedBackup| one.uid == last.uid || one.status.reason != FailureReason::Damaged.as_str();
     stored.retain(|(_, one)| one.status.archive.as_ref() == archive && counts(one));
     let is_verified = |one: &ObservedBackup| {
-        one.is_complete() && one.status.reason != super::status::NOT_VERIFIED || one.status.reason == LOG_DAMAGED
+        one.is_complete() && one.status.reason != BackupReason::NotVerified
+            || one.status.reason == FailureReason::LogDamaged.as_str()
     };
     let verified = stored.iter().map(|(_, one)| *one).find(|one| is_verified(one) && one.uid != last.uid);
     let since = last.finished_at().unwrap_or(now);
@@ -85,7 +81,7 @@ fn forget(seen: &Backups, one: &ObservedBackup, by: &ObservedBackup, now: Timest
         return Some((Act::DeleteBackup { backup: one.key() }, why));
     }
     let message = format!("deleted from the destination under spec.retention of {}", by.name);
-    super::status::write_status(one, BackupPhase::Deleted, "Retention", message, now, |_| {})
+    super::status::write_status(one, BackupPhase::Deleted, BackupReason::Retention.as_str(), message, now, |_| {})
 }
 
 /// Whether this object records the last run of the schedule in `spec.backup`. Deleting it would start another backup

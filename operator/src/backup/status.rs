@@ -9,8 +9,6 @@ use crate::observed::ObservedBackup;
 
 use super::Act;
 
-pub(super) const NOT_VERIFIED: &str = "NotVerified";
-
 /// Prefix of the message while the pod cannot run. It is matched in stored statuses, so it must not change.
 pub(super) const STUCK: &str = "its pod does not run: ";
 

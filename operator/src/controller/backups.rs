@@ -24,6 +24,7 @@ use crate::crd::schedule::QuorateBackupSchedule;
 use crate::crd::{GROUP, LABEL_CLUSTER, QuorateCluster};
 use crate::desired::Desired;
 use crate::observed::Failure;
+use crate::reason::BackupReason;
 use crate::{act, observe};
 
 use super::report::publish;
@@ -321,7 +322,7 @@ fn persistent_rejection(act: &Act, error: &act::Error) -> Option<Failure> {
         Act::Ask { name, .. } => said.replace(&format!(" \"{name}\""), ""),
         _ => said,
     };
-    Some(Failure { reason: "Refused".to_owned(), message })
+    Some(Failure::new(BackupReason::Refused, message))
 }
 
 #[cfg(test)]

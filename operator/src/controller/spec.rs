@@ -8,6 +8,7 @@ use super::report::write_status;
 use super::{Error, Shared, idle};
 use crate::crd::{FINALIZER, QuorateCluster, Stored};
 use crate::desired::Desired;
+use crate::reason::StallReason;
 use crate::status;
 
 /// The desired state. For an invalid spec, only the parts that deletion needs or that must keep working.
@@ -37,7 +38,7 @@ pub(super) async fn show_invalid(
     let status = status::invalid(object.status.as_ref(), generation, message, now);
     shared.check_lease()?;
     write_status(shared, object, object.status.as_ref(), &status).await.map_err(Error::Status)?;
-    shared.metrics.stall("InvalidSpec");
+    shared.metrics.stall(StallReason::InvalidSpec.as_str());
     // The watch reports a change of the spec.
     Ok(Next::requeue(idle::READ_EVERY))
 }

@@ -29,7 +29,6 @@ use crate::crd::{
 use crate::desired::claim::Claim;
 use crate::kubernetes::platform::{Platform, parse_domain};
 
-pub use crate::compat::in_desired::*;
 pub(crate) use crate::crd::quantity::compare as compare_quantities;
 pub use crate::crd::quantity::{InvalidQuantity, bytes as quantity_bytes, is_same as is_same_quantity};
 pub(crate) use hash::hash;

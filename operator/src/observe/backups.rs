@@ -8,6 +8,7 @@ use crate::crd::backup::{QuorateBackup, QuorateBackupSpec, QuorateBackupStatus};
 use crate::crd::schedule::{QuorateBackupSchedule, QuorateBackupScheduleSpec, QuorateBackupScheduleStatus};
 use crate::desired::Desired;
 use crate::observed::{BackupListError, Failure, ObservedBackup, ObservedSchedule};
+use crate::reason::BackupReason;
 
 /// The backups of a cluster, the oldest first.
 pub async fn made(client: &Client, namespace: &str, cluster: &str) -> Result<Vec<ObservedBackup>, kube::Error> {
@@ -70,18 +71,24 @@ fn unread(error: &kube::Error) -> BackupListError {
     let (reason, why, may_pass) = match error {
         kube::Error::Api(status) if status.code == 403 => {
             let remedy = "apply the RBAC rules in config/operator.yaml";
-            ("NotPermitted", format!("the operator lacks an RBAC permission ({}): {remedy}", status.message), false)
+            (
+                BackupReason::NotPermitted,
+                format!("the operator lacks an RBAC permission ({}): {remedy}", status.message),
+                false,
+            )
         }
         kube::Error::Api(status) if status.code == 404 => {
-            ("NotDefined", "the QuorateBackup CRD is not installed: apply crds/".to_owned(), false)
+            (BackupReason::NotDefined, "the QuorateBackup CRD is not installed: apply crds/".to_owned(), false)
         }
-        kube::Error::Api(status) => {
-            ("NotRead", format!("the API server returned error {}; see the operator's log", status.code), true)
-        }
-        _ => ("NotRead", "the API server does not respond; see the operator's log".to_owned(), true),
+        kube::Error::Api(status) => (
+            BackupReason::NotRead,
+            format!("the API server returned error {}; see the operator's log", status.code),
+            true,
+        ),
+        _ => (BackupReason::NotRead, "the API server does not respond; see the operator's log".to_owned(), true),
     };
     let message = format!("cannot list the backups, because {why}");
-    BackupListError { why: Failure { reason: reason.to_owned(), message }, may_pass }
+    BackupListError { why: Failure::new(reason, message), may_pass }
 }
 
 fn in_order(all: Vec<DynamicObject>, cluster: &str) -> Vec<ObservedBackup> {

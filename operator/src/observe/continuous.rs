@@ -9,11 +9,13 @@ use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::ListParams;
 use kube::{Api, Client, ResourceExt as _};
+use quorate_api::backup::FailureReason;
 use serde_json::json;
 use tokio::time::timeout;
 
 use crate::desired::Desired;
 use crate::observed::{Failure, FollowReport, ObservedContinuousBackup, failure};
+use crate::reason::BackupReason;
 use crate::render;
 use crate::render::job::continuous::{ANNOTATION_DESTINATION, STATUS_PORT, name, selector};
 
@@ -42,7 +44,10 @@ pub async fn seen(client: &Client, desired: &Desired) -> Option<ObservedContinuo
     }
     read(client, desired).await.unwrap_or_else(|error| {
         tracing::warn!(cluster = %desired.owner_name(), %error, "cannot read the state of continuous backup");
-        let trouble = failed("NoAnswer", "cannot read the state of the continuous backup pod from the API server");
+        let trouble = Failure::new(
+            FailureReason::NoAnswer,
+            "cannot read the state of the continuous backup pod from the API server",
+        );
         Some(ObservedContinuousBackup { trouble: Some(trouble), ..ObservedContinuousBackup::default() })
     })
 }
@@ -56,7 +61,7 @@ async fn read(client: &Client, desired: &Desired) -> Result<Option<ObservedConti
         && seen.trouble.is_none()
     {
         let warning = pod_problem::warning(client, desired, uid, *since).await?;
-        seen.trouble = warning.map(|warning| failed("NotRunning", &warning.text));
+        seen.trouble = warning.map(|warning| Failure::new(BackupReason::NotRunning, warning.text));
     }
     Ok(Some(seen))
 }
@@ -90,10 +95,6 @@ async fn answer(pod: SocketAddr) -> Option<FollowReport> {
     serde_json::from_str(answer.split_once("\r\n\r\n")?.1).ok()
 }
 
-fn failed(reason: &str, message: &str) -> Failure {
-    Failure { reason: reason.to_owned(), message: message.to_owned() }
-}
-
 fn judge(desired: &Desired, deployment: &Deployment, pods: &[Pod]) -> ObservedContinuousBackup {
     if !render::is_ours(desired, &json!(deployment)) {
         let name = name(desired);
@@ -103,7 +104,7 @@ fn judge(desired: &Desired, deployment: &Deployment, pods: &[Pod]) -> ObservedCo
             desired.namespace
         );
         return ObservedContinuousBackup {
-            trouble: Some(failed("NameConflict", &message)),
+            trouble: Some(Failure::new(BackupReason::NameConflict, message)),
             ..ObservedContinuousBackup::default()
         };
     }
@@ -112,7 +113,8 @@ fn judge(desired: &Desired, deployment: &Deployment, pods: &[Pod]) -> ObservedCo
     let Some(pod) = live.max_by_key(|pod| (is_ready(pod), pod.creation_timestamp().map(|at| at.0))) else {
         let mut conditions = deployment.status.iter().flat_map(|status| status.conditions.iter().flatten());
         let refused = conditions.find(|one| one.type_ == "ReplicaFailure" && one.status == "True");
-        let trouble = refused.map(|refused| failed("Refused", refused.message.as_deref().unwrap_or_default()));
+        let trouble =
+            refused.map(|refused| Failure::new(BackupReason::Refused, refused.message.as_deref().unwrap_or_default()));
         return ObservedContinuousBackup { trouble, ..ObservedContinuousBackup::default() };
     };
     let address = pod.status.as_ref().and_then(|status| status.pod_ip.clone());
@@ -140,10 +142,12 @@ fn trouble(pod: &Pod) -> Option<Failure> {
         Some(ended) if ended.reason.as_deref() == Some("OOMKilled") => {
             let message =
                 "the pod exceeded its memory limit: raise spec.backup.destination.pods.resources.limits.memory";
-            Some(failed("OutOfMemory", message))
+            Some(Failure::new(FailureReason::OutOfMemory, message))
         }
         Some(ended) => Some(failure(ended.message.as_deref(), "the continuous backup pod exited; see its log")),
-        None => Some(pod_problem::trouble(pod)).filter(|why| !why.is_empty()).map(|why| failed("NotRunning", &why)),
+        None => Some(pod_problem::trouble(pod))
+            .filter(|why| !why.is_empty())
+            .map(|why| Failure::new(BackupReason::NotRunning, why)),
     }
 }
 

@@ -7,11 +7,13 @@ use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::{ContainerStateTerminated, ContainerStatus, Event, Pod};
 use kube::api::ListParams;
 use kube::{Api, Client, ResourceExt};
+use quorate_api::backup::FailureReason;
 use serde_json::json;
 
 use crate::crd::LABEL_CLUSTER;
 use crate::desired::Desired;
 use crate::observed::{JobState, ObservedJob, failure};
+use crate::reason::BackupReason;
 use crate::render::job::{CONTAINER, LABEL_JOB_OF, made_of};
 
 use super::pod_problem;
@@ -107,7 +109,7 @@ fn seen(job: &Job, pods: &[Pod]) -> ObservedJob {
             let why = failed.message.clone().or_else(|| failed.reason.clone()).unwrap_or_default();
             // The pod that exceeded the deadline is deleted, and earlier pods may have failed for other reasons.
             let is_late = failed.reason.as_deref() == Some("DeadlineExceeded");
-            let said = if is_late { Some(report("TimedOut", &why)) } else { said(pods, false) };
+            let said = if is_late { Some(report(BackupReason::TimedOut, &why)) } else { said(pods, false) };
             JobState::Failed { said, why }
         }
         (None, None) => JobState::Running { trouble: trouble(pods) },
@@ -144,8 +146,8 @@ fn lingering_sidecar(pod: &Pod) -> Option<String> {
 }
 
 /// Builds a report in the format that `quoratectl` uses.
-fn report(reason: &str, message: &str) -> String {
-    json!({"reason": reason, "message": message}).to_string()
+fn report(reason: impl Into<&'static str>, message: &str) -> String {
+    json!({"reason": reason.into(), "message": message}).to_string()
 }
 
 /// The report of the last container that succeeded (`well`) or failed. One is synthesized if it was killed or evicted.
@@ -154,14 +156,14 @@ fn said(pods: &[Pod], well: bool) -> Option<String> {
     if let Some(evicted) = newest.filter(|status| !well && status.reason.as_deref() == Some("Evicted")) {
         let why = evicted.message.as_deref().unwrap_or_default().trim();
         let remedy = "raise destination.pods.resources, or verify on a PVC with verification.storageClassName";
-        return Some(report("Evicted", &format!("the pod was evicted ({why}): {remedy}")));
+        return Some(report(BackupReason::Evicted, &format!("the pod was evicted ({why}): {remedy}")));
     }
     let ended = pods.iter().filter_map(exited).filter(|ended| (ended.exit_code == 0) == well);
     let last = ended.max_by_key(|ended| ended.finished_at.as_ref().map(|at| at.0))?;
     if last.reason.as_deref() == Some("OOMKilled") {
         let message = "the pod exceeded its memory limit: raise resources.limits.memory in destination.pods, or in spec.pods \
             of a cluster that is being restored";
-        return Some(report("OutOfMemory", message));
+        return Some(report(FailureReason::OutOfMemory, message));
     }
     Some(last.message.clone().unwrap_or_default())
 }

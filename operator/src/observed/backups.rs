@@ -7,6 +7,7 @@ use crate::crd::backup::{BackupPhase, QuorateBackupSpec, QuorateBackupStatus};
 use crate::crd::destination::DestinationSpec;
 use crate::crd::schedule::{QuorateBackupScheduleSpec, QuorateBackupScheduleStatus};
 use crate::desired::Desired;
+use crate::reason::BackupReason;
 
 use super::report::{Failure, Inventory};
 
@@ -58,7 +59,7 @@ impl ObservedBackup {
     }
 
     pub(crate) fn is_missing(&self) -> bool {
-        self.status.reason == "Missing"
+        self.status.reason == BackupReason::Missing
     }
 
     pub(crate) fn finished_at(&self) -> Option<Timestamp> {

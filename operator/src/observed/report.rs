@@ -1,6 +1,7 @@
 //! Parses the output of `quoratectl backup --report`, which Kubernetes keeps as the container's termination message.
 
 use jiff::Timestamp;
+use quorate_api::backup::FailureReason;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
@@ -77,6 +78,12 @@ pub struct Failure {
     pub message: String,
 }
 
+impl Failure {
+    pub(crate) fn new(reason: impl Into<&'static str>, message: impl Into<String>) -> Self {
+        Self { reason: reason.into().to_owned(), message: message.into() }
+    }
+}
+
 /// Parses the report of a successful run. `None` if it is lost or comes from an incompatible release.
 pub fn read<T: DeserializeOwned>(said: Option<&str>) -> Option<T> {
     serde_json::from_str(said?).ok()
@@ -97,7 +104,7 @@ const REMEDIES: [(&str, &str); 3] = [
 
 /// Why a Job failed. Without a report, falls back to the end of its log, then to the reason from Kubernetes.
 pub fn failure(said: Option<&str>, why: &str) -> Failure {
-    let failed = |message: &str| Failure { reason: "Failed".to_owned(), message: message.to_owned() };
+    let failed = |message: &str| Failure::new(FailureReason::Failed, message);
     let said = said.map(str::trim).filter(|said| !said.is_empty());
     let mut failure = read(said).unwrap_or_else(|| failed(said.unwrap_or(why)));
     if let Some((advice, remedy)) = REMEDIES.iter().find(|(advice, _)| failure.message.contains(advice)) {

@@ -9,6 +9,7 @@ use crate::observed::{
     Child, Configuration, ConfiguredMember, MemberState, ObservedPod, OperationRequestStatus, Tracked,
     VolumeAnnotations,
 };
+use crate::reason::{ActionReason, StallReason, WaitReason};
 use crate::record::{Disk, Record};
 
 use super::{Facts, LaneStep};
@@ -73,6 +74,10 @@ pub struct Stall {
 }
 
 impl Stall {
+    pub(crate) fn new(reason: StallReason, message: impl Into<String>) -> Self {
+        Self { reason: reason.as_str(), message: message.into() }
+    }
+
     /// Reason and message as one text, for appending to another stall.
     pub fn said(&self) -> String {
         format!("{}: {}", self.reason, self.message)
@@ -84,12 +89,12 @@ impl Step {
         Self::Act { action, why: why.into() }
     }
 
-    pub(crate) fn wait(reason: &'static str, message: impl Into<String>) -> Self {
-        Self::Wait { reason, message: message.into() }
+    pub(crate) fn wait(reason: WaitReason, message: impl Into<String>) -> Self {
+        Self::Wait { reason: reason.as_str(), message: message.into() }
     }
 
-    pub(crate) fn stall(reason: &'static str, message: impl Into<String>) -> Self {
-        Self::Stall(Stall { reason, message: message.into() })
+    pub(crate) fn stall(reason: StallReason, message: impl Into<String>) -> Self {
+        Self::Stall(Stall::new(reason, message))
     }
 
     /// Why no step is safe, if none is.
@@ -328,48 +333,52 @@ impl Action {
     /// Name for metrics, logs and events. Dashboards depend on these names, so they must not change. "Latch" is the
     /// record's former name.
     pub fn name(&self) -> &'static str {
+        self.reason().as_str()
+    }
+
+    fn reason(&self) -> ActionReason {
         match self {
-            Self::AddFinalizer => "AddFinalizer",
-            Self::RemoveFinalizer => "RemoveFinalizer",
-            Self::Apply(_) => "Apply",
-            Self::CreateRecord(_) => "CreateLatch",
-            Self::RestoreRecord(_) => "RestoreLatch",
-            Self::WriteRecord { .. } => "WriteLatch",
-            Self::ProposeTemplate { .. } => "ProposeTemplate",
-            Self::MarkVolume { .. } => "MarkVolume",
-            Self::Untrack(_) => "Untrack",
-            Self::Found { .. } => "Found",
-            Self::Admit { .. } => "Admit",
-            Self::Adopt { .. } => "Adopt",
-            Self::SetAside { .. } => "SetAside",
-            Self::ChangeMembership { change: MembershipChange::AddLearner(_), .. } => "AddLearner",
-            Self::ChangeMembership { change: MembershipChange::Promote(_), .. } => "Promote",
-            Self::ChangeMembership { change: MembershipChange::Remove(_), .. } => "RemoveMember",
-            Self::Drain { .. } => "Drain",
-            Self::HandOver { .. } => "HandOver",
-            Self::Fence { .. } => "Fence",
-            Self::Recover { .. } => "Recover",
-            Self::SetTimers { .. } => "SetTimers",
-            Self::SetLimits { .. } => "SetLimits",
-            Self::Defragment { .. } => "Defragment",
-            Self::Compact { .. } => "Compact",
-            Self::Disarm { .. } => "Disarm",
-            Self::RaiseFeatureLevel { .. } => "RaiseFeatureLevel",
-            Self::SetServing { .. } => "SetServing",
-            Self::DeletePod { .. } => "DeletePod",
-            Self::ForceDeletePod { .. } => "ForceDeletePod",
-            Self::ResizeVolume { .. } => "ResizeVolume",
-            Self::DeleteVolume { .. } => "DeleteVolume",
-            Self::RetryPods { .. } => "RetryPods",
-            Self::DeleteStatefulSet { .. } => "DeleteStatefulSet",
-            Self::DeleteRecord { .. } => "DeleteLatch",
-            Self::OwnOrder { .. } => "OwnOrder",
-            Self::WriteOrderStatus { .. } => "TellOrder",
-            Self::DeleteOrder { .. } => "DeleteOrder",
-            Self::DeleteAuthority { .. } => "DeleteAuthority",
-            Self::AskBackup { .. } => "AskBackup",
-            Self::Restore => "Restore",
-            Self::DeleteRestoration { .. } => "DeleteRestoration",
+            Self::AddFinalizer => ActionReason::AddFinalizer,
+            Self::RemoveFinalizer => ActionReason::RemoveFinalizer,
+            Self::Apply(_) => ActionReason::Apply,
+            Self::CreateRecord(_) => ActionReason::CreateLatch,
+            Self::RestoreRecord(_) => ActionReason::RestoreLatch,
+            Self::WriteRecord { .. } => ActionReason::WriteLatch,
+            Self::ProposeTemplate { .. } => ActionReason::ProposeTemplate,
+            Self::MarkVolume { .. } => ActionReason::MarkVolume,
+            Self::Untrack(_) => ActionReason::Untrack,
+            Self::Found { .. } => ActionReason::Found,
+            Self::Admit { .. } => ActionReason::Admit,
+            Self::Adopt { .. } => ActionReason::Adopt,
+            Self::SetAside { .. } => ActionReason::SetAside,
+            Self::ChangeMembership { change: MembershipChange::AddLearner(_), .. } => ActionReason::AddLearner,
+            Self::ChangeMembership { change: MembershipChange::Promote(_), .. } => ActionReason::Promote,
+            Self::ChangeMembership { change: MembershipChange::Remove(_), .. } => ActionReason::RemoveMember,
+            Self::Drain { .. } => ActionReason::Drain,
+            Self::HandOver { .. } => ActionReason::HandOver,
+            Self::Fence { .. } => ActionReason::Fence,
+            Self::Recover { .. } => ActionReason::Recover,
+            Self::SetTimers { .. } => ActionReason::SetTimers,
+            Self::SetLimits { .. } => ActionReason::SetLimits,
+            Self::Defragment { .. } => ActionReason::Defragment,
+            Self::Compact { .. } => ActionReason::Compact,
+            Self::Disarm { .. } => ActionReason::Disarm,
+            Self::RaiseFeatureLevel { .. } => ActionReason::RaiseFeatureLevel,
+            Self::SetServing { .. } => ActionReason::SetServing,
+            Self::DeletePod { .. } => ActionReason::DeletePod,
+            Self::ForceDeletePod { .. } => ActionReason::ForceDeletePod,
+            Self::ResizeVolume { .. } => ActionReason::ResizeVolume,
+            Self::DeleteVolume { .. } => ActionReason::DeleteVolume,
+            Self::RetryPods { .. } => ActionReason::RetryPods,
+            Self::DeleteStatefulSet { .. } => ActionReason::DeleteStatefulSet,
+            Self::DeleteRecord { .. } => ActionReason::DeleteLatch,
+            Self::OwnOrder { .. } => ActionReason::OwnOrder,
+            Self::WriteOrderStatus { .. } => ActionReason::TellOrder,
+            Self::DeleteOrder { .. } => ActionReason::DeleteOrder,
+            Self::DeleteAuthority { .. } => ActionReason::DeleteAuthority,
+            Self::AskBackup { .. } => ActionReason::AskBackup,
+            Self::Restore => ActionReason::Restore,
+            Self::DeleteRestoration { .. } => ActionReason::DeleteRestoration,
         }
     }
 }

@@ -6,12 +6,10 @@ use sha2::{Digest as _, Sha256};
 use crate::crd::backup::{BackupPhase, ClusterBackupSpec, OF_HIBERNATION, OF_UPDATE, QuorateBackupSpec};
 use crate::desired::Desired;
 use crate::observed::{BackupListError, Observed};
+use crate::reason::{StallReason, WaitReason};
 use crate::record::Record;
 
 use super::{Action, Context, Step};
-
-/// Stall reason for a required backup that failed, or for backups that cannot be read.
-pub(super) const FAILED: &str = "BackupFailed";
 
 /// A backup that must complete before an operation.
 struct RequiredBackup<'a> {
@@ -79,7 +77,11 @@ impl RequiredBackup<'_> {
         let (Self { field, next, spec, .. }, name) = (self, self.name());
         if let Some(BackupListError { why, may_pass }) = &self.observed.unread_backups {
             let message = format!("{next} only after a successful backup: {}", why.message);
-            return Some(if *may_pass { Step::wait("AwaitBackup", message) } else { Step::stall(FAILED, message) });
+            return Some(if *may_pass {
+                Step::wait(WaitReason::AwaitBackup, message)
+            } else {
+                Step::stall(StallReason::BackupFailed, message)
+            });
         }
         let Some(made) = self.observed.backups.iter().find(|made| made.name == name) else {
             let spec = Box::new(QuorateBackupSpec {
@@ -97,13 +99,13 @@ impl RequiredBackup<'_> {
         match made.status.phase {
             phase if has_succeeded(phase) => None,
             BackupPhase::Failed => Some(Step::stall(
-                FAILED,
+                StallReason::BackupFailed,
                 format!(
                     "{next} only after a successful backup, but {name} failed ({said}). Delete this \
                      QuorateBackup to retry, or set {field} to false"
                 ),
             )),
-            _ => Some(Step::wait("AwaitBackup", format!("{next} after the backup {name}: {said}"))),
+            _ => Some(Step::wait(WaitReason::AwaitBackup, format!("{next} after the backup {name}: {said}"))),
         }
     }
 }
@@ -167,7 +169,9 @@ mod tests {
         };
         let Step::Wait { reason: "AwaitBackup", message } = unread(true) else { panic!("it may be there") };
         assert!(message.ends_with("only after a successful backup: nobody answers"), "{message}");
-        let Step::Stall(Stall { reason: FAILED, message }) = unread(false) else { panic!("a person has to help") };
+        let Step::Stall(Stall { reason: "BackupFailed", message }) = unread(false) else {
+            panic!("a person has to help")
+        };
         assert!(message.ends_with("only after a successful backup: nobody answers"), "{message}");
         let begins = |step| matches!(step, Step::Act { action: Action::WriteRecord { .. }, .. });
         assert!(begins(decide(&desired, &observed)), "the update begins");
@@ -227,7 +231,7 @@ mod tests {
             set_phase(&mut observed, phase);
             assert_eq!((is_hibernating(&desired, &observed), statefulset_replicas(&desired, &observed)), (false, 3));
         }
-        assert!(matches!(decide(&desired, &observed), Step::Stall(stall) if stall.reason == FAILED));
+        assert!(matches!(decide(&desired, &observed), Step::Stall(stall) if stall.reason == "BackupFailed"));
         set_phase(&mut observed, BackupPhase::Complete);
         assert_eq!((is_hibernating(&desired, &observed), statefulset_replicas(&desired, &observed)), (true, 0));
         // An edit never wakes it.

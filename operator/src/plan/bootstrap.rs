@@ -5,6 +5,7 @@ use crate::crd::id;
 use crate::desired::TEMPLATE_EPOCH;
 use crate::desired::claim::Claim;
 use crate::observed::{MemberPhase, ObservedMember, ObservedRecord, VolumeAnnotations};
+use crate::reason::{StallReason, WaitReason};
 use crate::record::{Disk, FORMAT, Phase, Record, RecordedMember, TemplateRevisions, Tuning};
 
 use super::facts::{has_its_claims, state};
@@ -32,7 +33,7 @@ fn create_record(context: Context<'_>) -> Step {
         if !set.settled {
             let message =
                 format!("the StatefulSet controller has not yet seen the template for {}", desired.pod(FIRST_MEMBER));
-            return Step::wait("AwaitTemplate", message);
+            return Step::wait(WaitReason::AwaitTemplate, message);
         }
         let outdated = !set.update_revision.is_empty() && pod.revision != set.update_revision;
         if outdated && !pod.deleting {
@@ -81,8 +82,10 @@ fn awaiting(context: Context<'_>) -> Result<String, Box<Step>> {
     let Some(state) = state(observed, FIRST_MEMBER) else { return Err(Box::new(await_pod(context, FIRST_MEMBER))) };
     match state.phase {
         MemberPhase::AwaitingAdmission => Ok(state.disk_id.clone()),
-        MemberPhase::Refused => Err(Box::new(Step::stall("DirectoryRefused", format!("{pod}: {}", state.refusal)))),
-        _ => Err(Box::new(Step::wait("AwaitPod", format!("{pod} is starting")))),
+        MemberPhase::Refused => {
+            Err(Box::new(Step::stall(StallReason::DirectoryRefused, format!("{pod}: {}", state.refusal))))
+        }
+        _ => Err(Box::new(Step::wait(WaitReason::AwaitPod, format!("{pod} is starting")))),
     }
 }
 
@@ -93,7 +96,7 @@ pub(super) fn disk(context: Context<'_>, ordinal: u32, member_id: id::Id, disk_i
         let volume = observed.claim(claim, ordinal).filter(|volume| !volume.deleting);
         let wait = || {
             let name = desired.claim(claim, ordinal);
-            Box::new(Step::wait("AwaitVolume", format!("PVC {name} does not exist or is being deleted")))
+            Box::new(Step::wait(WaitReason::AwaitVolume, format!("PVC {name} does not exist or is being deleted")))
         };
         volume.map(|volume| volume.uid.clone()).ok_or_else(wait)
     };
@@ -120,7 +123,7 @@ fn bootstrap(context: Context<'_>, record: &Record, resource_version: &str) -> S
             if !guard(Guard::FoundSameDisk, same) =>
         {
             Step::stall(
-                "FoundingDiskLost",
+                StallReason::FoundingDiskLost,
                 format!(
                     "the cluster may have been bootstrapped on a volume that {} no longer has, and is never \
                      bootstrapped twice. Delete this QuorateCluster and create it again, or restore the original \
@@ -141,9 +144,9 @@ fn bootstrap(context: Context<'_>, record: &Record, resource_version: &str) -> S
             Step::act(action, "the record is written and names this disk")
         }
         MemberPhase::Refused => {
-            Step::stall("DirectoryRefused", format!("{}: {}", desired.pod(FIRST_MEMBER), state.refusal))
+            Step::stall(StallReason::DirectoryRefused, format!("{}: {}", desired.pod(FIRST_MEMBER), state.refusal))
         }
-        _ => Step::wait("AwaitPod", format!("{} is starting", desired.pod(FIRST_MEMBER))),
+        _ => Step::wait(WaitReason::AwaitPod, format!("{} is starting", desired.pod(FIRST_MEMBER))),
     }
 }
 
@@ -194,7 +197,7 @@ pub(super) fn await_pod(context: Context<'_>, ordinal: u32) -> Step {
         (Some(_), Some(ObservedMember::Silent { reason })) => format!("{pod} does not respond: {reason}"),
         (Some(_), _) => format!("{pod} is starting"),
     };
-    Step::wait("AwaitPod", message)
+    Step::wait(WaitReason::AwaitPod, message)
 }
 
 /// Stalls if the first pod waits on an empty disk although the spec requests a restore.
@@ -206,5 +209,5 @@ fn forbids_bootstrap(context: Context<'_>) -> Option<Step> {
         "{pod} has an empty volume, but spec.bootstrap requests a restore. Delete this QuorateCluster, run \
          `kubectl delete pvc {claims}`, and create it again; or remove spec.bootstrap to start empty"
     );
-    Some(Step::stall("NotRestored", message))
+    Some(Step::stall(StallReason::NotRestored, message))
 }

@@ -5,6 +5,7 @@ use jiff::{SignedDuration, Timestamp};
 use crate::desired::claim::Claim;
 use crate::desired::{Desired, is_same_quantity};
 use crate::observed::{Child, Drift, Observed, ObservedPod, ObservedRecord, ObservedVolume};
+use crate::reason::{StallReason, WaitReason};
 use crate::tls::SecretKind;
 
 use super::{Action, Context, Decision, Step, delete, is_hibernating, template};
@@ -35,7 +36,7 @@ pub(super) fn pods(context: Context<'_>) -> Option<Step> {
 fn differing(context: Context<'_>, is: impl Fn(&Child) -> bool) -> Option<Step> {
     let drift = context.observed.drift.iter().find(|drift| is(&drift.child))?;
     Some(match &drift.conflict {
-        Some(conflict) => Step::stall("NameConflict", conflict.clone()),
+        Some(conflict) => Step::stall(StallReason::NameConflict, conflict.clone()),
         None => apply(context, drift),
     })
 }
@@ -67,7 +68,7 @@ fn unprovisioned(context: Context<'_>) -> Option<Step> {
     }
     if volume.deleting {
         let message = format!("PVC {} is being deleted", desired.claim(claim, ordinal));
-        return Some(Step::wait("AwaitVolume", message));
+        return Some(Step::wait(WaitReason::AwaitVolume, message));
     }
     Some(delete::delete_claim(found, why))
 }

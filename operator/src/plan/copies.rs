@@ -7,6 +7,7 @@ use std::cmp::Reverse;
 
 use crate::crd::id;
 use crate::observed::{MemberPhase, MemberState, ObservedRecord};
+use crate::reason::{StallReason, WaitReason};
 use crate::record::{Disk, Operation, Record, RecordedMember, RemovalReason, Work};
 
 use super::bootstrap::{self, await_pod};
@@ -51,7 +52,7 @@ fn fenced<'a>(context: Context<'a>, record: &Record) -> Result<Vec<Fenced<'a>>, 
             MemberPhase::AwaitingAdmission | MemberPhase::Removed => continue,
             MemberPhase::Fenced if state.configuration.is_some() && !state.tells_its_log() => {
                 let message = format!("{pod} does not report where its log ends; earlier releases never do");
-                Step::wait("AwaitPod", message)
+                Step::wait(WaitReason::AwaitPod, message)
             }
             MemberPhase::Fenced if state.configuration.is_some() => {
                 // The member may have been replaced after its volume was copied.
@@ -70,9 +71,9 @@ fn fenced<'a>(context: Context<'a>, record: &Record) -> Result<Vec<Fenced<'a>>, 
             MemberPhase::Refused => {
                 let remedy = advice::set_aside(desired, ordinal);
                 let message = format!("{pod}: {}. To continue without it, {remedy}", state.refusal);
-                Step::stall("DirectoryRefused", message)
+                Step::stall(StallReason::DirectoryRefused, message)
             }
-            _ => Step::wait("AwaitPod", format!("{pod} is opening its data directory")),
+            _ => Step::wait(WaitReason::AwaitPod, format!("{pod} is opening its data directory")),
         };
         return Err(Box::new(step));
     }
@@ -87,7 +88,7 @@ fn choose(context: Context<'_>, record: &Record, resource_version: &str, copies:
     };
     let newest = copies.iter().filter(votes).max_by_key(|copy| (copy.state.log_end, Reverse(copy.ordinal)));
     let Some(Fenced { ordinal, disk, state }) = newest else {
-        return Step::stall("DisksLost", "none of the volumes holds a voting member: restore a backup");
+        return Step::stall(StallReason::DisksLost, "none of the volumes holds a voting member: restore a backup");
     };
     let others = copies.iter().filter(|copy| copy.ordinal != *ordinal).map(|copy| {
         let work = Work::Retire { disk: copy.disk.clone(), reason: RemovalReason::Recovered };

@@ -9,6 +9,7 @@ use jiff::SignedDuration;
 use crate::crd::VolumePolicy;
 use crate::desired::claim::Claim;
 use crate::observed::{Observed, ObservedRecord, ObservedVolume};
+use crate::reason::WaitReason;
 use crate::record::{Disk, Operation, Record};
 
 use super::{Action, Context, Step};
@@ -91,7 +92,7 @@ fn is_within(context: Context<'_>, limit: SignedDuration) -> bool {
 fn await_backup() -> Step {
     let seconds = DELAY_MAX.as_secs();
     Step::wait(
-        "AwaitBackup",
+        WaitReason::AwaitBackup,
         format!("the deletion waits up to {seconds} s for continuous backup to store the last writes"),
     )
 }

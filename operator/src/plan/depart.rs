@@ -4,6 +4,7 @@ use jiff::SignedDuration;
 
 use crate::crd::id::Id;
 use crate::observed::MemberPhase;
+use crate::reason::{StallReason, WaitReason};
 use crate::record::Operation;
 
 use super::facts::is_full;
@@ -37,7 +38,10 @@ fn drain(context: Context<'_>, operation: &Operation, id: Id, why: &'static str)
     let waits = state.client_connections > 0 && (SignedDuration::ZERO..DRAIN_MAX).contains(&waited);
     let pod = context.desired.pod(ordinal);
     waits.then(|| {
-        Step::wait("AwaitDrain", format!("{} client connections to {pod} are still open", state.client_connections))
+        Step::wait(
+            WaitReason::AwaitDrain,
+            format!("{} client connections to {pod} are still open", state.client_connections),
+        )
     })
 }
 
@@ -60,7 +64,7 @@ fn transfer_leadership(context: Context<'_>, ordinal: u32, id: Id) -> Option<Ste
         ),
         None => {
             let message = format!("cannot transfer leadership from {pod}: no other healthy voter has free disk space");
-            Step::stall("MembershipGuard", message)
+            Step::stall(StallReason::MembershipGuard, message)
         }
     })
 }

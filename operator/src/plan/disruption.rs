@@ -6,6 +6,7 @@
 
 use crate::desired::Desired;
 use crate::observed::{Child, MemberPhase, Observed, ObservedPod};
+use crate::reason::WaitReason;
 use crate::record::Work;
 
 use super::guard::{self, Guard, is_removed};
@@ -61,7 +62,10 @@ fn is_outdated(observed: &Observed) -> bool {
 
 fn wait(context: Context<'_>) -> Step {
     let name = &context.desired.name;
-    Step::wait("AwaitBudget", format!("Kubernetes is processing a change or an eviction of PodDisruptionBudget {name}"))
+    Step::wait(
+        WaitReason::AwaitBudget,
+        format!("Kubernetes is processing a change or an eviction of PodDisruptionBudget {name}"),
+    )
 }
 
 /// The budget's `minAvailable`: the quorum now, or after the upcoming promotion. It exceeds the number of pods while

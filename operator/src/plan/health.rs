@@ -1,6 +1,7 @@
 //! The health of one member and its pod, as the concerns judge it before they disrupt any member.
 
 use crate::observed::{MemberPhase, Observed};
+use crate::reason::WaitReason;
 
 use super::facts::{has_caught_up, state};
 use super::{Context, Step};
@@ -48,7 +49,7 @@ pub(super) fn await_member(context: Context<'_>, ordinal: u32) -> Step {
             None => "its pod does not exist".to_owned(),
         },
     };
-    Step::wait("AwaitMember", format!("no other member is updated until {pod} serves: {why}"))
+    Step::wait(WaitReason::AwaitMember, format!("no other member is updated until {pod} serves: {why}"))
 }
 
 /// Why a pod is not running, unless it is ready or merely starting.

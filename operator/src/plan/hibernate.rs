@@ -3,6 +3,7 @@
 
 use crate::desired::Desired;
 use crate::observed::{Observed, ObservedRecord};
+use crate::reason::WaitReason;
 
 use super::{Action, Context, Step, backup_first, children, identity, operation, request, resize, terminating};
 
@@ -37,7 +38,7 @@ fn end_replacement(context: Context<'_>) -> Option<Step> {
 
 fn await_termination(context: Context<'_>) -> Option<Step> {
     let pods = context.observed.pods.len();
-    (pods > 0).then(|| Step::wait("AwaitPods", format!("{pods} pods are terminating")))
+    (pods > 0).then(|| Step::wait(WaitReason::AwaitPods, format!("{pods} pods are terminating")))
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 use crate::crd::id::Id;
 use crate::desired::claim::Claim;
 use crate::observed::{Child, MemberPhase, MemberState, Observed, ObservedRecord, ObservedVolume};
+use crate::reason::{StallReason, WaitReason};
 use crate::record::Record;
 
 use super::facts::{answered, has_its_claims};
@@ -12,7 +13,7 @@ use super::{Action, Context, Step, advice, copies, lost_record, version};
 /// Checks that the volumes and pods belong to this `QuorateCluster`.
 pub(super) fn owner(context: Context<'_>) -> Option<Step> {
     let disks = match &context.observed.record {
-        ObservedRecord::Unusable { reason } => Some(Step::stall("LatchUnusable", reason.clone())),
+        ObservedRecord::Unusable { reason } => Some(Step::stall(StallReason::LatchUnusable, reason.clone())),
         ObservedRecord::Absent => without_record(context),
         ObservedRecord::Present { record, resource_version } => {
             another_owner(context, record, resource_version).or_else(|| other_volumes(context, record))
@@ -33,7 +34,7 @@ pub(super) fn members(context: Context<'_>) -> Option<Step> {
 /// Stalls on a foreign StatefulSet with our name, whose pods would be mistaken for ours.
 fn another_statefulset(context: Context<'_>) -> Option<Step> {
     let mut drift = context.observed.drift.iter().filter(|drift| drift.child == Child::StatefulSet);
-    drift.find_map(|drift| Some(Step::stall("NameConflict", drift.conflict.clone()?)))
+    drift.find_map(|drift| Some(Step::stall(StallReason::NameConflict, drift.conflict.clone()?)))
 }
 
 /// Invariant: any evidence of an existing cluster forbids bootstrap.
@@ -49,7 +50,10 @@ fn without_record(context: Context<'_>) -> Option<Step> {
     let trace = match trace {
         Trace::Cluster(trace) => trace,
         Trace::Refused { ordinal, refusal } => {
-            return Some(Step::stall("DirectoryRefused", format!("{}: {refusal}", context.desired.pod(ordinal))));
+            return Some(Step::stall(
+                StallReason::DirectoryRefused,
+                format!("{}: {refusal}", context.desired.pod(ordinal)),
+            ));
         }
     };
     let name = context.desired.record_name();
@@ -59,7 +63,7 @@ fn without_record(context: Context<'_>) -> Option<Step> {
             Step::act(Action::RestoreRecord(Box::new(record)), why)
         }
         Err(awaited) => Step::stall(
-            "LatchMissing",
+            StallReason::LatchMissing,
             format!(
                 "ConfigMap {name} is missing, but {trace}, so a cluster exists and no new one is bootstrapped; \
                  {awaited}. To start over instead, create a QuorateCluster with another name"
@@ -100,7 +104,7 @@ fn another_owner(context: Context<'_>, record: &Record, resource_version: &str) 
     }
     let cluster = record.cluster_id;
     if desired.adopt != Some(cluster) {
-        return Some(Step::stall("DisksOfAnotherCluster", retained(context, cluster)));
+        return Some(Step::stall(StallReason::DisksOfAnotherCluster, retained(context, cluster)));
     }
     // Checked before adoption: while the record still names the previous owner, another object can take over its CAs.
     if let Some(step) = other_volumes(context, record) {
@@ -113,11 +117,11 @@ fn another_owner(context: Context<'_>, record: &Record, resource_version: &str) 
             "StatefulSet {name} has no owner, as after `kubectl delete --cascade=orphan`: run `kubectl delete -n \
              {namespace} statefulset/{name}`. Its pods are then recreated on their existing volumes"
         );
-        return Some(Step::stall("NameConflict", message));
+        return Some(Step::stall(StallReason::NameConflict, message));
     }
     if left.is_some() {
         return Some(Step::wait(
-            "AwaitPredecessor",
+            WaitReason::AwaitPredecessor,
             "the StatefulSet of the earlier QuorateCluster is still being deleted",
         ));
     }
@@ -165,7 +169,7 @@ fn other_volumes(context: Context<'_>, record: &Record) -> Option<Step> {
         _ => return None,
     };
     Some(Step::stall(
-        "WalStorageDiffers",
+        StallReason::WalStorageDiffers,
         format!(
             "the members of cluster {} have {has}, which cannot be changed: delete this QuorateCluster \
              (storage.retention.whenDeleted: Retain) and create it {remedy}",
@@ -182,7 +186,7 @@ fn copied_disk(context: Context<'_>, record: &Record) -> Option<Step> {
         let (pod, claim) = (context.desired.pod(ordinal), context.desired.claim(claim, ordinal));
         let remedy = without_original(context, record, ordinal);
         Some(Step::stall(
-            "CopiedDisk",
+            StallReason::CopiedDisk,
             format!(
                 "{pod} runs on a copy of its volume: PVC {claim} has UID {}, but the member was admitted on \
                  {admitted}. The copy may lack acknowledged writes. Restore the original PVC{remedy}",
@@ -250,7 +254,7 @@ fn foreign_member(context: Context<'_>, record: &Record) -> Option<Step> {
         let is_expected = record.recovers(&state.disk_id);
         if let Some(cluster) = state.cluster_id.filter(|cluster| *cluster != record.cluster_id && !is_expected) {
             return Some(Step::stall(
-                "ForeignMember",
+                StallReason::ForeignMember,
                 format!(
                     "{} serves cluster {cluster}, but this is cluster {}: its PVC belongs to another cluster. \
                      Restore the original PVC or, to get an empty one, {}",
@@ -264,7 +268,7 @@ fn foreign_member(context: Context<'_>, record: &Record) -> Option<Step> {
     let configuration = context.observed.configuration.as_ref()?;
     let unknown = configuration.members.iter().find(|member| context.desired.ordinal(&member.name).is_none())?;
     Some(Step::stall(
-        "UnknownMember",
+        StallReason::UnknownMember,
         format!(
             "member {} ({:?}) was not added by the operator: remove it with `quoratectl member remove {}`",
             unknown.id, unknown.name, unknown.id

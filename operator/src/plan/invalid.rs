@@ -6,6 +6,7 @@ use crate::crd::quantity;
 use crate::desired::Desired;
 use crate::desired::claim::Claim;
 use crate::observed::Observed;
+use crate::reason::StallReason;
 use crate::record::Phase;
 
 use super::lanes::{self, Concern};
@@ -31,7 +32,7 @@ const KEPT: [Concern; 13] = [
 /// The `InvalidSpec` stall, followed by the steps of the lanes that continue.
 pub(super) fn ask(context: Context<'_>, why: &str) -> Vec<LaneStep> {
     let Context { desired, observed, .. } = context;
-    let mut answers = vec![LaneStep { lane: Lane::Settings, step: Step::stall("InvalidSpec", why) }];
+    let mut answers = vec![LaneStep { lane: Lane::Settings, step: Step::stall(StallReason::InvalidSpec, why) }];
     let is_act = |step: &Step| matches!(step, Step::Act { .. });
     if desired.paused {
         let step = Some(pause::next(context)).filter(is_act);

@@ -3,6 +3,7 @@
 
 use crate::crd::{VolumePolicy, id};
 use crate::observed::{Configuration, ConfiguredMember, MemberPhase, MemberState, ObservedRecord};
+use crate::reason::{StallReason, WaitReason};
 use crate::record::{Disk, Operation, Record, RemovalReason, Work};
 
 use super::bootstrap::{self, await_pod, mark};
@@ -11,9 +12,6 @@ use super::guard::{self, Guard, Votes, guard, is_removed};
 use super::{
     Action, Context, MembershipChange, Step, advice, disruption, operation, remove, replace, stuck, terminating, update,
 };
-
-/// Reason of the only wait during which a learner makes progress without intervention.
-const AWAIT_CATCH_UP: &str = "AwaitCatchUp";
 
 pub(super) fn next(context: Context<'_>) -> Option<Step> {
     go_on(context).filter(|step| !stuck::gives_way(context, step))
@@ -60,7 +58,7 @@ impl<'a> Join<'a> {
                 }
             }
             (Some(learner), _) => Step::stall(
-                "UnknownMember",
+                StallReason::UnknownMember,
                 format!(
                     "learner {} is not the member that the operator is adding: remove it with `quoratectl member \
                      remove {}`",
@@ -76,7 +74,7 @@ impl<'a> Join<'a> {
     fn hangs(&self, step: &Step) -> bool {
         let is_late = self.operation.deadline.is_some_and(|deadline| deadline <= self.context.now);
         match step {
-            Step::Wait { reason, .. } => *reason != AWAIT_CATCH_UP || is_late,
+            Step::Wait { reason, .. } => *reason != WaitReason::AwaitCatchUp || is_late,
             Step::Stall(_) => true,
             _ => false,
         }
@@ -104,11 +102,15 @@ impl<'a> Join<'a> {
                 let action = Action::SetAside { ordinal: self.ordinal, owner_uid: state.owner_uid.clone() };
                 return Step::act(action, "the disk belongs to a removed member");
             }
-            MemberPhase::Refused => return Step::stall("DirectoryRefused", format!("{pod}: {}", state.refusal)),
-            MemberPhase::Starting => return Step::wait("AwaitPod", format!("{pod} is opening its data directory")),
+            MemberPhase::Refused => {
+                return Step::stall(StallReason::DirectoryRefused, format!("{pod}: {}", state.refusal));
+            }
+            MemberPhase::Starting => {
+                return Step::wait(WaitReason::AwaitPod, format!("{pod} is opening its data directory"));
+            }
             MemberPhase::Running | MemberPhase::AwaitingAdoption | MemberPhase::Fenced => {
                 return Step::stall(
-                    "DiskInUse",
+                    StallReason::DiskInUse,
                     format!(
                         "{pod} must join on an empty disk, but its disk belongs to a member that is not in the \
                          configuration: {}",
@@ -182,8 +184,10 @@ impl<'a> Join<'a> {
             MemberPhase::Running if state.member_id == Some(learner.id) => self.promote(learner, state),
             MemberPhase::Removed => self.roll_back(disk, "the learner's data directory is marked as removed"),
             MemberPhase::Refused if !has_its_claims => self.roll_back(disk, "the learner's WAL is lost"),
-            MemberPhase::Refused => Step::stall("DirectoryRefused", format!("{}: {}", learner.name, state.refusal)),
-            _ => Step::wait("AwaitPod", format!("{} is starting", learner.name)),
+            MemberPhase::Refused => {
+                Step::stall(StallReason::DirectoryRefused, format!("{}: {}", learner.name, state.refusal))
+            }
+            _ => Step::wait(WaitReason::AwaitPod, format!("{} is starting", learner.name)),
         }
     }
 
@@ -191,17 +195,17 @@ impl<'a> Join<'a> {
         // A voter with a full volume raises the quorum, and acknowledges no writes.
         if state.disk_full {
             let message = format!("{} is not promoted while its volume is full; see StorageHealthy", learner.name);
-            return Step::wait(AWAIT_CATCH_UP, message);
+            return Step::wait(WaitReason::AwaitCatchUp, message);
         }
         if !has_caught_up(self.context.observed, learner.id, state) {
-            return Step::wait(AWAIT_CATCH_UP, format!("{} is {}", learner.name, state.behind()));
+            return Step::wait(WaitReason::AwaitCatchUp, format!("{} is {}", learner.name, state.behind()));
         }
         if let Some(step) = super::tune::before_vote(self.context, self.record, self.ordinal, state) {
             return step;
         }
         let Context { observed, facts, .. } = self.context;
         if observed.pods.get(&self.ordinal).is_some_and(|pod| pod.deleting) {
-            return Step::wait("AwaitPod", format!("{} is terminating", learner.name));
+            return Step::wait(WaitReason::AwaitPod, format!("{} is terminating", learner.name));
         }
         if let Some(step) = disruption::await_settled(self.context) {
             return step;
@@ -210,7 +214,7 @@ impl<'a> Join<'a> {
         let after = Votes { voters: before.voters + 1, healthy: before.healthy + 1 };
         match guard::votes(before, after) {
             Err(refusal) if !is_removed(Guard::Votes) => {
-                Step::wait("AwaitVoters", format!("{} is not promoted: {refusal}", learner.name))
+                Step::wait(WaitReason::AwaitVoters, format!("{} is not promoted: {refusal}", learner.name))
             }
             _ => self.change(MembershipChange::Promote(learner.id), "it has caught up"),
         }

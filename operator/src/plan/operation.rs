@@ -7,6 +7,7 @@ use ulid::Ulid;
 use crate::crd::whole_seconds;
 use crate::desired::Desired;
 use crate::observed::ObservedRecord;
+use crate::reason::{StallReason, WaitReason};
 use crate::record::{Operation, Record, Work};
 
 use super::bootstrap::FIRST_MEMBER;
@@ -125,13 +126,16 @@ pub(super) fn overdue(context: Context<'_>, answers: &[LaneStep]) -> Option<Stal
     let deadline = whole_seconds(deadline).0;
     let message =
         format!("{kind} of {pod}{id} missed its deadline {deadline}: {awaited}; {remedy}. The operator keeps retrying");
-    Some(Stall { reason: "OperationOverdue", message })
+    Some(Stall::new(StallReason::OperationOverdue, message))
 }
 
 /// Like `overdue`, for the first pod, which has no operation.
 fn first_pod_overdue(context: Context<'_>, step: &Step) -> Option<Stall> {
     let Context { desired, observed, now, .. } = context;
-    let Step::Wait { reason: reason @ "AwaitPod", message } = step else { return None };
+    let Step::Wait { reason, message } = step else { return None };
+    if *reason != WaitReason::AwaitPod {
+        return None;
+    }
     let since = match observed.pods.get(&FIRST_MEMBER) {
         Some(pod) => pod.readiness_since,
         None => observed.refused_pods.get(&FIRST_MEMBER).map(|refused| refused.since),
@@ -140,7 +144,7 @@ fn first_pod_overdue(context: Context<'_>, step: &Step) -> Option<Stall> {
     let (pod, remedy) = (desired.pod(FIRST_MEMBER), remedy_of_wait(reason, context, FIRST_MEMBER));
     let deadline = whole_seconds(deadline).0;
     let message = format!("{pod} missed its startup deadline {deadline}: {message}; {remedy}, or correct the spec");
-    Some(Stall { reason: "OperationOverdue", message })
+    Some(Stall::new(StallReason::OperationOverdue, message))
 }
 
 fn remedy_of_action(action: &Action, pod: &str) -> String {
@@ -154,16 +158,22 @@ fn remedy_of_action(action: &Action, pod: &str) -> String {
 
 fn remedy_of_wait(reason: &str, context: Context<'_>, ordinal: u32) -> String {
     let (pod, claims) = (context.desired.pod(ordinal), context.desired.claims(ordinal).join(" "));
-    match reason {
-        "AwaitPod" => format!("see `kubectl describe pod {pod}` and the pod's log for the cause"),
-        "AwaitVolume" => format!("see `kubectl describe pvc {claims}` for its finalizers and its provisioner"),
-        "AwaitCatchUp" => format!(
+    match WaitReason::parse(reason) {
+        Some(WaitReason::AwaitPod) => format!("see `kubectl describe pod {pod}` and the pod's log for the cause"),
+        Some(WaitReason::AwaitVolume) => {
+            format!("see `kubectl describe pvc {claims}` for its finalizers and its provisioner")
+        }
+        Some(WaitReason::AwaitCatchUp) => format!(
             "see the logs of {pod} and of the leader: the volume may be too small for a snapshot, or the network \
              or a disk may be slow"
         ),
-        "AwaitBudget" => format!("see `kubectl describe pdb {}` and kube-controller-manager", context.desired.name),
-        "AwaitMember" => "see the member's pod and its log for the cause".to_owned(),
-        "AwaitQuorum" | "AwaitVoters" | "AwaitMembers" => "bring back the members that do not respond".to_owned(),
+        Some(WaitReason::AwaitBudget) => {
+            format!("see `kubectl describe pdb {}` and kube-controller-manager", context.desired.name)
+        }
+        Some(WaitReason::AwaitMember) => "see the member's pod and its log for the cause".to_owned(),
+        Some(WaitReason::AwaitQuorum | WaitReason::AwaitVoters | WaitReason::AwaitMembers) => {
+            "bring back the members that do not respond".to_owned()
+        }
         _ => format!("see the logs of {pod} and of the operator"),
     }
 }

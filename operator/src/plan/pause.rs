@@ -6,6 +6,7 @@ use jiff::Timestamp;
 
 use crate::desired::Desired;
 use crate::observed::{Child, Observed, ObservedRecord};
+use crate::reason::WaitReason;
 use crate::record::{Record, Work};
 
 use super::{Action, Context, Facts, Step, children, disruption, operation, serving};
@@ -26,7 +27,7 @@ pub fn shutdown(desired: &Desired, observed: &Observed, now: Timestamp) -> Step 
     let Some((record, _)) = own_record(context).filter(|_| !desired.deleting) else { return Step::Paused };
     let is_being_recreated = |ordinal: u32| observed.pods.get(&ordinal).is_none_or(|pod| pod.deleting);
     if let Some(turn) = record.editions.turn.filter(|turn| is_being_recreated(turn.ordinal)) {
-        return Step::wait("AwaitPod", format!("{} is being recreated", desired.pod(turn.ordinal)));
+        return Step::wait(WaitReason::AwaitPod, format!("{} is being recreated", desired.pod(turn.ordinal)));
     }
     let next = cancel_update(context).or_else(|| revert_template(context));
     next.or_else(|| serving::bring_back(context)).or_else(|| disruption::while_paused(context)).unwrap_or(Step::Paused)

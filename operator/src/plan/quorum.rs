@@ -3,6 +3,7 @@
 //! (`request::recovery`).
 
 use crate::observed::MemberPhase;
+use crate::reason::{StallReason, WaitReason};
 
 use super::facts::{answered, state};
 use super::{Context, Step};
@@ -12,7 +13,7 @@ pub(super) fn next(context: Context<'_>) -> Option<Step> {
         return None;
     }
     if context.facts.is_beyond_return() {
-        return Some(Step::stall("DisksLost", disks_lost(context)));
+        return Some(Step::stall(StallReason::DisksLost, disks_lost(context)));
     }
     let Context { desired, observed, facts, .. } = context;
     let fenced = answered(observed).filter(|(_, state)| state.phase == MemberPhase::Fenced);
@@ -22,10 +23,10 @@ pub(super) fn next(context: Context<'_>) -> Option<Step> {
         pods => format!("{} would respond if the QuorateOperation that fences it were deleted", pods.join(", ")),
     };
     if facts.voters.is_empty() {
-        return Some(Step::wait("AwaitQuorum", "no member responds yet"));
+        return Some(Step::wait(WaitReason::AwaitQuorum, "no member responds yet"));
     }
     Some(Step::wait(
-        "AwaitQuorum",
+        WaitReason::AwaitQuorum,
         format!(
             "{} of {} voters are healthy, and a quorum needs {}; {remedy}",
             facts.healthy.len(),

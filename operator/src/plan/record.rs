@@ -2,6 +2,7 @@
 //! The configuration is authoritative; the record is the fallback when there is no quorum.
 
 use crate::observed::{Configuration, ObservedRecord};
+use crate::reason::StallReason;
 use crate::record::{Disk, Operation, Record, RecordedMember, Work};
 
 use super::guard::{Guard, guard};
@@ -37,7 +38,7 @@ fn members(
         let Some(ordinal) = context.desired.ordinal(&member.name) else { continue };
         let Some(disk) = disk_of(record, ordinal, member.id) else {
             return Err(Box::new(Step::stall(
-                "UnknownMember",
+                StallReason::UnknownMember,
                 format!(
                     "member {} ({}) is in the configuration but not in the record: remove it with `quoratectl member remove {}`",
                     member.id, member.name, member.id

@@ -6,6 +6,7 @@ use jiff::SignedDuration;
 use crate::crd::VolumePolicy;
 use crate::desired::claim::Claim;
 use crate::observed::{Configuration, ObservedRecord, ObservedVolume};
+use crate::reason::{StallReason, WaitReason};
 use crate::record::{Disk, Record, RemovalReason, Work};
 
 use super::facts::state;
@@ -69,7 +70,7 @@ fn remove(
             return cancel(context, "another member must be removed or replaced first");
         }
         if let Some(refusal) = refusal {
-            return Step::stall("MembershipGuard", format!("cannot remove {pod}: {refusal}"));
+            return Step::stall(StallReason::MembershipGuard, format!("cannot remove {pod}: {refusal}"));
         }
         let operation = context.observed.record.record().and_then(|record| record.operation.as_ref());
         let leaving = "its member is about to leave the cluster";
@@ -95,7 +96,9 @@ pub(super) fn release_volumes(context: Context<'_>, ordinal: u32) -> Step {
     match context.observed.pods.get(&ordinal) {
         Some(pod) if !pod.deleting => Step::act(Action::delete_pod(ordinal, pod), "its PVC is being deleted"),
         Some(_) => await_termination(context, ordinal),
-        None => Step::wait("AwaitVolume", format!("the PVC of {} is being deleted", context.desired.pod(ordinal))),
+        None => {
+            Step::wait(WaitReason::AwaitVolume, format!("the PVC of {} is being deleted", context.desired.pod(ordinal)))
+        }
     }
 }
 
@@ -112,7 +115,7 @@ fn await_termination(context: Context<'_>, ordinal: u32) -> Step {
             Action::ForceDeletePod { ordinal, uid: pod.uid.clone() },
             "it is not a member, and its node did not confirm the deletion within the grace period",
         ),
-        None => Step::wait("AwaitPod", format!("{} is terminating", context.desired.pod(ordinal))),
+        None => Step::wait(WaitReason::AwaitPod, format!("{} is terminating", context.desired.pod(ordinal))),
     }
 }
 
@@ -136,7 +139,7 @@ fn retire(
             "{} is deleted after the members with higher ordinals have been removed",
             context.desired.pod(ordinal)
         );
-        return Step::wait("AwaitMembers", message);
+        return Step::wait(WaitReason::AwaitMembers, message);
     }
     let pod = observed.pods.get(&ordinal);
     let deletes = reason != RemovalReason::ScaleIn || context.desired.storage.when_scaled == VolumePolicy::Delete;
@@ -154,7 +157,10 @@ fn retire(
     if !left.is_empty() {
         // Invariant: the volumes of a current member are never deleted.
         if !guard(Guard::MemberGone, gone) {
-            return Step::stall("MembershipGuard", format!("member {} is still in the configuration", disk.member_id));
+            return Step::stall(
+                StallReason::MembershipGuard,
+                format!("member {} is still in the configuration", disk.member_id),
+            );
         }
         if let Some((claim, volume)) = left.into_iter().find(|(_, volume)| !volume.deleting) {
             let (uid, resource_version) = (volume.uid.clone(), volume.resource_version.clone());
@@ -171,7 +177,7 @@ fn retire(
     if is_unwanted && observed.statefulset.as_ref().is_some_and(|set| !set.settled) {
         let message =
             format!("the StatefulSet controller has not yet seen that {} is scaled in", context.desired.pod(ordinal));
-        return Step::wait("AwaitPod", message);
+        return Step::wait(WaitReason::AwaitPod, message);
     }
     let action = operation::write(record, resource_version, None, "the operation is done");
     Step::act(action, "the member, its pod and its volumes are cleaned up")

@@ -10,6 +10,7 @@ use jiff::SignedDuration;
 use crate::desired::claim::Claim;
 use crate::desired::{Desired, quantity_bytes};
 use crate::observed::{Observed, ObservedRecord, ObservedVolume};
+use crate::reason::{StallReason, WaitReason};
 use crate::record::Work;
 
 use super::facts::{is_full, state};
@@ -63,7 +64,7 @@ fn await_expansion(context: Context<'_>, claim: Claim, ordinal: u32, volume: &Ob
     let is_urgent =
         is_joining(context, ordinal) || is_full(observed, ordinal) && !terminating::includes(observed, ordinal);
     if !is_urgent {
-        return Step::wait("AwaitResize", message);
+        return Step::wait(WaitReason::AwaitResize, message);
     }
     // A QuorateOperation waits for a joining member, and fails if another volume is full too.
     let (namespace, pod) = (&desired.namespace, desired.pod(ordinal));
@@ -72,8 +73,8 @@ fn await_expansion(context: Context<'_>, claim: Claim, ordinal: u32, volume: &Ob
     );
     match is_full(observed, ordinal) && volume.resized_at.is_some_and(|at| now.duration_since(at) >= EXPANSION_TIMEOUT)
     {
-        true => Step::stall("DiskFull", message),
-        false => Step::wait("AwaitResize", message),
+        true => Step::stall(StallReason::DiskFull, message),
+        false => Step::wait(WaitReason::AwaitResize, message),
     }
 }
 

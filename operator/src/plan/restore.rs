@@ -10,6 +10,7 @@
 use crate::crd::id;
 use crate::desired::restore;
 use crate::observed::{JobState, MemberPhase, ObservedRecord, Restored, failure};
+use crate::reason::{StallReason, WaitReason};
 use crate::record::{Phase, Record, RecordedMember};
 
 use super::facts::state;
@@ -29,14 +30,14 @@ pub(super) fn next(context: Context<'_>) -> Option<Step> {
     if restore::source(desired).is_none() {
         let message =
             "spec.bootstrap has no destination, and there is no spec.backup to take one from: set one of them";
-        return Some(Step::stall("RestoreFailed", message));
+        return Some(Step::stall(StallReason::RestoreFailed, message));
     }
     let name = restore::restore_name(desired);
     let Some(seen) = &observed.restoration else {
         return Some(Step::act(Action::Restore, "spec.bootstrap requests a restore"));
     };
     if seen.deleting || seen.owner_uid != desired.uid {
-        return Some(Step::wait("AwaitRestore", format!("an earlier Job {name} is being deleted")));
+        return Some(Step::wait(WaitReason::AwaitRestore, format!("an earlier Job {name} is being deleted")));
     }
     let is_outdated = seen.made_of != restore::restore_made_of(desired);
     match &seen.state {
@@ -46,10 +47,10 @@ pub(super) fn next(context: Context<'_>) -> Option<Step> {
             Some(Step::act(action, "the spec was changed"))
         }
         JobState::Running { trouble } if trouble.is_empty() => Some(Step::wait(
-            "AwaitRestore",
+            WaitReason::AwaitRestore,
             format!("{} is being restored; see `kubectl logs job/{name}`", desired.pod(FIRST)),
         )),
-        JobState::Running { trouble } => Some(Step::wait("AwaitRestore", format!("Job {name}: {trouble}"))),
+        JobState::Running { trouble } => Some(Step::wait(WaitReason::AwaitRestore, format!("Job {name}: {trouble}"))),
         JobState::Failed { said, why } => {
             let message = failure(said.as_deref(), why).message;
             let is_too_small = NO_SPACE.iter().any(|said| message.contains(said));
@@ -58,7 +59,7 @@ pub(super) fn next(context: Context<'_>) -> Option<Step> {
                 "{first}the restore is retried after ten minutes, or immediately after a change of \
                  spec.bootstrap or `kubectl delete job {name}`"
             );
-            Some(Step::stall("RestoreFailed", format!("the restore failed: {message}; {remedy}")))
+            Some(Step::stall(StallReason::RestoreFailed, format!("the restore failed: {message}; {remedy}")))
         }
     }
 }
@@ -67,7 +68,7 @@ pub(super) fn next(context: Context<'_>) -> Option<Step> {
 fn abort(context: Context<'_>) -> Option<Step> {
     let (seen, name) = (context.observed.restoration.as_ref()?, restore::restore_name(context.desired));
     match seen.state {
-        _ if seen.deleting => Some(Step::wait("AwaitRestore", format!("Job {name} is being deleted"))),
+        _ if seen.deleting => Some(Step::wait(WaitReason::AwaitRestore, format!("Job {name} is being deleted"))),
         JobState::Running { .. } => {
             let action = Action::DeleteRestoration { name, uid: seen.uid.clone() };
             Some(Step::act(action, "the volumes of an earlier cluster exist and take precedence"))

@@ -9,6 +9,7 @@ use crate::crd::id::Id;
 use crate::desired::claim::Claim;
 use crate::desired::{Desired, Limits};
 use crate::observed::{MEBIBYTE, MemberPhase, MemberState, Observed, ObservedVolume};
+use crate::reason::ConditionReason;
 
 use super::facts::answered;
 use super::{Action, Context, Facts, Step};
@@ -44,12 +45,16 @@ pub enum Shortage {
 impl Shortage {
     /// The reason in the condition.
     pub fn reason(&self) -> &'static str {
+        self.condition_reason().as_str()
+    }
+
+    pub(crate) fn condition_reason(&self) -> ConditionReason {
         match self {
-            Self::Enlarge { .. } | Self::Enlarging { .. } => "Enlarging",
-            Self::DiskFull { .. } | Self::LogDiskFull { .. } => "DiskFull",
-            Self::Compact { .. } => "Compacting",
-            Self::Disarm { .. } => "Disarming",
-            Self::QuotaReached { .. } | Self::QuotaReachedEarlier { .. } => "QuotaReached",
+            Self::Enlarge { .. } | Self::Enlarging { .. } => ConditionReason::Enlarging,
+            Self::DiskFull { .. } | Self::LogDiskFull { .. } => ConditionReason::DiskFull,
+            Self::Compact { .. } => ConditionReason::Compacting,
+            Self::Disarm { .. } => ConditionReason::Disarming,
+            Self::QuotaReached { .. } | Self::QuotaReachedEarlier { .. } => ConditionReason::QuotaReached,
         }
     }
 

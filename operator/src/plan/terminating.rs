@@ -3,6 +3,7 @@
 
 use crate::desired::Desired;
 use crate::observed::Observed;
+use crate::reason::StallReason;
 use crate::record::Disk;
 
 use super::guard::{Guard, VOTERS_MIN, is_removed};
@@ -53,11 +54,8 @@ pub(super) fn due(context: Context<'_>) -> impl Iterator<Item = u32> {
 pub(crate) fn warning(desired: &Desired, observed: &Observed) -> Option<Stall> {
     let has_pod = |ordinal: &u32| observed.pods.get(ordinal).is_some_and(|pod| !pod.deleting && !desired.deleting);
     let pods: Vec<String> = members(observed).filter(has_pod).map(|ordinal| desired.pod(ordinal)).collect();
-    (!pods.is_empty()).then(|| Stall {
-        reason: "VolumeTerminating",
-        message: format!(
+    (!pods.is_empty()).then(|| { let message = format!(
             "the PVCs of {} are terminating: do not delete these pods, or their data is lost. Evictions, rolling updates and hibernation are blocked until the operator has replaced these members",
             pods.join(", ")
-        ),
-    })
+        ); Stall::new(StallReason::VolumeTerminating, message) })
 }

@@ -3,6 +3,7 @@
 use jiff::SignedDuration;
 
 use crate::observed::{Observed, ObservedPod};
+use crate::reason::WaitReason;
 
 use super::facts::{is_full, staying};
 use super::guard::{self, Guard, Refusal, VOTERS_MIN, Votes, guard, is_removed};
@@ -34,7 +35,7 @@ pub(super) fn may_go(context: Context<'_>, ordinal: u32, pod: &ObservedPod) -> R
             return Ok(());
         }
         let message = format!("{} is recreated once more of the other members respond", desired.pod(ordinal));
-        return Err(Obstacle::Passing(Box::new(Step::wait("AwaitMember", message))));
+        return Err(Obstacle::Passing(Box::new(Step::wait(WaitReason::AwaitMember, message))));
     }
     if let Some(why) = terminating::hindrance(context) {
         return Err(Obstacle::Lasting(why));

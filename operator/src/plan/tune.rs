@@ -5,6 +5,7 @@
 use crate::crd::raft::Timers;
 use crate::desired::Desired;
 use crate::observed::{MemberPhase, MemberState, ObservedRecord};
+use crate::reason::WaitReason;
 use crate::record::{self, Record, Tuning};
 
 use super::facts::answered;
@@ -125,7 +126,7 @@ fn push_timers(context: Context<'_>, record: &Record) -> Option<Step> {
             continue;
         };
         if !all_present {
-            return Some(Step::wait("AwaitMembers", "timers are changed only while all members are healthy"));
+            return Some(Step::wait(WaitReason::AwaitMembers, "timers are changed only while all members are healthy"));
         }
         let (generation, timers) = (phase.push(tuning), phase.timers(state.timers, tuning.timers));
         return Some(Step::act(Action::SetTimers { ordinal, generation, timers }, "the timers of all members change"));

@@ -5,6 +5,7 @@ use jiff::SignedDuration;
 
 use crate::crd::GROUP;
 use crate::observed::MemberPhase;
+use crate::reason::StallReason;
 use crate::record::Work;
 
 use super::facts::state;
@@ -18,7 +19,7 @@ const UNAVAILABLE_MAX: SignedDuration = SignedDuration::from_mins(5);
 pub(super) fn stall(context: Context<'_>) -> Option<Stall> {
     context.observed.configuration.as_ref()?;
     let message = joining(context).or_else(|| voters(context))?;
-    Some(Stall { reason: "MemberUnavailable", message })
+    Some(Stall::new(StallReason::MemberUnavailable, message))
 }
 
 fn is_unavailable(context: Context<'_>, ordinal: u32) -> bool {

@@ -4,6 +4,7 @@
 
 use crate::crd::UpdateStrategy;
 use crate::observed::ObservedRecord;
+use crate::reason::{StallReason, WaitReason};
 use crate::record::{Operation, Record, Work};
 
 use super::facts::{answered, defragmenting, is_full, state};
@@ -12,9 +13,7 @@ use super::tolerance::{Obstacle, may_go};
 use super::{Action, Context, Step, backup_first, depart, operation, stuck, template};
 
 /// Reasons of waits that end only when an administrator lets the update continue.
-const UPDATE_PAUSED: &str = "UpdatePaused";
-const CANARY: &str = "Canary";
-const MANUAL: &str = "Manual";
+const HELD: [WaitReason; 3] = [WaitReason::UpdatePaused, WaitReason::Canary, WaitReason::Manual];
 
 pub(super) fn next(context: Context<'_>) -> Option<Step> {
     let ObservedRecord::Present { record, resource_version } = &context.observed.record else { return None };
@@ -31,8 +30,8 @@ pub(super) fn next(context: Context<'_>) -> Option<Step> {
 /// Whether an update is running or waits for its next member. An update that waits for an administrator does not count.
 pub(super) fn is_under_way(context: Context<'_>) -> bool {
     next(context).is_some_and(|step| match step {
-        Step::Wait { reason, .. } => ![UPDATE_PAUSED, CANARY, MANUAL].contains(&reason),
-        Step::Stall(stall) => stall.reason != backup_first::FAILED,
+        Step::Wait { reason, .. } => HELD.iter().all(|held| reason != *held),
+        Step::Stall(stall) => stall.reason != StallReason::BackupFailed,
         _ => true,
     })
 }
@@ -86,7 +85,7 @@ impl Update<'_> {
             let pod = desired.pod(ordinal);
             let message =
                 format!("{pod} is updated to {version} once the NOSPACE alarm is cleared; see StorageHealthy");
-            return Some(Step::wait("AwaitAlarm", message));
+            return Some(Step::wait(WaitReason::AwaitAlarm, message));
         }
         if let Some(other) = facts.voters.keys().find(|other| !is_whole(context, **other) || is_full(observed, **other))
         {
@@ -99,24 +98,24 @@ impl Update<'_> {
         // The disk of a defragmenting member is already busy.
         if let Some(other) = defragmenting(observed, facts) {
             let message = format!("{pod} is updated once {} has been defragmented", desired.pod(other));
-            return Some(Step::wait("AwaitDefragmentation", message));
+            return Some(Step::wait(WaitReason::AwaitDefragmentation, message));
         }
         // Draining is pointless while the StatefulSet controller does not process templates.
         if observed.statefulset.as_ref().is_none_or(|set| !set.settled) {
             let message = format!("{pod} is updated once the StatefulSet controller has seen the current pod template");
-            return Some(Step::wait("AwaitTemplate", message));
+            return Some(Step::wait(WaitReason::AwaitTemplate, message));
         }
         // Its volume may be bound to that node, and the member would then be down until the node is uncordoned.
         if let Some(node) = observed.cordoned_nodes.get(&ordinal) {
             let message = format!("{pod} is updated once its node is schedulable again: `kubectl uncordon {node}`");
-            return Some(Step::wait("AwaitNode", message));
+            return Some(Step::wait(WaitReason::AwaitNode, message));
         }
         // Do not start an operation that would be cancelled immediately.
         match may_go(context, ordinal, observed.pods.get(&ordinal)?) {
             Ok(()) => {}
             Err(Obstacle::Passing(step)) => return Some(*step),
             Err(Obstacle::Lasting(why)) => {
-                return Some(Step::wait("AwaitMember", format!("{pod} is not yet updated: {why}")));
+                return Some(Step::wait(WaitReason::AwaitMember, format!("{pod} is not yet updated: {why}")));
             }
         }
         if let Some(step) = backup_first::of_update(context, self.record, wanted) {
@@ -135,16 +134,21 @@ impl Update<'_> {
     fn held(&self, first: Option<u32>) -> Option<Step> {
         let desired = self.context.desired;
         if desired.update_paused {
-            return Some(Step::wait(UPDATE_PAUSED, "members are not updated while spec.update.paused is true"));
+            return Some(Step::wait(
+                WaitReason::UpdatePaused,
+                "members are not updated while spec.update.paused is true",
+            ));
         }
         if self.wanted == self.record.editions.proven {
             return None;
         }
         let (reason, message) = match desired.strategy {
             UpdateStrategy::Automatic => return None,
-            UpdateStrategy::Canary => (CANARY, format!("{} is updated; the others follow", desired.pod(first?))),
+            UpdateStrategy::Canary => {
+                (WaitReason::Canary, format!("{} is updated; the others follow", desired.pod(first?)))
+            }
             UpdateStrategy::Manual => {
-                (MANUAL, "members are updated when a QuorateOperation restarts them, or".to_owned())
+                (WaitReason::Manual, "members are updated when a QuorateOperation restarts them, or".to_owned())
             }
         };
         Some(Step::wait(reason, format!("{message} when spec.update.strategy is Automatic")))
@@ -193,7 +197,7 @@ impl Update<'_> {
 fn await_soak(context: Context<'_>, ordinal: u32) -> Step {
     let (pod, seconds) = (context.desired.pod(ordinal), context.desired.soak.as_secs());
     let message = format!("{pod} is updated; the update continues once it has served for {seconds} s");
-    Step::wait("AwaitSoak", message)
+    Step::wait(WaitReason::AwaitSoak, message)
 }
 
 /// Whether an update blocks membership changes, because its pod is about to be deleted, is missing, or is starting.

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use crate::desired::version::Minor;
 use crate::desired::{Desired, Template};
 use crate::observed::{MemberPhase, MemberState, Observed};
+use crate::reason::StallReason;
 use crate::record::{Phase, Record};
 
 use super::facts::{answered, state};
@@ -34,7 +35,7 @@ pub(super) fn refused(context: Context<'_>, record: &Record) -> Option<Step> {
     let is_other = || image(&desired.template) != image(&record.template);
     let misnamed = || misnamed(desired, observed, record).filter(|_| is_other());
     let refusal = unreadable(context, record, version).or_else(too_far).or_else(misnamed);
-    refusal.map(|why| Step::stall("VersionRefused", why))
+    refusal.map(|why| Step::stall(StallReason::VersionRefused, why))
 }
 
 /// An error message if a running member shows that the spec's image does not have the spec's version. A digest

@@ -16,7 +16,6 @@ use crate::desired::{Desired, Template, is_same_quantity, quantity_bytes};
 use crate::observed::{Child, Drift, Observed, ObservedVolume};
 use crate::plan;
 
-pub use crate::compat::in_render::*;
 pub use compare::holds;
 pub use statefulset::{METRICS_PORT, claims_of, edition, is_lenient, made_of, patch as statefulset_patch};
 

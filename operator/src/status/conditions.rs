@@ -11,59 +11,16 @@ use crate::observed::{Bundles, Child, Drift, MemberPhase, ObservedPod};
 use crate::plan::{
     MaintenanceState, Step, awaited_feature_level, is_at_rest, is_hibernating, maintenance_state, misnamed, shortages,
 };
+use crate::reason::{ConditionReason as Reason, StallReason};
 use crate::record::Work;
 use crate::tls::{LeafKind, SecretKind};
 
 use super::problems::{self, decisions};
-use super::{View, variables};
-
-/// Types of conditions.
-pub mod type_ {
-    pub const READY: &str = "Ready";
-    pub const RECONCILING: &str = "Reconciling";
-    pub const STALLED: &str = "Stalled";
-    pub const AVAILABLE: &str = "Available";
-    pub const QUORUM_LOST: &str = "QuorumLost";
-    pub const DEGRADED: &str = "Degraded";
-    pub const UP_TO_DATE: &str = "UpToDate";
-    pub const CERTIFICATES_READY: &str = "CertificatesReady";
-    pub const STORAGE_HEALTHY: &str = "StorageHealthy";
-    pub const CLUSTER_ID_CONSISTENT: &str = "ClusterIDConsistent";
-    pub const PROTECTION_REDUCED: &str = "ProtectionReduced";
-    pub const MAINTAINED: &str = "Maintained";
-    pub const DELETION_PROTECTED: &str = "DeletionProtected";
-    pub const PAUSED: &str = "Paused";
-    /// Present only with `spec.backup`.
-    pub const BACKUP_HEALTHY: &str = "BackupHealthy";
-    /// Present only with `spec.pods.env`.
-    pub(crate) const VARIABLES_RECOGNIZED: &str = "VariablesRecognized";
-    pub const ALL: [&str; 16] = [
-        READY,
-        RECONCILING,
-        STALLED,
-        AVAILABLE,
-        QUORUM_LOST,
-        DEGRADED,
-        UP_TO_DATE,
-        CERTIFICATES_READY,
-        STORAGE_HEALTHY,
-        CLUSTER_ID_CONSISTENT,
-        PROTECTION_REDUCED,
-        MAINTAINED,
-        DELETION_PROTECTED,
-        PAUSED,
-        BACKUP_HEALTHY,
-        VARIABLES_RECOGNIZED,
-    ];
-}
+use super::{View, type_, variables};
 
 /// Longest message. The API server accepts 32768.
 const MESSAGE_CHARS_MAX: usize = 1_024;
 
-/// Reasons for which members are expected to be down.
-const HIBERNATING: &str = "Hibernating";
-const HIBERNATED: &str = "Hibernated";
-const RESUMING: &str = "Resuming";
 /// How long pods may take to start after hibernation before their members count as unhealthy.
 const RESUMING_MAX: SignedDuration = SignedDuration::from_mins(2);
 
@@ -74,7 +31,12 @@ struct Draft {
     message: String,
 }
 
-fn draft(kind: &'static str, holds: bool, reason: &str, message: impl Into<String>) -> Draft {
+fn draft(kind: &'static str, holds: bool, reason: Reason, message: impl Into<String>) -> Draft {
+    repeat(kind, holds, reason.as_str(), message)
+}
+
+/// A condition that repeats the reason of a step, a stall or a backup.
+fn repeat(kind: &'static str, holds: bool, reason: &str, message: impl Into<String>) -> Draft {
     Draft { kind, holds, reason: reason.to_owned(), message: message.into() }
 }
 
@@ -101,22 +63,22 @@ pub(super) fn all(view: &View<'_>) -> Vec<Condition> {
 }
 
 /// Why members are expected to be down: the cluster is hibernated or resuming. A paused cluster ignores the spec.
-pub(super) fn at_rest(view: &View<'_>) -> Option<(&'static str, &'static str)> {
+pub(super) fn at_rest(view: &View<'_>) -> Option<(Reason, &'static str)> {
     let (desired, pods) = (view.desired, &view.observed.pods);
     if is_hibernating(desired, view.observed) {
         return match pods.is_empty() {
-            true => Some((HIBERNATED, "spec.hibernated is true: no pods run, and the volumes are kept")),
+            true => Some((Reason::Hibernated, "spec.hibernated is true: no pods run, and the volumes are kept")),
             false if desired.paused => None,
-            false => Some((HIBERNATING, "spec.hibernated is true: the pods are stopping")),
+            false => Some((Reason::Hibernating, "spec.hibernated is true: the pods are stopping")),
         };
     }
     let before = view.previous?.conditions.iter().find(|one| one.type_ == type_::READY)?;
     let is_new = |since: Timestamp| view.now.duration_since(since) < RESUMING_MAX;
     let starts = |pod: &ObservedPod| pod.readiness_since.is_none_or(is_new) && pod.trouble.is_empty();
-    let was_hibernated = match before.reason.as_str() {
-        HIBERNATING | HIBERNATED => true,
+    let was_hibernated = match Reason::parse(&before.reason) {
+        Some(Reason::Hibernating | Reason::Hibernated) => true,
         // Ready became false when the cluster resumed.
-        RESUMING => is_new(before.last_transition_time.0),
+        Some(Reason::Resuming) => is_new(before.last_transition_time.0),
         _ => false,
     };
     let resumes = was_hibernated
@@ -124,7 +86,7 @@ pub(super) fn at_rest(view: &View<'_>) -> Option<(&'static str, &'static str)> {
         && view.facts.healthy.len() < view.facts.voters.len()
         && view.observed.refused_pods.is_empty()
         && view.observed.pods.values().all(starts);
-    resumes.then_some((RESUMING, "the members are starting after hibernation"))
+    resumes.then_some((Reason::Resuming, "the members are starting after hibernation"))
 }
 
 /// The status of an object with an invalid spec. The other fields keep their previous values.
@@ -134,20 +96,20 @@ pub fn invalid(
     message: &str,
     now: Timestamp,
 ) -> QuorateClusterStatus {
-    stalled_unseen(previous, generation, "InvalidSpec", message, now)
+    stalled_unseen(previous, generation, StallReason::InvalidSpec, message, now)
 }
 
 /// A stalled status for an object of which only the spec was read. The other fields keep their previous values.
 pub(super) fn stalled_unseen(
     previous: Option<&QuorateClusterStatus>,
     generation: i64,
-    reason: &str,
+    reason: StallReason,
     message: &str,
     now: Timestamp,
 ) -> QuorateClusterStatus {
     let mut status = previous.cloned().unwrap_or_default();
     status.observed_generation = Some(generation);
-    let ready = draft(type_::READY, false, reason, message);
+    let ready = repeat(type_::READY, false, reason.as_str(), message);
     replace(&mut status, [ready].into_iter().chain(stall(reason, message)), previous, now);
     status
 }
@@ -156,7 +118,7 @@ pub(super) fn stalled_unseen(
 pub(super) fn stalled_besides(
     mut status: QuorateClusterStatus,
     previous: Option<&QuorateClusterStatus>,
-    reason: &str,
+    reason: StallReason,
     message: &str,
     now: Timestamp,
 ) -> QuorateClusterStatus {
@@ -168,8 +130,9 @@ pub(super) fn stalled_besides(
 }
 
 /// Stalled is true, so Reconciling must be false.
-fn stall(reason: &str, message: &str) -> [Draft; 2] {
-    [draft(type_::RECONCILING, false, reason, message), draft(type_::STALLED, true, reason, message)]
+fn stall(reason: StallReason, message: &str) -> [Draft; 2] {
+    let reason = reason.as_str();
+    [repeat(type_::RECONCILING, false, reason, message), repeat(type_::STALLED, true, reason, message)]
 }
 
 fn replace(
@@ -211,21 +174,21 @@ fn ready(view: &View<'_>) -> Draft {
     let problems = problems::ranked(view, at_rest(view).is_some());
     if !problems.is_empty() {
         let (reason, message) = decisions(&problems.iter().collect::<Vec<_>>());
-        return draft(type_::READY, false, reason, message);
+        return repeat(type_::READY, false, reason, message);
     }
     if let Some((reason, message)) = at_rest(view) {
-        return draft(type_::READY, reason == HIBERNATED && is_spec_applied(view), reason, message);
+        return draft(type_::READY, reason == Reason::Hibernated && is_spec_applied(view), reason, message);
     }
     match view.step {
         _ if whole && view.overdue.is_none() && is_spec_applied(view) => {
-            draft(type_::READY, true, "AllMembersHealthy", view.member_count())
+            draft(type_::READY, true, Reason::AllMembersHealthy, view.member_count())
         }
         // The number of members is ignored, because scaling is paused too.
         Step::Paused if all_serve => {
-            draft(type_::READY, false, "Paused", "the spec is not applied while the cluster is paused")
+            draft(type_::READY, false, Reason::Paused, "the spec is not applied while the cluster is paused")
         }
         Step::Wait { .. } | Step::Act { .. } => draft(type_::READY, false, doing, activity),
-        _ => draft(type_::READY, false, "MembersUnhealthy", view.member_count()),
+        _ => draft(type_::READY, false, Reason::MembersUnhealthy, view.member_count()),
     }
 }
 
@@ -245,8 +208,10 @@ fn is_spec_applied(view: &View<'_>) -> bool {
 /// A condition of a cluster without a readable record. The cluster may still exist.
 fn without_record(view: &View<'_>, kind: &'static str, holds: bool, if_new: &str) -> Draft {
     match view.remembered_cluster_id() {
-        Some(id) => draft(kind, holds, "NoRecord", format!("the record of cluster {id} cannot be read; see Stalled")),
-        None => draft(kind, holds, "NotFounded", if_new),
+        Some(id) => {
+            draft(kind, holds, Reason::NoRecord, format!("the record of cluster {id} cannot be read; see Stalled"))
+        }
+        None => draft(kind, holds, Reason::NotFounded, if_new),
     }
 }
 
@@ -256,15 +221,15 @@ fn reconciling(view: &View<'_>) -> Draft {
     let out_of_space = problems::out_of_space(view);
     match (view.step, view.stalls().first().copied().or(out_of_space.as_ref()), view.overdue) {
         (_, Some(stall), _) => {
-            draft(type_::RECONCILING, false, stall.reason, "manual intervention is required; see Stalled")
+            repeat(type_::RECONCILING, false, stall.reason, "manual intervention is required; see Stalled")
         }
-        (_, None, Some(stall)) => draft(type_::RECONCILING, false, stall.reason, "a deadline was missed; see Stalled"),
-        (Step::Paused, ..) => draft(type_::RECONCILING, false, "Paused", "reconciliation is paused"),
-        (Step::Act { .. } | Step::Wait { .. }, ..) => draft(type_::RECONCILING, true, doing, activity),
+        (_, None, Some(stall)) => repeat(type_::RECONCILING, false, stall.reason, "a deadline was missed; see Stalled"),
+        (Step::Paused, ..) => draft(type_::RECONCILING, false, Reason::Paused, "reconciliation is paused"),
+        (Step::Act { .. } | Step::Wait { .. }, ..) => repeat(type_::RECONCILING, true, doing, activity),
         _ if view.unhealthy().is_some() && at_rest(view).is_none() => {
-            draft(type_::RECONCILING, false, "Steady", "waiting for unhealthy members to return; see Degraded")
+            draft(type_::RECONCILING, false, Reason::Steady, "waiting for unhealthy members to return; see Degraded")
         }
-        _ => draft(type_::RECONCILING, false, "Steady", "nothing is left to do"),
+        _ => draft(type_::RECONCILING, false, Reason::Steady, "nothing is left to do"),
     }
 }
 
@@ -274,25 +239,25 @@ fn stalled(view: &View<'_>) -> Draft {
     stalls.extend(&out_of_space);
     stalls.extend(view.overdue);
     if stalls.is_empty() {
-        return draft(type_::STALLED, false, "Progressing", "no step is blocked");
+        return draft(type_::STALLED, false, Reason::Progressing, "no step is blocked");
     }
     let (reason, mut message) = decisions(&stalls);
     if let Some(refusal) = view.refusal.filter(|_| view.overdue.is_some()) {
         message = format!("{message}; {} was rejected: {}", refusal.action, refusal.said);
     }
-    draft(type_::STALLED, true, reason, message)
+    repeat(type_::STALLED, true, reason, message)
 }
 
 /// Available: a linearizable read of the configuration has just succeeded.
 fn available(view: &View<'_>) -> Draft {
-    let has_copy = view.stalls().iter().any(|stall| stall.reason == "CopiedDisk");
+    let has_copy = view.stalls().iter().any(|stall| stall.reason == StallReason::CopiedDisk);
     if has_copy && !view.observed.pods.values().any(|pod| pod.serving) {
-        return draft(type_::AVAILABLE, false, "CopiedDisk", "no pod is in the client Service; see Stalled");
+        return draft(type_::AVAILABLE, false, Reason::CopiedDisk, "no pod is in the client Service; see Stalled");
     }
     match (&view.observed.configuration, view.observed.record.record()) {
-        (Some(_), _) => draft(type_::AVAILABLE, true, "LinearizableReadWorks", "linearizable reads succeed"),
+        (Some(_), _) => draft(type_::AVAILABLE, true, Reason::LinearizableReadWorks, "linearizable reads succeed"),
         (None, Some(_)) => {
-            let (reason, message) = at_rest(view).unwrap_or(("NoQuorum", "linearizable reads fail"));
+            let (reason, message) = at_rest(view).unwrap_or((Reason::NoQuorum, "linearizable reads fail"));
             draft(type_::AVAILABLE, false, reason, message)
         }
         (None, None) => without_record(view, type_::AVAILABLE, false, "the cluster is not bootstrapped yet"),
@@ -308,7 +273,7 @@ fn quorum_lost(view: &View<'_>) -> Draft {
         view.observed.configuration.is_none() && facts.healthy.len() < facts.quorum() && !facts.voters.is_empty();
     let message =
         format!("{} of {} voters respond, {} are needed", facts.healthy.len(), facts.voters.len(), facts.quorum());
-    draft(type_::QUORUM_LOST, lost, if lost { "TooFewVoters" } else { "QuorumHeld" }, message)
+    draft(type_::QUORUM_LOST, lost, if lost { Reason::TooFewVoters } else { Reason::QuorumHeld }, message)
 }
 
 fn degraded(view: &View<'_>) -> Draft {
@@ -318,21 +283,21 @@ fn degraded(view: &View<'_>) -> Draft {
     let operation = view.observed.record.record().and_then(|record| record.operation.as_ref());
     // The record does not distinguish the join of a replacement from a scale-out.
     let has_removed = operation.is_some_and(|operation| matches!(operation.work, Work::Retire { .. }))
-        || view.previous.is_some_and(|status| status.conditions.iter().any(|one| one.reason == "MemberRemoved"));
+        || view.previous.is_some_and(|status| status.conditions.iter().any(|one| one.reason == Reason::MemberRemoved));
     match view.unhealthy() {
-        Some(message) => draft(type_::DEGRADED, true, "VotersUnhealthy", message),
+        Some(message) => draft(type_::DEGRADED, true, Reason::VotersUnhealthy, message),
         None if has_removed && view.facts.voters.len() < view.desired.replicas as usize => {
-            draft(type_::DEGRADED, true, "MemberRemoved", view.member_count())
+            draft(type_::DEGRADED, true, Reason::MemberRemoved, view.member_count())
         }
-        None => draft(type_::DEGRADED, false, "AllVotersHealthy", "every voter is healthy"),
+        None => draft(type_::DEGRADED, false, Reason::AllVotersHealthy, "every voter is healthy"),
     }
 }
 
 fn variables(view: &View<'_>) -> Option<Draft> {
     let env = &view.desired.template.pods.env;
     (!env.is_empty()).then(|| match variables::warning(env) {
-        Some(warning) => draft(type_::VARIABLES_RECOGNIZED, false, "UnknownVariable", warning),
-        None => draft(type_::VARIABLES_RECOGNIZED, true, "AllKnown", "spec.pods.env has no unknown flag"),
+        Some(warning) => draft(type_::VARIABLES_RECOGNIZED, false, Reason::UnknownVariable, warning),
+        None => draft(type_::VARIABLES_RECOGNIZED, true, Reason::AllKnown, "spec.pods.env has no unknown flag"),
     })
 }
 
@@ -342,13 +307,18 @@ fn up_to_date(view: &View<'_>) -> Draft {
     };
     if record.editions.passed_over.is_some() {
         let message = "an earlier operator release adopted the volumes without updating the members; they are updated after the next change of version, image, pods or raft";
-        return draft(type_::UP_TO_DATE, false, "LeftAsTheyWere", message);
+        return draft(type_::UP_TO_DATE, false, Reason::LeftAsTheyWere, message);
     }
     if view.desired.invalid.is_some() {
-        return draft(type_::UP_TO_DATE, false, "InvalidSpec", "the desired pod template is unknown; see Stalled");
+        return draft(
+            type_::UP_TO_DATE,
+            false,
+            Reason::InvalidSpec,
+            "the desired pod template is unknown; see Stalled",
+        );
     }
     if let Some(why) = misnamed(view.desired, view.observed, record) {
-        return draft(type_::UP_TO_DATE, false, "OtherVersion", why);
+        return draft(type_::UP_TO_DATE, false, Reason::OtherVersion, why);
     }
     let wanted = record.edition(&view.desired.template);
     let pods = view.observed.pods.iter();
@@ -356,11 +326,11 @@ fn up_to_date(view: &View<'_>) -> Draft {
         pods.filter(|(_, pod)| Some(pod.edition) != wanted).map(|(ordinal, _)| view.desired.pod(*ordinal)).collect();
     if outdated.is_empty() {
         return match awaited_feature_level(view.observed, view.facts) {
-            None => draft(type_::UP_TO_DATE, true, "TemplateCurrent", "every pod matches the spec"),
-            Some(_) => draft(type_::UP_TO_DATE, true, "NotFinalized", not_finalized(view.desired)),
+            None => draft(type_::UP_TO_DATE, true, Reason::TemplateCurrent, "every pod matches the spec"),
+            Some(_) => draft(type_::UP_TO_DATE, true, Reason::NotFinalized, not_finalized(view.desired)),
         };
     }
-    draft(type_::UP_TO_DATE, false, "PodsOutdated", format!("not updated yet: {}", outdated.join(", ")))
+    draft(type_::UP_TO_DATE, false, Reason::PodsOutdated, format!("not updated yet: {}", outdated.join(", ")))
 }
 
 /// Says how long a rollback to the previous version remains possible.
@@ -379,7 +349,7 @@ fn certificates(view: &View<'_>) -> Draft {
     // The CAs belong with the volumes. Reporting a conflict would advise deleting them, which breaks clients' trust.
     if observed.record.record().is_some_and(|record| record.owner_uid != desired.uid) {
         let message = "the retained volumes and their CAs have not been adopted or discarded yet";
-        return draft(type_::CERTIFICATES_READY, false, "AwaitOwner", message);
+        return draft(type_::CERTIFICATES_READY, false, Reason::AwaitOwner, message);
     }
     let secrets = observed.drift.iter().filter(|drift| matches!(drift.child, Child::Secret(_)));
     let why = |drift: &Drift| format!("{}: {}", drift.child.name(desired), drift.reason);
@@ -387,7 +357,7 @@ fn certificates(view: &View<'_>) -> Draft {
     let open: Vec<String> = secrets.map(|drift| drift.conflict.clone().unwrap_or_else(|| why(drift))).collect();
     if !open.is_empty() {
         let remedy = if desired.paused { "; a lost CA is replaced when the cluster is unpaused" } else { "" };
-        return draft(type_::CERTIFICATES_READY, false, "Issuing", format!("{}{remedy}", open.join(", ")));
+        return draft(type_::CERTIFICATES_READY, false, Reason::Issuing, format!("{}{remedy}", open.join(", ")));
     }
     let wanted = &observed.trust.bundles;
     let differs = |wanted: &str, has: &str| !wanted.is_empty() && !has.is_empty() && wanted != has;
@@ -397,16 +367,16 @@ fn certificates(view: &View<'_>) -> Draft {
     let behind: Vec<String> = members.map(|(ordinal, _)| desired.pod(*ordinal)).collect();
     if !behind.is_empty() {
         let why = "may reject new certificates until the kubelet updates the mounted CAs, which takes up to two minutes; if it takes longer, delete the pod";
-        return draft(type_::CERTIFICATES_READY, false, "AwaitMembers", format!("{} {why}", behind.join(", ")));
+        return draft(type_::CERTIFICATES_READY, false, Reason::AwaitMembers, format!("{} {why}", behind.join(", ")));
     }
     let Some(at) = observed.trust.replaced_at else {
-        return draft(type_::CERTIFICATES_READY, true, "AllIssued", "every certificate is issued and current");
+        return draft(type_::CERTIFICATES_READY, true, Reason::AllIssued, "every certificate is issued and current");
     };
     let files = SecretKind::Leaf(LeafKind::Client).name(desired);
     let message = format!(
         "every certificate is issued and current; the client CA was replaced at {at}: clients that have not reloaded the files of Secret {files} since then must do so now"
     );
-    draft(type_::CERTIFICATES_READY, true, "AuthorityReplaced", message)
+    draft(type_::CERTIFICATES_READY, true, Reason::AuthorityReplaced, message)
 }
 
 fn storage(view: &View<'_>) -> Draft {
@@ -422,13 +392,13 @@ fn storage(view: &View<'_>) -> Draft {
             view.desired.claim(claim, ordinal)
         )
     });
-    let volumes = lost.chain(going).map(|trouble| ("VolumesTroubled", trouble));
+    let volumes = lost.chain(going).map(|trouble| (Reason::VolumesTroubled, trouble));
     let shortages = shortages(view.desired, view.observed, view.facts, view.now);
-    let shortages = shortages.iter().map(|shortage| (shortage.reason(), shortage.message(view.desired)));
-    let (reasons, troubles): (Vec<&str>, Vec<String>) = volumes.chain(shortages).unzip();
+    let shortages = shortages.iter().map(|shortage| (shortage.condition_reason(), shortage.message(view.desired)));
+    let (reasons, troubles): (Vec<Reason>, Vec<String>) = volumes.chain(shortages).unzip();
     match reasons.first() {
-        None => draft(type_::STORAGE_HEALTHY, true, "VolumesBound", "every voter has its volume"),
-        Some(reason) => draft(type_::STORAGE_HEALTHY, false, reason, troubles.join("; ")),
+        None => draft(type_::STORAGE_HEALTHY, true, Reason::VolumesBound, "every voter has its volume"),
+        Some(&reason) => draft(type_::STORAGE_HEALTHY, false, reason, troubles.join("; ")),
     }
 }
 
@@ -444,13 +414,13 @@ fn cluster_id(view: &View<'_>) -> Draft {
         Some((ordinal, id)) => draft(
             type_::CLUSTER_ID_CONSISTENT,
             false,
-            "ForeignMember",
+            Reason::ForeignMember,
             format!("{} serves cluster {id}", view.desired.pod(ordinal)),
         ),
         None => draft(
             type_::CLUSTER_ID_CONSISTENT,
             true,
-            "OneCluster",
+            Reason::OneCluster,
             format!("every responding member belongs to cluster {}", record.cluster_id),
         ),
     }
@@ -469,7 +439,7 @@ fn protection(view: &View<'_>) -> Draft {
         facts.quorum()
     );
     if reduced {
-        return draft(type_::PROTECTION_REDUCED, true, "NoMargin", message);
+        return draft(type_::PROTECTION_REDUCED, true, Reason::NoMargin, message);
     }
     match crowded_node(view) {
         Some((node, voters)) => {
@@ -479,9 +449,9 @@ fn protection(view: &View<'_>) -> Draft {
                 voters.len(),
                 facts.voters.len()
             );
-            draft(type_::PROTECTION_REDUCED, true, "NodeHoldsQuorum", message)
+            draft(type_::PROTECTION_REDUCED, true, Reason::NodeHoldsQuorum, message)
         }
-        None => draft(type_::PROTECTION_REDUCED, false, "Margin", message),
+        None => draft(type_::PROTECTION_REDUCED, false, Reason::Margin, message),
     }
 }
 
@@ -506,51 +476,57 @@ fn backups(view: &View<'_>) -> Option<Draft> {
         let seconds = lag.behind_seconds;
         let message =
             format!("the backups may lack the last {seconds} s before hibernation: resume the cluster to store them");
-        return Some(draft(type_::BACKUP_HEALTHY, false, "Behind", message));
+        return Some(draft(type_::BACKUP_HEALTHY, false, Reason::Behind, message));
     }
-    Some(draft(type_::BACKUP_HEALTHY, health.is_good, &health.reason, health.message))
+    Some(repeat(type_::BACKUP_HEALTHY, health.is_good, &health.reason, health.message))
 }
 
 /// Whether `spec.maintenance` is fulfilled. Maintenance blocks nothing else, so only this shows what it waits for.
 fn maintained(view: &View<'_>) -> Draft {
     let pod = |ordinal: u32| view.desired.pod(ordinal);
-    let open = |reason: &str, message: String| draft(type_::MAINTAINED, false, reason, message);
+    let open = |reason: Reason, message: String| draft(type_::MAINTAINED, false, reason, message);
     match maintenance_state(view.desired, view.observed, view.facts, view.now) {
         MaintenanceState::NotAskedFor => {
-            draft(type_::MAINTAINED, true, "NotAskedFor", "spec.maintenance enables nothing")
+            draft(type_::MAINTAINED, true, Reason::NotAskedFor, "spec.maintenance enables nothing")
         }
-        MaintenanceState::Invalid(why) => open("InvalidMaintenance", format!("defragmentation is disabled: {why}")),
-        MaintenanceState::Done => draft(type_::MAINTAINED, true, "Done", "no member needs defragmentation"),
+        MaintenanceState::Invalid(why) => {
+            open(Reason::InvalidMaintenance, format!("defragmentation is disabled: {why}"))
+        }
+        MaintenanceState::Done => draft(type_::MAINTAINED, true, Reason::Done, "no member needs defragmentation"),
         MaintenanceState::Defragmenting(ordinal) => {
-            open("Defragmenting", format!("{} is being defragmented", pod(ordinal)))
+            open(Reason::Defragmenting, format!("{} is being defragmented", pod(ordinal)))
         }
         MaintenanceState::Due(..) if view.desired.paused => {
-            open("Paused", "members are defragmented when the cluster is unpaused".to_owned())
+            open(Reason::Paused, "members are defragmented when the cluster is unpaused".to_owned())
         }
-        MaintenanceState::Due(ordinal, _) => open("Defragmenting", format!("{} is defragmented next", pod(ordinal))),
+        MaintenanceState::Due(ordinal, _) => {
+            open(Reason::Defragmenting, format!("{} is defragmented next", pod(ordinal)))
+        }
         MaintenanceState::Failed(ordinal, why) => {
             let message = format!("cannot defragment {}, retrying after an hour: {why}", pod(ordinal));
-            open("DefragmentationFailed", message)
+            open(Reason::DefragmentationFailed, message)
         }
         MaintenanceState::NotSupported(ordinal) => {
             let why = "runs a release without automatic defragmentation: raise spec.version, or use etcdctl defrag --command-timeout=10m";
-            open("NotSupported", format!("{} {why}", pod(ordinal)))
+            open(Reason::NotSupported, format!("{} {why}", pod(ordinal)))
         }
         MaintenanceState::AwaitUpdate => {
-            open("AwaitUpdate", "members are defragmented after the rolling update".to_owned())
+            open(Reason::AwaitUpdate, "members are defragmented after the rolling update".to_owned())
         }
         MaintenanceState::AwaitOperation(ordinal) => {
             let message = format!("members are defragmented after the operation on {}", pod(ordinal));
-            open("AwaitOperation", message)
+            open(Reason::AwaitOperation, message)
         }
-        MaintenanceState::AwaitWindow => open("AwaitWindow", "members are defragmented when a window opens".to_owned()),
+        MaintenanceState::AwaitWindow => {
+            open(Reason::AwaitWindow, "members are defragmented when a window opens".to_owned())
+        }
         MaintenanceState::AwaitMember(ordinal) => {
             let message = format!("defragmentation waits until {} is serving and has free disk space", pod(ordinal));
-            open("AwaitMember", message)
+            open(Reason::AwaitMember, message)
         }
         MaintenanceState::AwaitCrashed(ordinal) => {
             let why = "crashed, possibly out of memory; see its log";
-            open("MemberCrashed", format!("defragmentation is suspended for an hour: {} {why}", pod(ordinal)))
+            open(Reason::MemberCrashed, format!("defragmentation is suspended for an hour: {} {why}", pod(ordinal)))
         }
     }
 }
@@ -558,7 +534,7 @@ fn maintained(view: &View<'_>) -> Draft {
 /// Whether the API server rejects deletion of the object.
 fn deletion(view: &View<'_>) -> Draft {
     if !view.desired.is_protected {
-        return draft(type_::DELETION_PROTECTED, false, "NotAskedFor", "spec.deletionProtection is false");
+        return draft(type_::DELETION_PROTECTED, false, Reason::NotAskedFor, "spec.deletionProtection is false");
     }
     // The policy outlives the operator, so keep the previous value until this process has checked it.
     let before = view.previous.and_then(|status| {
@@ -567,17 +543,17 @@ fn deletion(view: &View<'_>) -> Draft {
     let (holds, reason, message) = match view.desired.has_policy {
         Some(false) => (
             false,
-            "NotEnforced",
+            Reason::NotEnforced,
             format!(
                 "deletion protection is not enforced: the operator lacks permission to create the admission policy {CLUSTERS}. Apply the RBAC rules in config/operator.yaml; they take effect within ten minutes"
             ),
         ),
         None if before.is_none() => {
-            (false, "NotYet", format!("the operator has not yet created the admission policy {CLUSTERS}"))
+            (false, Reason::NotYet, format!("the operator has not yet created the admission policy {CLUSTERS}"))
         }
         _ => {
             let message = "the API server rejects deletion until spec.deletionProtection is false";
-            (true, "Protected", message.to_owned())
+            (true, Reason::Protected, message.to_owned())
         }
     };
     draft(type_::DELETION_PROTECTED, holds, reason, message)
@@ -585,5 +561,10 @@ fn deletion(view: &View<'_>) -> Draft {
 
 fn paused(view: &View<'_>) -> Draft {
     let message = if view.desired.paused { "the annotation quorate.io/paused is \"true\"" } else { "not paused" };
-    draft(type_::PAUSED, view.desired.paused, if view.desired.paused { "Annotation" } else { "NotPaused" }, message)
+    draft(
+        type_::PAUSED,
+        view.desired.paused,
+        if view.desired.paused { Reason::Annotation } else { Reason::NotPaused },
+        message,
+    )
 }

@@ -1,20 +1,18 @@
 //! Builds the Kubernetes events that `kubectl describe qc` shows. Pure, like the rest of `status`.
 
-pub use crate::compat::in_status_events::*;
-
 use crate::crd::QuorateClusterStatus;
 use crate::crd::operation::OperationPhase;
 use crate::desired::Desired;
 use crate::observed::ObservedRecord;
 use crate::plan::{Action, MembershipChange};
-use crate::reason::NewEvent;
+use crate::reason::{BackupReason, EventReason, NewEvent};
 use crate::record::{Operation, Phase, Record};
 use crate::tls::{LeafKind, Plane, SecretKind};
 
 use super::type_;
 
-fn normal(reason: &'static str, subject: impl Into<String>, note: String) -> Option<NewEvent> {
-    Some(NewEvent { warning: false, reason, subject: subject.into(), note })
+fn normal(reason: EventReason, subject: impl Into<String>, note: String) -> Option<NewEvent> {
+    Some(NewEvent { warning: false, reason: reason.as_str(), subject: subject.into(), note })
 }
 
 /// The event for a completed action; `None` for preparatory actions.
@@ -33,7 +31,7 @@ pub fn of_action(desired: &Desired, record: &ObservedRecord, action: &Action, wh
             let warning = status.phase == OperationPhase::Failed;
             Some(NewEvent {
                 warning,
-                reason: phase(status.phase),
+                reason: phase(status.phase).as_str(),
                 subject: status.reason.clone(),
                 note: why.to_owned(),
             })
@@ -42,69 +40,83 @@ pub fn of_action(desired: &Desired, record: &ObservedRecord, action: &Action, wh
         Action::ProposeTemplate { record: written, .. } => {
             let number = written.editions.others.last().map_or(0, |edition| edition.number);
             let note = format!("members will be updated one at a time to template revision {number}: {why}");
-            normal("UpdateAsked", number.to_string(), note)
+            normal(EventReason::UpdateAsked, number.to_string(), note)
         }
         Action::AskBackup { name, .. } => {
-            normal("BackupAsked", name, format!("QuorateBackup {name} was created: {why}"))
+            normal(EventReason::BackupAsked, name, format!("QuorateBackup {name} was created: {why}"))
         }
-        Action::Restore => normal("Restoring", "", format!("restoring the volume of {}: {why}", desired.pod(0))),
-        Action::DeleteRestoration { .. } => normal("RestoreStopped", "", format!("the restore starts over: {why}")),
+        Action::Restore => {
+            normal(EventReason::Restoring, "", format!("restoring the volume of {}: {why}", desired.pod(0)))
+        }
+        Action::DeleteRestoration { .. } => {
+            normal(EventReason::RestoreStopped, "", format!("the restore starts over: {why}"))
+        }
         Action::CreateRecord(record) if record.phase == Phase::Founded => {
             let (id, first_pod) = (record.cluster_id, desired.pod(0));
-            normal("Restored", id, format!("cluster {id} starts from the restored volume of {first_pod}: {why}"))
+            normal(
+                EventReason::Restored,
+                id,
+                format!("cluster {id} starts from the restored volume of {first_pod}: {why}"),
+            )
         }
         Action::CreateRecord(record) => {
             let (id, first_pod) = (record.cluster_id, desired.pod(0));
-            normal("Founding", id, format!("bootstrapping cluster {id} on the volume of {first_pod}"))
+            normal(EventReason::Founding, id, format!("bootstrapping cluster {id} on the volume of {first_pod}"))
         }
         Action::RestoreRecord(record) => {
             let (id, name) = (record.cluster_id, desired.record_name());
-            normal("RecordRestored", id, format!("the record of cluster {id}, ConfigMap {name}, was recreated: {why}"))
+            normal(
+                EventReason::RecordRestored,
+                id,
+                format!("the record of cluster {id}, ConfigMap {name}, was recreated: {why}"),
+            )
         }
         Action::Found { ordinal, cluster_id: id, .. } => {
-            normal("Founded", *id, format!("{} bootstrapped cluster {id}", pod(ordinal)))
+            normal(EventReason::Founded, *id, format!("{} bootstrapped cluster {id}", pod(ordinal)))
         }
-        Action::Admit { ordinal, .. } => {
-            normal("MemberAdmitted", pod(ordinal), format!("{} was admitted and is receiving the data", pod(ordinal)))
-        }
+        Action::Admit { ordinal, .. } => normal(
+            EventReason::MemberAdmitted,
+            pod(ordinal),
+            format!("{} was admitted and is receiving the data", pod(ordinal)),
+        ),
         Action::Adopt { ordinal, cluster_id } => {
             let note = format!("{} resumes with its volume of cluster {cluster_id}", pod(ordinal));
-            normal("DiskAdopted", pod(ordinal), note)
+            normal(EventReason::DiskAdopted, pod(ordinal), note)
         }
         Action::SetAside { ordinal, .. } => {
             let pod = pod(ordinal);
             let note =
                 format!("the data directory of a removed member on the volume of {pod} was renamed and is kept there");
-            normal("DiskSetAside", pod, note)
+            normal(EventReason::DiskSetAside, pod, note)
         }
         Action::ChangeMembership { change, .. } => of_change(desired, record.record(), change, why),
         Action::Drain { ordinal, draining } => {
             let (pod, asked) =
                 (pod(ordinal), if *draining { "were asked to move" } else { "are no longer asked to move" });
             normal(
-                "ClientsDrained",
+                EventReason::ClientsDrained,
                 format!("{pod}:{draining}"),
                 format!("clients of {pod} {asked} to other members: {why}"),
             )
         }
         Action::HandOver { to } => {
             let successor = name_of(desired, record.record(), *to);
-            normal("LeadershipMoved", *to, format!("leadership is being transferred to {successor}: {why}"))
+            normal(EventReason::LeadershipMoved, *to, format!("leadership is being transferred to {successor}: {why}"))
         }
         Action::Fence { ordinal, fenced, .. } => {
             let (pod, turned) = (pod(ordinal), if *fenced { "was fenced" } else { "was unfenced" });
-            normal("MemberFenced", format!("{pod}:{fenced}"), format!("{pod} {turned}: {why}"))
+            normal(EventReason::MemberFenced, format!("{pod}:{fenced}"), format!("{pod} {turned}: {why}"))
         }
         Action::Recover { ordinal, cluster_id, .. } => Some(NewEvent {
             warning: true,
-            reason: "QuorumRecovered",
+            reason: EventReason::QuorumRecovered.as_str(),
             subject: cluster_id.to_string(),
             note: format!("{} continues as the only member of cluster {cluster_id}: {why}", pod(ordinal)),
         }),
         Action::SetTimers { ordinal, timers, .. } => {
             let (pod, beat, election) = (pod(ordinal), timers.heartbeat_milliseconds, timers.election_milliseconds);
             let note = format!("{pod} now has a heartbeat of {beat} ms and an election timeout of {election} ms");
-            normal("TimersChanged", format!("{pod}:{beat}/{election}"), note)
+            normal(EventReason::TimersChanged, format!("{pod}:{beat}/{election}"), note)
         }
         Action::SetLimits { ordinal, limits, .. } => {
             let pod = pod(ordinal);
@@ -113,34 +125,35 @@ pub fn of_action(desired: &Desired, record: &ObservedRecord, action: &Action, wh
                 "{pod} now has a quota of {quota} bytes, and allows {request} bytes per request and {operations} \
                  operations per transaction"
             );
-            normal("LimitsChanged", format!("{pod}:{quota}/{request}/{operations}"), note)
+            normal(EventReason::LimitsChanged, format!("{pod}:{quota}/{request}/{operations}"), note)
         }
         Action::Defragment { ordinal } => {
-            normal("Defragmenting", pod(ordinal), format!("defragmenting {}: {why}", pod(ordinal)))
+            normal(EventReason::Defragmenting, pod(ordinal), format!("defragmenting {}: {why}", pod(ordinal)))
         }
         Action::Compact { revision } => {
             let note = format!("the history before revision {revision} was compacted: {why}");
-            normal("HistoryCompacted", revision.to_string(), note)
+            normal(EventReason::HistoryCompacted, revision.to_string(), note)
         }
-        Action::Disarm { member } => normal("AlarmDisarmed", *member, why.to_owned()),
+        Action::Disarm { member } => normal(EventReason::AlarmDisarmed, *member, why.to_owned()),
         Action::RaiseFeatureLevel { level } => {
             let note = format!("all features of the members' version are now enabled (feature level {level}): {why}");
-            normal("UpgradeFinalized", level.to_string(), note)
+            normal(EventReason::UpgradeFinalized, level.to_string(), note)
         }
         Action::SetServing { pod, serving, .. } => {
-            let (reason, turned) = if *serving { ("PodInService", "into") } else { ("PodOutOfService", "out of") };
+            let (reason, turned) =
+                if *serving { (EventReason::PodInService, "into") } else { (EventReason::PodOutOfService, "out of") };
             normal(reason, pod, format!("{pod} was taken {turned} service for clients: {why}"))
         }
         Action::ForceDeletePod { ordinal, .. } => {
-            normal("PodForceDeleted", pod(ordinal), format!("{} was force-deleted: {why}", pod(ordinal)))
+            normal(EventReason::PodForceDeleted, pod(ordinal), format!("{} was force-deleted: {why}", pod(ordinal)))
         }
         Action::DeletePod { ordinal, .. } => {
-            normal("PodDeleted", pod(ordinal), format!("{} was deleted: {why}", pod(ordinal)))
+            normal(EventReason::PodDeleted, pod(ordinal), format!("{} was deleted: {why}", pod(ordinal)))
         }
         Action::ResizeVolume { claim, ordinal, size, .. } => {
             let volume = desired.claim(*claim, *ordinal);
             normal(
-                "VolumeResized",
+                EventReason::VolumeResized,
                 format!("{volume}:{size}"),
                 format!("expansion of PVC {volume} to {size} was requested: {why}"),
             )
@@ -148,15 +161,17 @@ pub fn of_action(desired: &Desired, record: &ObservedRecord, action: &Action, wh
         Action::DeleteVolume { claim, ordinal, .. } => {
             let volume = desired.claim(*claim, *ordinal);
             let note = format!("PVC {volume} was deleted: {why}");
-            normal("VolumeDeleted", volume, note)
+            normal(EventReason::VolumeDeleted, volume, note)
         }
-        Action::DeleteStatefulSet { .. } => normal("StatefulSetDeleted", "", format!("the pods are stopping: {why}"))
-            .map(|event| NewEvent { warning: why == crate::plan::DELETED_WITH_LAG, ..event }),
+        Action::DeleteStatefulSet { .. } => {
+            normal(EventReason::StatefulSetDeleted, "", format!("the pods are stopping: {why}"))
+                .map(|event| NewEvent { warning: why == crate::plan::DELETED_WITH_LAG, ..event })
+        }
         Action::DeleteRecord { .. } => {
-            normal("RecordDeleted", "", format!("ConfigMap {} was deleted: {why}", desired.record_name()))
+            normal(EventReason::RecordDeleted, "", format!("ConfigMap {} was deleted: {why}", desired.record_name()))
         }
         Action::DeleteAuthority { name, .. } => {
-            normal("AuthorityDeleted", name, format!("Secret {name} was deleted: {why}"))
+            normal(EventReason::AuthorityDeleted, name, format!("Secret {name} was deleted: {why}"))
         }
     }
 }
@@ -169,15 +184,20 @@ pub fn of_replaced(desired: &Desired, plane: Plane, why: &str) -> NewEvent {
         Plane::Peers | Plane::Admin => (false, "members load the new files automatically".to_owned()),
     };
     let note = format!("the CA was replaced, and {remedy}: {why}");
-    NewEvent { warning, reason: "AuthorityReplaced", subject: SecretKind::Authority(plane).name(desired), note }
+    NewEvent {
+        warning,
+        reason: EventReason::AuthorityReplaced.as_str(),
+        subject: SecretKind::Authority(plane).name(desired),
+        note,
+    }
 }
 
-fn phase(phase: OperationPhase) -> &'static str {
+fn phase(phase: OperationPhase) -> EventReason {
     match phase {
-        OperationPhase::Waiting => "Waiting",
-        OperationPhase::Running => "Running",
-        OperationPhase::Complete => "Complete",
-        OperationPhase::Failed => "Failed",
+        OperationPhase::Waiting => EventReason::Waiting,
+        OperationPhase::Running => EventReason::Running,
+        OperationPhase::Complete => EventReason::Complete,
+        OperationPhase::Failed => EventReason::Failed,
     }
 }
 
@@ -191,11 +211,11 @@ fn of_operation(desired: &Desired, before: Option<&Record>, written: &Record, wh
     match (before, &written.operation) {
         (before, Some(now)) if !before.is_some_and(|before| before.is(now)) => {
             let (subject, id) = name(now);
-            normal("OperationStarted", id.clone(), format!("{subject} started as operation {id}: {what}"))
+            normal(EventReason::OperationStarted, id.clone(), format!("{subject} started as operation {id}: {what}"))
         }
         (Some(over), None) => {
             let (subject, id) = name(over);
-            normal("OperationEnded", id.clone(), format!("{subject}, operation {id}, has ended: {what}"))
+            normal(EventReason::OperationEnded, id.clone(), format!("{subject}, operation {id}, has ended: {what}"))
         }
         _ => None,
     }
@@ -205,13 +225,15 @@ fn of_change(desired: &Desired, record: Option<&Record>, change: &MembershipChan
     match change {
         MembershipChange::AddLearner(member) => {
             let note = format!("{} was added as a learner with member ID {}", member.name, member.id);
-            normal("LearnerAdded", member.id, note)
+            normal(EventReason::LearnerAdded, member.id, note)
         }
-        MembershipChange::Promote(id) => {
-            normal("MemberPromoted", *id, format!("{} was promoted to voter: {why}", name_of(desired, record, *id)))
-        }
+        MembershipChange::Promote(id) => normal(
+            EventReason::MemberPromoted,
+            *id,
+            format!("{} was promoted to voter: {why}", name_of(desired, record, *id)),
+        ),
         MembershipChange::Remove(id) => normal(
-            "MemberRemoved",
+            EventReason::MemberRemoved,
             *id,
             format!("{} was removed from the cluster: {why}", name_of(desired, record, *id)),
         ),
@@ -231,25 +253,21 @@ fn name_of(desired: &Desired, record: Option<&Record>, id: crate::crd::id::Id) -
 
 /// Events for the condition transitions that matter most to users.
 pub fn of_transitions(before: Option<&QuorateClusterStatus>, now: &QuorateClusterStatus) -> Vec<NewEvent> {
-    const WATCHED: [(&str, &str, bool); 5] = [
-        (type_::READY, "True", false),
-        (type_::DEGRADED, "True", true),
-        (type_::QUORUM_LOST, "True", true),
-        (type_::STORAGE_HEALTHY, "False", true),
-        (type_::BACKUP_HEALTHY, "False", true),
+    const WATCHED: [(&str, &str, bool, EventReason); 5] = [
+        (type_::READY, "True", false, EventReason::Ready),
+        (type_::DEGRADED, "True", true, EventReason::Degraded),
+        (type_::QUORUM_LOST, "True", true, EventReason::QuorumLost),
+        (type_::STORAGE_HEALTHY, "False", true, EventReason::StorageUnhealthy),
+        (type_::BACKUP_HEALTHY, "False", true, EventReason::BackupUnhealthy),
     ];
     let find = |status: &QuorateClusterStatus, kind: &str| {
         status.conditions.iter().find(|one| one.type_ == kind).map(|one| (one.status.clone(), one.message.clone()))
     };
-    let awaits_backup = |status: &QuorateClusterStatus| status.conditions.iter().any(|one| one.reason == "NoBackup");
-    let transitions = WATCHED.into_iter().filter_map(|(kind, wanted, warning)| {
+    let awaits_backup =
+        |status: &QuorateClusterStatus| status.conditions.iter().any(|one| one.reason == BackupReason::NoBackup);
+    let transitions = WATCHED.into_iter().filter_map(|(kind, wanted, warning, reason)| {
         let (status, message) = find(now, kind)?;
         let was = before.and_then(|before| find(before, kind)).map(|(status, _)| status);
-        let reason = match kind {
-            type_::STORAGE_HEALTHY => "StorageUnhealthy",
-            type_::BACKUP_HEALTHY => "BackupUnhealthy",
-            _ => kind,
-        };
         // No warnings before a cluster has members. Those of a restored cluster are known before they run.
         let is_of_members = [type_::DEGRADED, type_::QUORUM_LOST].contains(&kind);
         let had_members = before.is_some_and(|before| before.voters > 0);
@@ -258,7 +276,7 @@ pub fn of_transitions(before: Option<&QuorateClusterStatus>, now: &QuorateCluste
             kind == type_::BACKUP_HEALTHY && before.is_some_and(awaits_backup) && !awaits_backup(now);
         let is_new = status == wanted && (was.as_deref() != Some(wanted) || first_backup_failed) && is_known;
         let subject = format!("{}of{}", now.quorum.as_ref().map_or(0, |quorum| quorum.healthy), now.voters);
-        is_new.then_some(NewEvent { warning, reason, subject, note: message })
+        is_new.then_some(NewEvent { warning, reason: reason.as_str(), subject, note: message })
     });
     // Also for a new cluster, and for each further variable.
     let known = before.and_then(|before| find(before, type_::VARIABLES_RECOGNIZED));
@@ -266,7 +284,12 @@ pub fn of_transitions(before: Option<&QuorateClusterStatus>, now: &QuorateCluste
         find(now, type_::VARIABLES_RECOGNIZED).filter(|found| found.0 == "False" && Some(found) != known.as_ref());
     let subject = now.observed_generation.unwrap_or(0).to_string();
     transitions
-        .chain(unknown.map(|(_, note)| NewEvent { warning: true, reason: "UnknownVariable", subject, note }))
+        .chain(unknown.map(|(_, note)| NewEvent {
+            warning: true,
+            reason: EventReason::UnknownVariable.as_str(),
+            subject,
+            note,
+        }))
         .collect()
 }
 

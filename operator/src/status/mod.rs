@@ -9,6 +9,7 @@ pub(crate) mod kstatus;
 mod outdated_crd;
 mod problems;
 pub mod rejection;
+pub mod type_;
 mod variables;
 mod view;
 
@@ -21,9 +22,8 @@ use serde_json::json;
 
 use crate::crd::{GROUP, QuorateCluster, QuorateClusterStatus};
 
-pub use crate::compat::in_status::*;
 pub use changes::is_significant_change;
-pub use conditions::{invalid, type_};
+pub use conditions::invalid;
 pub use view::{View, view};
 
 /// The field manager name for the status.

@@ -9,6 +9,7 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use crate::crd::QuorateClusterStatus;
+use crate::reason::StallReason;
 
 use super::conditions::stalled_besides;
 
@@ -74,7 +75,7 @@ pub fn without(
         fields.join(", ")
     );
     let mut document =
-        json!({"status": stalled_besides(status.clone(), previous, "DefinitionOutdated", &message, now)});
+        json!({"status": stalled_besides(status.clone(), previous, StallReason::DefinitionOutdated, &message, now)});
     for field in fields {
         remove(&mut document, &field.split('.').collect::<Vec<_>>());
     }

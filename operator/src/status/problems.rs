@@ -1,12 +1,19 @@
 //! Ranks what is wrong with a cluster. The gravest problem is the reason of `Ready`, which `kubectl get qc` shows.
 
 use crate::plan::{Shortage, Stall, Step, shortages, terminating_volumes};
+use crate::reason::{ConditionReason, StallReason};
 
 use super::View;
 
 /// Stalls that only block a change, so that an outage outranks them. Any other stall may be the cause of the outage and name its remedy.
-const BLOCKED_CHANGES: [&str; 6] =
-    ["InvalidSpec", "VersionRefused", "BackupFailed", "NotSupported", "Overruled", "Refused"];
+const BLOCKED_CHANGES: [StallReason; 6] = [
+    StallReason::InvalidSpec,
+    StallReason::VersionRefused,
+    StallReason::BackupFailed,
+    StallReason::NotSupported,
+    StallReason::Overruled,
+    StallReason::Refused,
+];
 
 /// All reasons why the cluster is not ready, other than work in progress, the gravest first.
 pub(super) fn ranked(view: &View<'_>, is_at_rest: bool) -> Vec<Stall> {
@@ -18,7 +25,7 @@ pub(super) fn ranked(view: &View<'_>, is_at_rest: bool) -> Vec<Stall> {
     }
     let outage = rejected_writes(view, |_| true).or_else(|| no_quorum(view));
     let all = match stalled {
-        Some(_) if !BLOCKED_CHANGES.contains(&reason) => [stalled, outage],
+        Some(_) if BLOCKED_CHANGES.iter().all(|blocked| reason != *blocked) => [stalled, outage],
         _ => [outage.or_else(|| failed_members(view)), stalled],
     };
     // It comes first because the usual reaction to the other problems, deleting a pod, would lose data.
@@ -28,7 +35,9 @@ pub(super) fn ranked(view: &View<'_>, is_at_rest: bool) -> Vec<Stall> {
 /// Combines stalls into the reason of the first and all their messages. A stall from an earlier reconcile may already
 /// include the others.
 pub(super) fn decisions(stalls: &[&Stall]) -> (&'static str, String) {
-    let Some((first, others)) = stalls.split_first() else { return ("Progressing", String::new()) };
+    let Some((first, others)) = stalls.split_first() else {
+        return (ConditionReason::Progressing.as_str(), String::new());
+    };
     let others = others.iter().map(|stall| stall.said()).filter(|said| !first.message.contains(said.as_str()));
     let messages: Vec<String> = std::iter::once(first.message.clone()).chain(others).collect();
     (first.reason, messages.join("; "))
@@ -65,12 +74,12 @@ fn rejected_writes(view: &View<'_>, selects: fn(&Shortage) -> bool) -> Option<St
 fn lost_at_rest(view: &View<'_>) -> Option<Stall> {
     let message = "too many volumes are lost for a quorum: see StorageHealthy, and resume the cluster to recover it";
     (!view.facts.lost_disks.is_empty() && view.facts.is_beyond_return())
-        .then(|| Stall { reason: "DisksLost", message: message.to_owned() })
+        .then(|| Stall::new(StallReason::DisksLost, message.to_owned()))
 }
 
 fn no_quorum(view: &View<'_>) -> Option<Stall> {
     let is_lost = view.observed.configuration.is_none() && view.observed.record.record().is_some();
-    is_lost.then(|| Stall { reason: "NoQuorum", message: view.member_count() })
+    is_lost.then(|| Stall::new(StallReason::NoQuorum, view.member_count()))
 }
 
 /// Unhealthy voters, unless the only one is the target of the current operation.
@@ -79,5 +88,5 @@ fn failed_members(view: &View<'_>) -> Option<Stall> {
     view.facts.voters.keys().find(|ordinal| !view.facts.healthy.contains(ordinal) && Some(**ordinal) != target)?;
     let mut parts = vec![view.member_count(), view.unhealthy()?, view.activity().1];
     parts.retain(|part| !part.is_empty());
-    Some(Stall { reason: "MembersUnhealthy", message: parts.join("; ") })
+    Some(Stall::new(StallReason::MembersUnhealthy, parts.join("; ")))
 }

@@ -4,20 +4,19 @@
 
 use crate::crd::{QuorateCluster, QuorateClusterStatus};
 use crate::plan::{Stall, Step};
+use crate::reason::StallReason;
 
 use super::conditions::stalled_unseen;
 use super::type_;
 
-/// Rejected by the API server or an admission controller.
-pub(crate) const REFUSED: &str = "Refused";
-/// Rejected by a member of an older release.
-pub(crate) const NOT_SUPPORTED: &str = "NotSupported";
-/// Accepted by the API server, but modified by a webhook or another controller.
-pub(crate) const OVERRULED: &str = "Overruled";
-pub(crate) const NO_ANSWER: &str = "NoAnswer";
-/// Any other error that persists.
-pub(crate) const FAILING: &str = "Failing";
-const REASONS: [&str; 5] = [REFUSED, NOT_SUPPORTED, OVERRULED, NO_ANSWER, FAILING];
+/// The stalls that a failed action causes, as opposed to those that the planner finds.
+const REASONS: [StallReason; 5] = [
+    StallReason::Refused,
+    StallReason::NotSupported,
+    StallReason::Overruled,
+    StallReason::NoAnswer,
+    StallReason::Failing,
+];
 /// Consecutive failures after which any error is shown, because it is not transient.
 pub(crate) const TRIES_MIN: u32 = 3;
 
@@ -47,9 +46,9 @@ pub fn unobserved(
     let (previous, generation) = (object.status.as_ref(), object.metadata.generation.unwrap_or(0));
     let is_urgent = |status: &&QuorateClusterStatus| {
         let mut stalled = status.conditions.iter().filter(|one| one.type_ == type_::STALLED && one.status == "True");
-        stalled.any(|one| one.reason != FAILING && one.observed_generation == Some(generation))
+        stalled.any(|one| one.reason != StallReason::Failing && one.observed_generation == Some(generation))
     };
-    let unseen = || stalled_unseen(previous, generation, FAILING, error, now);
+    let unseen = || stalled_unseen(previous, generation, StallReason::Failing, error, now);
     (tries >= TRIES_MIN).then(|| previous.filter(is_urgent).cloned().unwrap_or_else(unseen))
 }
 
@@ -57,10 +56,10 @@ pub fn unobserved(
 pub fn standing(previous: Option<&QuorateClusterStatus>, generation: i64, step: &Step) -> Option<Stall> {
     let Step::Act { action, .. } = step else { return None };
     let stalled = previous?.conditions.iter().find(|one| one.type_ == type_::STALLED && one.status == "True")?;
-    let reason = REASONS.into_iter().find(|reason| *reason == stalled.reason)?;
+    let reason = REASONS.into_iter().find(|reason| stalled.reason == *reason)?;
     let is_of_it = stalled.message.strip_prefix(action.name()).is_some_and(|rest| rest.starts_with(": "));
     let stands = is_of_it && stalled.observed_generation == Some(generation);
-    stands.then(|| Stall { reason, message: stalled.message.clone() })
+    stands.then(|| Stall::new(reason, stalled.message.clone()))
 }
 
 #[cfg(test)]
@@ -105,7 +104,7 @@ mod tests {
         let error =
             kube::Error::Api(Box::new(kube::core::Status::failure("no such operator", "Invalid").with_code(422)));
         let stall = stall("Apply", &act::Error::Kubernetes(error), 0).expect("it is a refusal");
-        assert_eq!((stall.reason, stall.message.as_str()), (REFUSED, "Apply: no such operator"));
+        assert_eq!((stall.reason, stall.message.as_str()), ("Refused", "Apply: no such operator"));
         status(generation, &Step::Stall(stall), None)
     }
 
@@ -130,7 +129,7 @@ mod tests {
     }
     #[test]
     fn all_rejections_are_shown_together_with_the_stalls_of_other_lanes() {
-        let refused = |message: &str| Stall { reason: REFUSED, message: message.to_owned() };
+        let refused = |message: &str| Stall { reason: "Refused", message: message.to_owned() };
         let both = together(refused("ResizeVolume: it cannot grow"), &[refused("Apply: more than the limit")]);
         assert_eq!(both.message, "ResizeVolume: it cannot grow; Refused: Apply: more than the limit");
         let desired = fixture::desired(1);

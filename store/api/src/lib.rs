@@ -5,6 +5,7 @@
 //! field is a `bytes::Bytes`, which decodes without a copy. With `default-features = false` only messages and [`Error`]
 //! remain: no tonic, no async.
 
+pub mod backup;
 pub mod changes;
 #[cfg(feature = "services")]
 pub mod codec;

@@ -3,9 +3,8 @@
 //!
 //! Continuous backup starts after the first full backup, which fails if another cluster owns the destination.
 
-pub use crate::compat::in_backup_continuous::*;
-
 use jiff::SignedDuration;
+use quorate_api::backup::FailureReason;
 use serde_json::Value;
 
 use crate::crd::QuorateClusterStatus;
@@ -13,6 +12,7 @@ use crate::crd::destination::DestinationSpec;
 use crate::crd::status::ContinuousBackupStatus;
 use crate::desired::Desired;
 use crate::observed::{Failure, FollowReport, Observed};
+use crate::reason::BackupReason;
 use crate::render::{self, job};
 
 use super::{Act, Backups, Cluster};
@@ -66,16 +66,18 @@ pub fn keeps_up(observed: &Observed) -> bool {
 pub fn trouble(observed: &Observed) -> Option<Failure> {
     let seen = observed.continuous.as_ref().filter(|seen| seen.behind > BEHIND_MAX)?;
     observed.configuration.as_ref()?;
-    let failure = |reason: &str, message: &str| Failure { reason: reason.to_owned(), message: message.to_owned() };
     let Failure { reason, message } = match &seen.report {
-        Some(FollowReport { reason, message, .. }) if !reason.is_empty() => failure(reason, message),
-        Some(_) => failure(
-            "Behind",
+        Some(FollowReport { reason, message, .. }) if !reason.is_empty() => {
+            Failure { reason: reason.clone(), message: message.clone() }
+        }
+        Some(_) => Failure::new(
+            BackupReason::Behind,
             "the cluster is written to faster than the changes can be stored, or the destination is slow",
         ),
-        None => {
-            seen.trouble.clone().unwrap_or_else(|| failure("NoAnswer", "the continuous backup pod does not respond"))
-        }
+        None => seen
+            .trouble
+            .clone()
+            .unwrap_or_else(|| Failure::new(FailureReason::NoAnswer, "the continuous backup pod does not respond")),
     };
     let seconds = coarse(seen.behind.as_secs());
     Some(Failure { reason, message: format!("continuous backup lags by up to {seconds} s: {message}") })

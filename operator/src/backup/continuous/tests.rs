@@ -124,7 +124,8 @@ fn high_lag_is_reported_with_its_reason() {
         (99, None, None, (128, None), Some(("NoAnswer", "does not respond"))),
     ] {
         let behind = SignedDuration::from_secs(seconds);
-        let seen = ObservedContinuousBackup { report: answer, trouble: pod, behind, ..ObservedContinuousBackup::default() };
+        let seen =
+            ObservedContinuousBackup { report: answer, trouble: pod, behind, ..ObservedContinuousBackup::default() };
         observed.continuous = Some(seen);
         let shown = shown(&observed, None).unwrap();
         assert_eq!((shown.behind_seconds, shown.behind_revisions), status, "{seconds} s");
@@ -141,8 +142,10 @@ fn high_lag_is_reported_with_its_reason() {
 fn missed_query_changes_nothing_while_the_lag_is_normal() {
     let mut observed = fixture::running(&fixture::desired(3), 3);
     let mut revisions = |seconds, before: Option<i64>| {
-        observed.continuous =
-            Some(ObservedContinuousBackup { behind: SignedDuration::from_secs(seconds), ..ObservedContinuousBackup::default() });
+        observed.continuous = Some(ObservedContinuousBackup {
+            behind: SignedDuration::from_secs(seconds),
+            ..ObservedContinuousBackup::default()
+        });
         let before = ContinuousBackupStatus { behind_seconds: 0, behind_revisions: before };
         shown(&observed, Some(&before)).unwrap().behind_revisions
     };

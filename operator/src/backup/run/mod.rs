@@ -5,6 +5,7 @@
 //! A cluster runs one backup at a time.
 
 use jiff::{SignedDuration, Timestamp};
+use quorate_api::backup::FailureReason;
 
 use crate::crd::backup::{BackupPhase, QuorateBackupStatus};
 use crate::crd::destination::DestinationSpec;
@@ -12,9 +13,10 @@ use crate::crd::whole_seconds;
 use crate::desired::restore;
 use crate::observed::report::{self, CreateReport, Verified};
 use crate::observed::{Failure, JobState, ObservedBackup, ObservedJob};
+use crate::reason::BackupReason;
 use crate::render::job;
 
-use super::status::{NOT_VERIFIED, POD_BLOCKED, STUCK, since, write_status};
+use super::status::{POD_BLOCKED, STUCK, since, write_status};
 use super::{Act, Backups, Cluster, inventory, origin, retention};
 
 /// A backup that is not complete after this time fails, regardless of retries.
@@ -24,8 +26,6 @@ const QUORUM: &str = "no member is available to read from: the backup starts whe
 const HIBERNATED: &str = "the cluster is hibernated: the backup starts when it resumes";
 /// After this time a blocked backup is reported, and yields to a waiting one. An autoscaler adds a node sooner.
 const BLOCKED_MAX: SignedDuration = SignedDuration::from_mins(10);
-pub(super) const NOT_RUNNING: &str = "NotRunning";
-pub(super) const DESTINATION_CHANGED: &str = "DestinationChanged";
 /// The next action for the running backup, or else for the oldest waiting one.
 pub(super) fn next(cluster: Option<&Cluster<'_>>, seen: &Backups, now: Timestamp) -> Option<(Act, String)> {
     let open = || seen.made.iter().filter(|backup| !backup.status.phase.is_over());
@@ -35,14 +35,19 @@ pub(super) fn next(cluster: Option<&Cluster<'_>>, seen: &Backups, now: Timestamp
     Run { cluster, seen, backup, requested: first.spec.destination.as_ref(), now }.next().or_else(|| {
         let mut others = open().filter(|backup| backup.name != first.name);
         others.find_map(|backup| {
-            waits(backup, "AwaitBackup", format!("waiting for backup {} to finish{}", first.name, stuck(first)), now)
+            waits(
+                backup,
+                BackupReason::AwaitBackup,
+                format!("waiting for backup {} to finish{}", first.name, stuck(first)),
+                now,
+            )
         })
     })
 }
 
 /// Fails a backup for an external reason, such as a Job that Kubernetes rejects.
 pub fn refused(backup: &ObservedBackup, why: &str, now: Timestamp) -> Option<(Act, String)> {
-    let failure = Failure { reason: "Refused".to_owned(), message: why.to_owned() };
+    let failure = Failure::new(BackupReason::Refused, why);
     fails(backup, &failure, now)
 }
 
@@ -58,16 +63,16 @@ pub(super) fn is_blocked(backup: &ObservedBackup, now: Timestamp) -> bool {
 }
 
 fn without_cluster(backup: &ObservedBackup, now: Timestamp) -> Option<(Act, String)> {
-    let (name, reason) = (&backup.spec.cluster, "NoSuchCluster");
+    let (name, reason) = (&backup.spec.cluster, BackupReason::NoSuchCluster);
     let message = format!("there is no QuorateCluster {name} in this namespace");
     match backup.status.phase {
         BackupPhase::Waiting => waits(backup, reason, format!("{message}: the backup starts when it is created"), now),
-        _ => fails(backup, &Failure { reason: reason.to_owned(), message }, now),
+        _ => fails(backup, &Failure::new(reason, message), now),
     }
 }
 
-fn waits(backup: &ObservedBackup, reason: &str, message: String, now: Timestamp) -> Option<(Act, String)> {
-    write_status(backup, BackupPhase::Waiting, reason, message, now, |_| {})
+fn waits(backup: &ObservedBackup, reason: BackupReason, message: String, now: Timestamp) -> Option<(Act, String)> {
+    write_status(backup, BackupPhase::Waiting, reason.as_str(), message, now, |_| {})
 }
 
 fn fails(backup: &ObservedBackup, failure: &Failure, now: Timestamp) -> Option<(Act, String)> {
@@ -90,44 +95,58 @@ impl Run<'_> {
         let Some(destination) = backup.destination(cluster.desired) else {
             let message = "neither this backup nor the cluster's spec.backup has a destination: create another \
                  QuorateBackup with one";
-            return self.fails("NoDestination", message);
+            return self.fails(BackupReason::NoDestination, message);
         };
         // A waiting backup has not started, or will start over.
         let under_way = Some(&backup.status).filter(|status| status.phase != BackupPhase::Waiting);
         let started_at = under_way.and_then(|status| status.started_at.as_ref()).map(|at| at.0);
         if started_at.is_some_and(|at| now.duration_since(at) >= BACKUP_TIMEOUT) {
             let message = "the backup did not complete within 24 hours; check the logs of its pods";
-            return self.fails("TimedOut", message);
+            return self.fails(BackupReason::TimedOut, message);
         }
         if self.requested.is_some_and(|requested| !destination.continues(requested)) {
             return self.fails(
-                DESTINATION_CHANGED,
+                BackupReason::DestinationChanged,
                 "the destination or its encryption key was changed; a new backup replaces this one",
             );
         }
         if is_blocked(backup, now) && self.seen.made.iter().any(|one| one.status.phase == BackupPhase::Waiting) {
-            return self.fails(NOT_RUNNING, &format!("canceled so that the next backup can start{}", stuck(backup)));
+            return self.fails(
+                BackupReason::NotRunning,
+                &format!("canceled so that the next backup can start{}", stuck(backup)),
+            );
         }
         let place = destination.place();
         if let Some(before) = under_way.and_then(|status| status.place.as_ref()).filter(|before| **before != place) {
             let message = format!(
                 "the backup started in {before}, but spec.backup now names {place}: create another QuorateBackup"
             );
-            return self.fails(DESTINATION_CHANGED, &message);
+            return self.fails(BackupReason::DestinationChanged, &message);
         }
         match backup.status.phase {
-            BackupPhase::Waiting if cluster.sleeps => waits(backup, "Hibernated", HIBERNATED.to_owned(), now),
-            BackupPhase::Waiting if cluster.sources.is_empty() => waits(backup, "AwaitQuorum", QUORUM.to_owned(), now),
+            BackupPhase::Waiting if cluster.sleeps => {
+                waits(backup, BackupReason::Hibernated, HIBERNATED.to_owned(), now)
+            }
+            BackupPhase::Waiting if cluster.sources.is_empty() => {
+                waits(backup, BackupReason::AwaitQuorum, QUORUM.to_owned(), now)
+            }
             BackupPhase::Waiting => {
                 let begun = |status: &mut QuorateBackupStatus| {
                     (status.started_at, status.place) = (Some(whole_seconds(now)), Some(place));
                 };
-                write_status(backup, BackupPhase::Running, "Creating", COPYING.to_owned(), now, begun)
+                write_status(
+                    backup,
+                    BackupPhase::Running,
+                    BackupReason::Creating.as_str(),
+                    COPYING.to_owned(),
+                    now,
+                    begun,
+                )
             }
             BackupPhase::Running if cluster.sleeps && !self.is_made() => self.interrupted(),
             // The Job was not created before the quorum was lost, or has been deleted.
             BackupPhase::Running if cluster.sources.is_empty() && !self.has_job() => {
-                waits(backup, "AwaitQuorum", QUORUM.to_owned(), now)
+                waits(backup, BackupReason::AwaitQuorum, QUORUM.to_owned(), now)
             }
             BackupPhase::Running => {
                 let create = Act::Create {
@@ -140,8 +159,16 @@ impl Run<'_> {
             }
             BackupPhase::Verifying if backup.spec.verification.as_ref().is_some_and(|one| !one.enabled) => {
                 let message = format!("the backup is stored, and verification is disabled{}", self.snapshot());
-                self.stop_job(&message)
-                    .or_else(|| write_status(backup, BackupPhase::Complete, NOT_VERIFIED, message, now, |_| {}))
+                self.stop_job(&message).or_else(|| {
+                    write_status(
+                        backup,
+                        BackupPhase::Complete,
+                        BackupReason::NotVerified.as_str(),
+                        message,
+                        now,
+                        |_| {},
+                    )
+                })
             }
             BackupPhase::Verifying => {
                 let verify = Act::Verify {
@@ -185,7 +212,7 @@ impl Run<'_> {
         match self.seen.jobs.get(&job) {
             Some(ObservedJob { deleting: true, .. }) => None,
             Some(ObservedJob { uid, .. }) => Some((Act::DeleteJob { job, uid: uid.clone() }, HIBERNATED.to_owned())),
-            None => waits(self.backup, "Hibernated", HIBERNATED.to_owned(), self.now),
+            None => waits(self.backup, BackupReason::Hibernated, HIBERNATED.to_owned(), self.now),
         }
     }
 
@@ -227,7 +254,7 @@ impl Run<'_> {
                 None => {
                     let message =
                         format!("cannot parse the report of {name}, whose image may be from another release: {said:?}");
-                    self.fails("NotSupported", &message)
+                    self.fails(FailureReason::NotSupported, &message)
                 }
             },
             // Its pod was deleted.
@@ -237,7 +264,7 @@ impl Run<'_> {
             }
             JobState::Failed { said, why } => {
                 let mut failure = report::failure(said.as_deref(), why);
-                if failure.reason == "TimedOut" {
+                if failure.reason == BackupReason::TimedOut {
                     // The pod may have been pending throughout, for example on a missing Secret.
                     failure.message.push_str(&stuck(backup));
                 }
@@ -258,15 +285,22 @@ impl Run<'_> {
         }
         let message =
             format!("{} holds {} keys at revision {}, and is being verified", made.name, made.keys, made.revision);
-        write_status(self.backup, BackupPhase::Verifying, "Restoring", message, self.now, |status| {
-            status.name = Some(made.name);
-            status.archive = Some(made.cluster);
-            status.time = Some(whole_seconds(made.time));
-            status.revision = Some(made.revision);
-            status.keys = Some(made.keys);
-            status.bytes = Some(made.bytes);
-            status.hash = Some(made.hash);
-        })
+        write_status(
+            self.backup,
+            BackupPhase::Verifying,
+            BackupReason::Restoring.as_str(),
+            message,
+            self.now,
+            |status| {
+                status.name = Some(made.name);
+                status.archive = Some(made.cluster);
+                status.time = Some(whole_seconds(made.time));
+                status.revision = Some(made.revision);
+                status.keys = Some(made.keys);
+                status.bytes = Some(made.bytes);
+                status.hash = Some(made.hash);
+            },
+        )
     }
 
     /// A message suffix that names the backup's etcd snapshot, if it has one.
@@ -287,13 +321,13 @@ impl Run<'_> {
             verified.seconds,
             revision.unwrap_or_default()
         );
-        write_status(self.backup, BackupPhase::Complete, "Verified", message, self.now, |status| {
+        write_status(self.backup, BackupPhase::Complete, BackupReason::Verified.as_str(), message, self.now, |status| {
             status.restore_seconds = Some(verified.seconds.ceil() as i64);
         })
     }
 
-    fn fails(&self, reason: &str, message: &str) -> Option<(Act, String)> {
-        let failure = Failure { reason: reason.to_owned(), message: message.to_owned() };
+    fn fails(&self, reason: impl Into<&'static str>, message: &str) -> Option<(Act, String)> {
+        let failure = Failure::new(reason, message);
         self.stop_job(message).or_else(|| fails(self.backup, &failure, self.now))
     }
 

@@ -10,6 +10,7 @@ use crate::crd::schedule::{QuorateBackupScheduleSpec, QuorateBackupScheduleStatu
 use crate::crd::whole_seconds;
 use crate::desired::{Desired, InvalidTimes, Times};
 use crate::observed::{ObjectKey, ObservedBackup, ObservedSchedule};
+use crate::reason::BackupReason;
 
 use super::due::{due, last, overdue};
 use super::{Act, Backups, Cluster, run};
@@ -56,7 +57,7 @@ pub(super) fn without_cluster(seen: &Backups, now: Timestamp) -> Option<(Act, St
             object.spec.cluster
         );
         let last = object.status.last_run_at.as_ref().map(|at| at.0);
-        write(object, (false, "NoSuchCluster", message), last, None, now)
+        write(object, (false, BackupReason::NoSuchCluster, message), last, None, now)
     })
 }
 
@@ -155,8 +156,8 @@ impl<'a> Schedule<'a> {
     fn is_last_run_void(&self) -> bool {
         let last = self.ended.filter(|ended| ended.spec.scheduled_at.as_ref().map(|at| at.0) == self.last);
         last.is_some_and(|last| {
-            let is_edited =
-                last.spec.destination != self.spec.destination || last.status.reason == run::DESTINATION_CHANGED;
+            let is_edited = last.spec.destination != self.spec.destination
+                || last.status.reason == BackupReason::DestinationChanged;
             last.is_missing() || last.status.phase == BackupPhase::Failed && is_edited
         })
     }
@@ -208,22 +209,22 @@ impl<'a> Schedule<'a> {
     }
 
     /// The status, reason and message of the Ready condition.
-    fn readiness(&self, now: Timestamp) -> (bool, &'static str, String) {
+    fn readiness(&self, now: Timestamp) -> (bool, BackupReason, String) {
         if let Err(error) = &self.times {
-            return (false, "InvalidSchedule", format!("no backups are scheduled: spec.{error}"));
+            return (false, BackupReason::InvalidSchedule, format!("no backups are scheduled: spec.{error}"));
         }
         if self.spec.suspend {
-            return (true, "Suspended", "no backups are taken while spec.suspend is true".to_owned());
+            return (true, BackupReason::Suspended, "no backups are taken while spec.suspend is true".to_owned());
         }
         if self.is_hibernated {
-            return (true, "Hibernated", "no backups are taken while the cluster is hibernated".to_owned());
+            return (true, BackupReason::Hibernated, "no backups are taken while the cluster is hibernated".to_owned());
         }
         if let Some(failed) = self.failed() {
-            return (false, "BackupFailed", format!("{} failed: {}", failed.name, failed.status.message));
+            return (false, BackupReason::BackupFailed, format!("{} failed: {}", failed.name, failed.status.message));
         }
         match self.late(now) {
-            Some(why) => (false, "RunLate", why),
-            None => (true, "Scheduled", "backups are taken on schedule".to_owned()),
+            Some(why) => (false, BackupReason::RunLate, why),
+            None => (true, BackupReason::Scheduled, "backups are taken on schedule".to_owned()),
         }
     }
 }
@@ -232,7 +233,7 @@ impl<'a> Schedule<'a> {
 /// run.
 fn write(
     object: &ObservedSchedule,
-    (is_ready, reason, message): (bool, &str, String),
+    (is_ready, reason, message): (bool, BackupReason, String),
     last: Option<Timestamp>,
     next: Option<Timestamp>,
     now: Timestamp,
@@ -242,7 +243,7 @@ fn write(
     let condition = Condition {
         type_: "Ready".to_owned(),
         status: status.to_owned(),
-        reason: reason.to_owned(),
+        reason: reason.to_string(),
         message: message.clone(),
         observed_generation: object.generation,
         last_transition_time: before.map_or(whole_seconds(now), |before| before.last_transition_time.clone()),

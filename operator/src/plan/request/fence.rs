@@ -3,14 +3,12 @@
 //! members need it for a quorum.
 
 use crate::observed::{MemberPhase, MemberState, OperationRequest, Task};
+use crate::reason::RequestReason;
 
 use super::{Progress, Refused, Request};
 use crate::plan::facts::{answered, state};
 use crate::plan::open_requests::is_running;
 use crate::plan::{Action, Context, Step};
-
-/// Status reason of a request whose member is fenced.
-pub(super) const FENCED: &str = "Fenced";
 
 /// Unfences members whose fence is no longer requested, or that are needed for a quorum. In the latter case the request
 /// then fails, because the cluster cannot spare its member.
@@ -62,7 +60,7 @@ impl Request<'_> {
         };
         if before != id.to_string() {
             let message = format!("{member} is now member {id}, but member {before} was fenced");
-            return Err(Refused("AnotherMember", message));
+            return Err(Refused(RequestReason::AnotherMember, message));
         }
         let holds = || {
             let message = format!("{member} is fenced until this QuorateOperation is deleted; its volume is kept");

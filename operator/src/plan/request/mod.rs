@@ -14,6 +14,7 @@ use crate::crd::operation::OperationPhase;
 use crate::observed::{
     EndedDefragmentation, MemberState, ObservedPod, ObservedRecord, OperationRequest, OperationRequestStatus, Task,
 };
+use crate::reason::{RequestReason, WaitReason};
 use crate::record::{Operation, Record, RemovalReason, Work};
 
 use super::facts::{defragmenting, is_full, state};
@@ -27,9 +28,6 @@ const QUICK_TASK_TIMEOUT: SignedDuration = SignedDuration::from_mins(5);
 /// Time for a pod to terminate, be recreated, get its image and volume, and catch up. After that, the request no longer
 /// blocks others.
 const RETURN_MAX: SignedDuration = SignedDuration::from_mins(15);
-
-/// Status reason of a waiting request.
-const WAITING: &str = "Waiting";
 
 /// The progress of a request.
 enum Progress {
@@ -46,7 +44,7 @@ enum Progress {
 }
 
 /// Why a request fails: a one-word reason and a message.
-struct Refused(&'static str, String);
+struct Refused(RequestReason, String);
 
 /// Running requests come first, then the oldest. A waiting request is skipped, because it may be waiting for a later
 /// one.
@@ -135,7 +133,7 @@ impl Request<'_> {
     /// no further action.
     fn is_beside(&self) -> bool {
         let reason = self.seen.status.as_ref().map(|status| status.reason.as_str());
-        matches!(self.seen.task, Task::RecoverQuorum { .. }) || reason == Some(fence::FENCED)
+        matches!(self.seen.task, Task::RecoverQuorum { .. }) || reason == Some(RequestReason::Fenced.as_str())
     }
 
     /// Whether it replaces the member that is being updated, whose pod may be waiting for a node that never returns.
@@ -163,32 +161,36 @@ impl Request<'_> {
         match progress {
             // Keep the message until all members respond. Otherwise every missed response would cause a status write.
             Progress::Waits(_) if self.is_reported_as_waiting() && misses_an_answer(self.context) => None,
-            Progress::Waits(message) => self.write_status(phase, WAITING, message, None),
+            Progress::Waits(message) => self.write_status(phase, RequestReason::Waiting, message, None),
             Progress::Begins(before) => self.write_status(
                 OperationPhase::Running,
-                "Begun",
+                RequestReason::Begun,
                 "the operation has started".to_owned(),
                 Some(before),
             ),
             Progress::Does(step) => Some(step),
             Progress::Goes(message) => {
-                let step = self.write_status(OperationPhase::Running, "Going", message.clone(), None);
-                step.or_else(|| Some(Step::wait("AwaitOrder", format!("{}: {message}", self.seen.name))))
+                let step = self.write_status(OperationPhase::Running, RequestReason::Going, message.clone(), None);
+                step.or_else(|| Some(Step::wait(WaitReason::AwaitOrder, format!("{}: {message}", self.seen.name))))
             }
-            Progress::Holds(message) => self.write_status(OperationPhase::Running, fence::FENCED, message, None),
-            Progress::Complete(message) => self.write_status(OperationPhase::Complete, "Done", message, None),
+            Progress::Holds(message) => {
+                self.write_status(OperationPhase::Running, RequestReason::Fenced, message, None)
+            }
+            Progress::Complete(message) => {
+                self.write_status(OperationPhase::Complete, RequestReason::Done, message, None)
+            }
         }
     }
 
     fn is_reported_as_waiting(&self) -> bool {
-        self.seen.status.as_ref().is_some_and(|status| status.reason == WAITING)
+        self.seen.status.as_ref().is_some_and(|status| status.reason == RequestReason::Waiting)
     }
 
     /// Writes the status, unless it has not changed.
     fn write_status(
         &self,
         phase: OperationPhase,
-        reason: &str,
+        reason: RequestReason,
         message: String,
         before: Option<String>,
     ) -> Option<Step> {
@@ -197,7 +199,7 @@ impl Request<'_> {
         let begins = before.is_some().then_some(now);
         let status = OperationRequestStatus {
             phase,
-            reason: reason.to_owned(),
+            reason: reason.to_string(),
             message: message.clone(),
             before: before.or_else(|| known?.before.clone()),
             started_at: begins.or_else(|| known?.started_at),
@@ -224,7 +226,7 @@ impl Request<'_> {
 
     /// Waits briefly for a transient obstacle to clear, then fails with `QuorumAtRisk`.
     fn wait_or_fail_for_quorum(&self, why: String) -> Result<Progress, Refused> {
-        self.not_yet(Refused("QuorumAtRisk", why))
+        self.not_yet(Refused(RequestReason::QuorumAtRisk, why))
     }
 
     /// Waits while the request is younger than `AWAY_MAX`, then fails it.
@@ -235,7 +237,7 @@ impl Request<'_> {
     /// Lets the request continue until it is older than `limit`.
     fn within(&self, limit: SignedDuration, progress: Progress, remedy: &str) -> Result<Progress, Refused> {
         let message = || format!("timed out after {} minutes: {remedy}", limit.as_mins());
-        if self.age() < limit { Ok(progress) } else { Err(Refused("TimedOut", message())) }
+        if self.age() < limit { Ok(progress) } else { Err(Refused(RequestReason::TimedOut, message())) }
     }
 
     /// Fails the request if this member's release does not support it.
@@ -247,7 +249,7 @@ impl Request<'_> {
     fn not_supported(&self, ordinal: u32, state: &MemberState, remedy: &str) -> Refused {
         let (pod, version) = (self.context.desired.pod(ordinal), &state.version);
         let message = format!("{pod} runs release {version}, which does not support this operation: {remedy}");
-        Refused("NotSupported", message)
+        Refused(RequestReason::NotSupported, message)
     }
 
     /// Ordinal and id of a voter.
@@ -255,7 +257,9 @@ impl Request<'_> {
         let Context { desired, facts, .. } = self.context;
         let voter = desired.ordinal(pod).and_then(|ordinal| Some((ordinal, *facts.voters.get(&ordinal)?)));
         let voters = || facts.voters.keys().map(|ordinal| desired.pod(*ordinal)).collect::<Vec<_>>().join(", ");
-        voter.ok_or_else(|| Refused("NoSuchMember", format!("{pod} is not among the voting members {}", voters())))
+        voter.ok_or_else(|| {
+            Refused(RequestReason::NoSuchMember, format!("{pod} is not among the voting members {}", voters()))
+        })
     }
 
     fn move_leader(&self, to: Option<&str>) -> Result<Progress, Refused> {
@@ -265,7 +269,9 @@ impl Request<'_> {
         let Some(to) = self.before().or(to) else {
             let others = facts.voters.iter().filter(|(_, id)| **id != leader);
             let successor = others.map(|(ordinal, _)| *ordinal).find(|ordinal| can_lead(*ordinal));
-            let none = || Refused("QuorumAtRisk", "no other member is healthy and has free disk space".to_owned());
+            let none = || {
+                Refused(RequestReason::QuorumAtRisk, "no other member is healthy and has free disk space".to_owned())
+            };
             return Ok(Progress::Begins(desired.pod(successor.ok_or_else(none)?)));
         };
         let (ordinal, id) = self.voter(to)?;
@@ -296,7 +302,7 @@ impl Request<'_> {
             return match self.backup_of(pod) {
                 None => Ok(Progress::Begins(pod.uid.clone())),
                 Some(Step::Wait { message, .. }) => Ok(Progress::Waits(message)),
-                Some(Step::Stall(stall)) => Err(Refused(stall.reason, stall.message)),
+                Some(Step::Stall(stall)) => Err(Refused(RequestReason::BackupFailed, stall.message)),
                 Some(step) => Ok(Progress::Does(step)),
             };
         };
@@ -361,7 +367,9 @@ impl Request<'_> {
             Err(Obstacle::Passing(_)) => self
                 .wait_or_fail_for_quorum(format!("cannot restart {member} while another member does not respond"))
                 .map(Some),
-            Err(Obstacle::Lasting(why)) => Err(Refused("QuorumAtRisk", format!("cannot restart {member}: {why}"))),
+            Err(Obstacle::Lasting(why)) => {
+                Err(Refused(RequestReason::QuorumAtRisk, format!("cannot restart {member}: {why}")))
+            }
         }
     }
 
@@ -381,7 +389,7 @@ impl Request<'_> {
         let others = context.facts.voters.len() > 1;
         let step = others.then(|| depart::next(context, &departure, id, why)).flatten();
         match step {
-            Some(Step::Stall(stall)) => Err(Refused("QuorumAtRisk", stall.message)),
+            Some(Step::Stall(stall)) => Err(Refused(RequestReason::QuorumAtRisk, stall.message)),
             Some(step) => Ok(Progress::Does(step)),
             None => Ok(Progress::Does(Step::act(last, why))),
         }
@@ -393,7 +401,7 @@ impl Request<'_> {
             let (ordinal, now) = self.voter(member)?;
             if now != id {
                 let message = format!("{member} is now member {now}, not {id}: no member is replaced");
-                return Err(Refused("AnotherMember", message));
+                return Err(Refused(RequestReason::AnotherMember, message));
             }
             return Ok(self.spare(member, ordinal)?.unwrap_or_else(|| Progress::Begins(id.to_string())));
         }
@@ -403,7 +411,7 @@ impl Request<'_> {
                 if let Some(progress) = self.spare(member, ordinal)? {
                     return Ok(progress);
                 }
-                let unknown = || Refused("NoSuchMember", format!("the record has no disk for {member}"));
+                let unknown = || Refused(RequestReason::NoSuchMember, format!("the record has no disk for {member}"));
                 let disk = self.record.member(ordinal).ok_or_else(unknown)?.disk.clone();
                 let work = Work::Remove { disk, reason: RemovalReason::Asked };
                 let action = self.begin(ordinal, work, "a member is being replaced");
@@ -429,7 +437,7 @@ impl Request<'_> {
         match dispensable(self.context, ordinal) {
             Ok(()) => Ok(None),
             Err(Needed::Because(why)) => {
-                Err(Refused("QuorumAtRisk", format!("the cluster still needs {member}: {why}")))
+                Err(Refused(RequestReason::QuorumAtRisk, format!("the cluster still needs {member}: {why}")))
             }
             Err(Needed::Until(other)) => {
                 let other = self.context.desired.pod(other);
@@ -457,12 +465,15 @@ impl Request<'_> {
         };
         if let Some(ordinal) = members.iter().find(has_crashed) {
             let message = format!("{} crashed during the operation: see its log", desired.pod(*ordinal));
-            return Err(Refused("DefragmentationFailed", message));
+            return Err(Refused(RequestReason::DefragmentationFailed, message));
         }
         let ended = |ordinal: u32| state(observed, ordinal).and_then(|state| self.ended_since(state));
         for ordinal in &members {
             if let Some(last) = ended(*ordinal).filter(|last| !last.failure.is_empty()) {
-                return Err(Refused("DefragmentationFailed", format!("{}: {}", desired.pod(*ordinal), last.failure)));
+                return Err(Refused(
+                    RequestReason::DefragmentationFailed,
+                    format!("{}: {}", desired.pod(*ordinal), last.failure),
+                ));
             }
         }
         let open: Vec<u32> = members.iter().copied().filter(|ordinal| ended(*ordinal).is_none()).collect();
@@ -503,7 +514,7 @@ impl Request<'_> {
         let revision = begun.or(revision).unwrap_or(leader.revision);
         if revision > leader.revision || revision < 1 {
             let message = format!("revision {revision} does not exist: the valid range is 1 to {}", leader.revision);
-            return Err(Refused("NoSuchRevision", message));
+            return Err(Refused(RequestReason::NoSuchRevision, message));
         }
         if revision <= leader.compact_revision {
             return Ok(Progress::Complete(format!("the history before revision {revision} is compacted")));
@@ -522,7 +533,7 @@ impl Request<'_> {
         let now = &desired.template.version;
         if now != version {
             let message = format!("spec.version is now {now}, not {version}: nothing is finalized");
-            return Err(Refused("AnotherVersion", message));
+            return Err(Refused(RequestReason::AnotherVersion, message));
         }
         if let Some(ordinal) = finalize::unready(self.context, self.record) {
             return Ok(Progress::Waits(format!("{} does not serve with {version} yet", desired.pod(ordinal))));

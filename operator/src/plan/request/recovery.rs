@@ -7,6 +7,7 @@ use std::cmp::Reverse;
 
 use crate::crd::id;
 use crate::observed::{LostMember, MemberPhase, ObservedRecord, Task};
+use crate::reason::{RequestReason, StallReason, WaitReason};
 use crate::record::{Disk, Operation, Record, RecordedMember, RemovalReason, Work};
 
 use super::{Progress, Refused, Request, open};
@@ -70,9 +71,11 @@ impl Recovery<'_> {
         }
         match state.phase {
             MemberPhase::Running | MemberPhase::Fenced if state.configuration.is_some() => {}
-            MemberPhase::Refused => return Step::stall("DirectoryRefused", format!("{pod}: {}", state.refusal)),
+            MemberPhase::Refused => {
+                return Step::stall(StallReason::DirectoryRefused, format!("{pod}: {}", state.refusal));
+            }
             // It may already be leaving its cluster, which cannot be cancelled.
-            _ => return Step::wait("AwaitPod", format!("{pod} is opening its data directory")),
+            _ => return Step::wait(WaitReason::AwaitPod, format!("{pod} is opening its data directory")),
         }
         // Copies that were not chosen are no longer in the record.
         let recorded = facts.voters.keys().filter(|ordinal| self.record.member(**ordinal).is_some());
@@ -94,7 +97,7 @@ impl Recovery<'_> {
         }
         match (is_fenced, state.leaderless || is_copy) {
             (false, false) => {
-                Step::wait("AwaitSilence", format!("{pod} had a leader within the last election timeout"))
+                Step::wait(WaitReason::AwaitSilence, format!("{pod} had a leader within the last election timeout"))
             }
             (false, true) => {
                 Step::act(Action::fence(ordinal, state, true), "it must not vote while it leaves its cluster")
@@ -159,7 +162,7 @@ impl Request<'_> {
         }
         if observed.configuration.is_some() {
             let message = "the cluster has a quorum, so there is nothing to recover";
-            return Err(Refused("QuorumHeld", message.to_owned()));
+            return Err(Refused(RequestReason::QuorumHeld, message.to_owned()));
         }
         if let Some(progress) = self.confirm(lost)? {
             return Ok(progress);
@@ -169,7 +172,7 @@ impl Request<'_> {
         if !guard(Guard::Loss, left.len() < facts.quorum()) {
             let pods: Vec<String> = left.iter().map(|ordinal| desired.pod(*ordinal)).collect();
             let message = format!("{} have their disks and are a majority: bring them back", pods.join(", "));
-            return Err(Refused("QuorumMayReturn", message));
+            return Err(Refused(RequestReason::QuorumMayReturn, message));
         }
         let intact: Vec<u32> = left.into_iter().filter(|ordinal| !facts.corrupt.contains(ordinal)).collect();
         if let Some(progress) = self.awaited(&intact)? {
@@ -178,14 +181,15 @@ impl Request<'_> {
         // The newest log contains every entry that any survivor knows to be committed.
         let states = intact.iter().filter_map(|ordinal| Some((*ordinal, state(observed, *ordinal)?)));
         let newest = states.max_by_key(|(ordinal, state)| (state.log_end, Reverse(*ordinal)));
-        let nobody = || Refused("NobodyLeft", "no member with intact data is left: restore a backup".to_owned());
+        let nobody =
+            || Refused(RequestReason::NobodyLeft, "no member with intact data is left: restore a backup".to_owned());
         let (ordinal, state) = newest.ok_or_else(nobody)?;
         if before.is_none() {
             let (pod, revision) = (desired.pod(ordinal), state.revision);
             return Ok(Progress::Begins(format!("{cluster}, which {pod} held up to revision {revision} at least")));
         }
         let pod = desired.pod(ordinal);
-        let unknown = || Refused("NoSuchMember", format!("the record has no disk for {pod}"));
+        let unknown = || Refused(RequestReason::NoSuchMember, format!("the record has no disk for {pod}"));
         let member = self.record.member(ordinal).filter(|member| Some(member.disk.member_id) == state.member_id);
         let disk = member.ok_or_else(unknown)?.disk.clone();
         let incident = self.seen.uid.clone();
@@ -211,21 +215,24 @@ impl Request<'_> {
         for LostMember { member, id } in lost {
             let (ordinal, now) = self.voter(member)?;
             if now != *id {
-                return Err(Refused("AnotherMember", format!("{member} is member {now}, not {id}")));
+                return Err(Refused(RequestReason::AnotherMember, format!("{member} is member {now}, not {id}")));
             }
             if !guard(Guard::Loss, facts.lost_disks.contains(&ordinal)) {
                 let remedy = advice::set_aside(desired, ordinal);
                 let message = format!(
                     "{member} may return, because its volume exists. If the volume is permanently lost, {remedy}"
                 );
-                return self.not_yet(Refused("MayReturn", message)).map(Some);
+                return self.not_yet(Refused(RequestReason::MayReturn, message)).map(Some);
             }
         }
         let is_named = |ordinal: &u32| lost.iter().any(|one| desired.ordinal(&one.member) == Some(*ordinal));
         match facts.lost_disks.iter().find(|ordinal| !is_named(ordinal)) {
             Some(other) => {
                 let (pod, id) = (desired.pod(*other), facts.voters[other]);
-                Err(Refused("NotConfirmed", format!("the disk of {pod} is lost as well: also list it, as member {id}")))
+                Err(Refused(
+                    RequestReason::NotConfirmed,
+                    format!("the disk of {pod} is lost as well: also list it, as member {id}"),
+                ))
             }
             None => Ok(None),
         }

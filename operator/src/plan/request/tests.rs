@@ -432,7 +432,7 @@ fn fence_ends_when_the_others_have_no_quorum_without_its_member() {
     let (desired, mut observed) = asked(3, [Task::Fence { member: "main-2".to_owned() }]);
     observed.orders[0].status = Some(OperationRequestStatus {
         phase: OperationPhase::Running,
-        reason: fence::FENCED.to_owned(),
+        reason: "Fenced".to_owned(),
         message: String::new(),
         before: Some(fixture::member(2).to_string()),
         started_at: Some(at(0)),

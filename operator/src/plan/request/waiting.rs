@@ -9,20 +9,18 @@ use crate::desired::Desired;
 use crate::observed::{Observed, OperationRequest, OperationRequestStatus};
 use crate::plan::open_requests::is_running;
 use crate::plan::{Action, Context, Decision, Step, is_hibernating};
+use crate::reason::RequestReason;
 
-const PAUSED: &str = "Paused";
-const HIBERNATED: &str = "Hibernated";
-const LATER: &str = "Later";
-const NO_SUCH_CLUSTER: &str = "NoSuchCluster";
 /// The reasons that only this module writes. Any other reason comes from evaluating the request.
-const OWN: [&str; 4] = [PAUSED, HIBERNATED, LATER, NO_SUCH_CLUSTER];
+const OWN: [RequestReason; 4] =
+    [RequestReason::Paused, RequestReason::Hibernated, RequestReason::Later, RequestReason::NoSuchCluster];
 /// Maximum number of status writes after one reconcile. Later reconciles write the rest.
 const WRITES_MAX: usize = 16;
 
 /// The status of a request for a cluster that does not exist.
 pub fn without_cluster(name: &str) -> OperationRequestStatus {
     let message = format!("QuorateCluster {name} does not exist in this namespace; the operation starts once it does");
-    status(NO_SUCH_CLUSTER, message)
+    status(RequestReason::NoSuchCluster, message)
 }
 
 /// The status writes, with their reasons, that follow a reconcile without an action.
@@ -37,7 +35,9 @@ pub fn report(desired: &Desired, observed: &Observed, decision: &Decision, now: 
         None => true,
         Some(known) if known.phase != OperationPhase::Waiting || *known == wanted => false,
         // Otherwise every missed response would cause a status write.
-        Some(known) if reason == LATER => OWN.contains(&known.reason.as_str()) && !misses_an_answer(context),
+        Some(known) if reason == RequestReason::Later => {
+            OWN.iter().any(|own| known.reason == *own) && !misses_an_answer(context)
+        }
         Some(_) => true,
     };
     let write = |seen: &OperationRequest| {
@@ -47,10 +47,10 @@ pub fn report(desired: &Desired, observed: &Observed, decision: &Decision, now: 
     observed.orders.iter().filter(is_outdated).take(WRITES_MAX).map(write).collect()
 }
 
-fn status(reason: &str, message: String) -> OperationRequestStatus {
+fn status(reason: RequestReason, message: String) -> OperationRequestStatus {
     OperationRequestStatus {
         phase: OperationPhase::Waiting,
-        reason: reason.to_owned(),
+        reason: reason.to_string(),
         message,
         before: None,
         started_at: None,
@@ -59,17 +59,17 @@ fn status(reason: &str, message: String) -> OperationRequestStatus {
 }
 
 /// Reason and message. Neither contains details that change during one wait.
-fn waits_for(context: Context<'_>, step: &Step) -> (&'static str, String) {
+fn waits_for(context: Context<'_>, step: &Step) -> (RequestReason, String) {
     let Context { desired, observed, .. } = context;
     if desired.paused {
-        return (PAUSED, "the operation starts when the cluster is no longer paused".to_owned());
+        return (RequestReason::Paused, "the operation starts when the cluster is no longer paused".to_owned());
     }
     if is_hibernating(desired, observed) {
-        return (HIBERNATED, "the operation starts when the cluster is no longer hibernated".to_owned());
+        return (RequestReason::Hibernated, "the operation starts when the cluster is no longer hibernated".to_owned());
     }
     // An active fence blocks nothing.
     let is_active_fence =
-        |seen: &OperationRequest| seen.status.as_ref().is_some_and(|status| status.reason == fence::FENCED);
+        |seen: &OperationRequest| seen.status.as_ref().is_some_and(|status| status.reason == RequestReason::Fenced);
     let running = observed.orders.iter().find(|seen| is_running(seen) && !is_active_fence(seen));
     let operation = observed.record.record().and_then(|record| record.operation.as_ref());
     let message = match (running, operation, step) {
@@ -85,7 +85,7 @@ fn waits_for(context: Context<'_>, step: &Step) -> (&'static str, String) {
         }
         (None, None, _) => "the cluster is not ready for this operation: see its conditions".to_owned(),
     };
-    (LATER, message)
+    (RequestReason::Later, message)
 }
 
 #[cfg(test)]
@@ -132,7 +132,7 @@ mod tests {
         let mut asleep = fixture::running(&awake, 3);
         (asleep.pods, asleep.members, asleep.configuration) = Default::default();
         for (desired, mut observed, expected) in
-            [(paused, fixture::running(&awake, 3), PAUSED), (hibernated, asleep, HIBERNATED)]
+            [(paused, fixture::running(&awake, 3), "Paused"), (hibernated, asleep, "Hibernated")]
         {
             let asked = OperationRequestStatus { reason: "Waiting".to_owned(), ..without_cluster("main") };
             let begun = OperationRequestStatus { phase: OperationPhase::Running, ..asked.clone() };
@@ -159,7 +159,7 @@ mod tests {
         observed.orders = vec![order("new", Some(without_cluster("main")))];
         assert_eq!(write_statuses(&desired, &mut observed), ["new"], "there is a cluster now");
         let status = observed.orders[0].status.clone().unwrap();
-        assert_eq!((status.reason.as_str(), status.message.as_str()), (LATER, "waiting for ScaleOut of main-3"));
+        assert_eq!((status.reason.as_str(), status.message.as_str()), ("Later", "waiting for ScaleOut of main-3"));
         assert_eq!(write_statuses(&desired, &mut observed), [""; 0]);
     }
 }

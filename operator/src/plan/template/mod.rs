@@ -9,6 +9,7 @@ use jiff::SignedDuration;
 
 use crate::desired::{Desired, Template};
 use crate::observed::{Child, MemberPhase, Observed, ObservedPod, ObservedRecord, RejectedPod};
+use crate::reason::{StallReason, WaitReason};
 use crate::record::{PodReplacement, Record, Work};
 
 use super::bootstrap::await_pod;
@@ -266,7 +267,7 @@ fn go_on(context: Context<'_>, record: &Record, turn: &PodReplacement) -> Result
     }
     if observed.statefulset.as_ref().is_none_or(|set| !set.settled) {
         let message = format!("the StatefulSet controller has not yet seen the template for {name}");
-        return Ok(Step::wait("AwaitTemplate", message));
+        return Ok(Step::wait(WaitReason::AwaitTemplate, message));
     }
     let why =
         if is_wanted { "it is recreated from the spec" } else { "it is recreated from the last known good template" };
@@ -426,7 +427,7 @@ fn stopped(context: Context<'_>, record: &Record, wanted: u32) -> Option<Step> {
     });
     let why = given_up.or(failing)?;
     Some(Step::stall(
-        "UpdateStopped",
+        StallReason::UpdateStopped,
         format!(
             "the update failed: {why}. {}. Change or revert the spec, and the pod is recreated from it",
             describe_state(context, record, wanted)

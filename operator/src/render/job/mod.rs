@@ -3,8 +3,6 @@
 
 pub mod continuous;
 
-pub use crate::compat::in_render_job::*;
-
 use k8s_openapi::api::batch::v1::Job;
 use kube::ResourceExt as _;
 use serde_json::Value;

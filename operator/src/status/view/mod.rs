@@ -10,6 +10,7 @@ use crate::desired::claim::Claim;
 use crate::desired::{Desired, quantity_bytes};
 use crate::observed::{Bundles, MEBIBYTE, MemberPhase, MemberState, Observed, ObservedMember, ObservedVolume, Role};
 use crate::plan::{Action, Facts, Lane, LaneStep, Stall, Step, allowed_versions};
+use crate::reason::ConditionReason;
 
 use super::conditions;
 use super::rejection::PersistentRejection;
@@ -79,7 +80,7 @@ impl View<'_> {
         };
         let all: Vec<(&'static str, String)> = own.into_iter().chain(waits).collect();
         let messages: Vec<&str> = all.iter().map(|(_, message)| message.as_str()).collect();
-        (all.first().map_or("Steady", |(reason, _)| *reason), messages.join("; "))
+        (all.first().map_or(ConditionReason::Steady.as_str(), |(reason, _)| *reason), messages.join("; "))
     }
 
     /// Why an action is performed, and its persistent rejection if any.
@@ -241,9 +242,11 @@ fn operation(view: &View<'_>) -> Option<OperationStatus> {
         Step::Act { action, why } => (action.name(), view.why(action, why)),
         Step::Wait { reason, message } => (*reason, message.clone()),
         Step::Stall(stall) => (stall.reason, stall.message.clone()),
-        Step::Paused => ("Paused", "reconciliation is paused".to_owned()),
-        Step::Hibernated => ("Hibernated", "the operation continues when the cluster resumes".to_owned()),
-        Step::Steady | Step::Gone => ("Done", String::new()),
+        Step::Paused => (ConditionReason::Paused.as_str(), "reconciliation is paused".to_owned()),
+        Step::Hibernated => {
+            (ConditionReason::Hibernated.as_str(), "the operation continues when the cluster resumes".to_owned())
+        }
+        Step::Steady | Step::Gone => (ConditionReason::Done.as_str(), String::new()),
     };
     Some(OperationStatus {
         id: operation.id.map(|id| id.to_string()),

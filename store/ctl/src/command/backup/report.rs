@@ -1,8 +1,9 @@
 //! `--report`: writes the result of a command to a file as JSON, for another process to read after this one exits.
 //! Kubernetes keeps what a container has written to `/dev/termination-log`.
 
+use quorate_api::backup::FailureReason;
 use quorate_backup::changes::plan;
-use quorate_backup::{Error as Backup, place};
+use quorate_backup::{Error as Backup, destination};
 use tonic::{Code, Status};
 
 use super::Context;
@@ -39,23 +40,23 @@ pub fn write(context: &Context, done: Result<String, Error>) -> Result<(), Error
 
 fn failure(error: &Error) -> String {
     let message: String = error.to_string().chars().take(MESSAGE_CHARS_MAX).collect();
-    Object::new().always("reason", string(reason(error))).always("message", string(&message)).finish()
+    Object::new().always("reason", string(reason(error).as_str())).always("message", string(&message)).finish()
 }
 
 /// The stable reason code of a failure.
-pub fn reason(error: &Error) -> &'static str {
+pub fn reason(error: &Error) -> FailureReason {
     match error {
         Error::Backup(error) => reason_of_backup(error),
-        Error::BackupDamaged { .. } => "Damaged",
-        Error::LogDamaged { .. } => "LogDamaged",
-        Error::NotVerified(_) | Error::NotRestored(_) | Error::Scratch { .. } => "NotRestored",
-        Error::ServerKilled(_) => "OutOfMemory",
-        Error::NoBackups => "NotSupported",
-        Error::Client(client::Error::Authenticate(_)) | Error::NotRoot(_) => "ClusterRefuses",
-        Error::Rpc(status) if is_refusal(status) => "ClusterRefuses",
-        Error::Rpc(_) | Error::Client(_) | Error::DeadlineExceeded | Error::CutOff { .. } => "NoAnswer",
-        Error::Interrupted => "Interrupted",
-        _ => "Failed",
+        Error::BackupDamaged { .. } => FailureReason::Damaged,
+        Error::LogDamaged { .. } => FailureReason::LogDamaged,
+        Error::NotVerified(_) | Error::NotRestored(_) | Error::Scratch { .. } => FailureReason::NotRestored,
+        Error::ServerKilled(_) => FailureReason::OutOfMemory,
+        Error::NoBackups => FailureReason::NotSupported,
+        Error::Client(client::Error::Authenticate(_)) | Error::NotRoot(_) => FailureReason::ClusterRefuses,
+        Error::Rpc(status) if is_refusal(status) => FailureReason::ClusterRefuses,
+        Error::Rpc(_) | Error::Client(_) | Error::DeadlineExceeded | Error::CutOff { .. } => FailureReason::NoAnswer,
+        Error::Interrupted => FailureReason::Interrupted,
+        _ => FailureReason::Failed,
     }
 }
 
@@ -65,27 +66,31 @@ fn is_refusal(status: &Status) -> bool {
 }
 
 /// The reason code of an error from `quorate-backup`.
-pub fn reason_of_backup(error: &Backup) -> &'static str {
+pub fn reason_of_backup(error: &Backup) -> FailureReason {
     match error {
-        error if error.is_damage() => "Damaged",
+        error if error.is_damage() => FailureReason::Damaged,
         Backup::Place(
-            place::Error::Refused { .. }
-            | place::Error::NoCredentials { .. }
-            | place::Error::GoogleKey { .. }
-            | place::Error::GoogleKind { .. },
-        ) => "PlaceRefuses",
-        Backup::Place(place::Error::NoFolder { .. } | place::Error::Gone { .. }) => "PlaceMissing",
-        Backup::Place(place::Error::Failed { answer, .. }) if answer.is_about_the_bucket() => "PlaceMissing",
-        Backup::Place(place::Error::Failed { answer, .. }) if answer.is_full() => "PlaceFull",
-        Backup::Place(place::Error::Failed { .. }) => "PlaceFails",
-        Backup::Place(_) => "PlaceInvalid",
-        Backup::NoKey { .. } | Backup::Plain { .. } | Backup::Seal(_) => "WrongKey",
-        Backup::Gap { .. } | Backup::Plan(plan::Error::Incomplete { .. }) => "LogDamaged",
-        Backup::SetBack { .. } | Backup::OtherHistory { .. } | Backup::RolledBack { .. } => "SetBack",
-        Backup::Taken { .. } => "PlaceTaken",
-        Backup::Choice(_) | Backup::Plan(_) | Backup::Empty { .. } => "NoSuchBackup",
-        Backup::Source(_) | Backup::Unfinished => "NoAnswer",
-        _ => "Failed",
+            destination::Error::Refused { .. }
+            | destination::Error::NoCredentials { .. }
+            | destination::Error::GoogleKey { .. }
+            | destination::Error::GoogleKind { .. },
+        ) => FailureReason::PlaceRefuses,
+        Backup::Place(destination::Error::NoFolder { .. } | destination::Error::Gone { .. }) => {
+            FailureReason::PlaceMissing
+        }
+        Backup::Place(destination::Error::Failed { answer, .. }) if answer.is_about_the_bucket() => {
+            FailureReason::PlaceMissing
+        }
+        Backup::Place(destination::Error::Failed { answer, .. }) if answer.is_full() => FailureReason::PlaceFull,
+        Backup::Place(destination::Error::Failed { .. }) => FailureReason::PlaceFails,
+        Backup::Place(_) => FailureReason::PlaceInvalid,
+        Backup::NoKey { .. } | Backup::Plain { .. } | Backup::Seal(_) => FailureReason::WrongKey,
+        Backup::Gap { .. } | Backup::Plan(plan::Error::Incomplete { .. }) => FailureReason::LogDamaged,
+        Backup::SetBack { .. } | Backup::OtherHistory { .. } | Backup::RolledBack { .. } => FailureReason::SetBack,
+        Backup::Taken { .. } => FailureReason::PlaceTaken,
+        Backup::Choice(_) | Backup::Plan(_) | Backup::Empty { .. } => FailureReason::NoSuchBackup,
+        Backup::Source(_) | Backup::Unfinished => FailureReason::NoAnswer,
+        _ => FailureReason::Failed,
     }
 }
 
@@ -95,10 +100,10 @@ mod tests {
 
     #[test]
     fn a_failure_is_a_reason_code_and_a_short_message() {
-        let missing = || place::Error::Missing { url: "s3://b".to_owned(), path: "full/a".to_owned() };
+        let missing = || destination::Error::Missing { url: "s3://b".to_owned(), path: "full/a".to_owned() };
         for (error, expected) in [
             (Error::Backup(missing().into()), "Damaged"),
-            (Error::Backup(place::Error::NoFolder { folder: "/srv".into() }.into()), "PlaceMissing"),
+            (Error::Backup(destination::Error::NoFolder { folder: "/srv".into() }.into()), "PlaceMissing"),
             (Error::Backup(Backup::Unfinished), "NoAnswer"),
             (Error::NoBackups, "NotSupported"),
             (Status::permission_denied("etcdserver: permission denied").into(), "ClusterRefuses"),

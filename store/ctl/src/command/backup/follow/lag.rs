@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 
 use jiff::Timestamp;
+use quorate_api::backup::FailureReason;
 
 use crate::command::backup::inventory::Inventory;
 use crate::go::json::Object;
@@ -32,7 +33,7 @@ pub struct Lag {
     /// Whether the log has a backup to start from.
     is_backed_up: bool,
     /// Why shipping is stalled: a stable reason code, and a message.
-    failure: Option<(&'static str, String)>,
+    failure: Option<(FailureReason, String)>,
     /// The last listing of the destination.
     pub(super) inventory: Option<Inventory>,
 }
@@ -87,7 +88,7 @@ impl Lag {
     }
 
     /// Records why shipping is stalled.
-    pub fn failed(&mut self, reason: &'static str, text: &str) {
+    pub fn failed(&mut self, reason: FailureReason, text: &str) {
         self.failure = Some((reason, text.chars().take(TEXT_CHARS_MAX).collect()));
     }
 
@@ -132,7 +133,7 @@ impl Lag {
 
     /// The whole status as JSON.
     pub fn json(&self, now: Timestamp) -> String {
-        let (reason, text) = self.failure.as_ref().map_or(("", ""), |(reason, text)| (*reason, text.as_str()));
+        let (reason, text) = self.failure.as_ref().map_or(("", ""), |(reason, text)| (reason.as_str(), text.as_str()));
         Object::new()
             .always("revision", self.restorable)
             .always("behindRevisions", (self.newest - self.restorable).max(0))
@@ -199,7 +200,7 @@ mod tests {
         lag.shipped(9);
         assert!(lag.is_small(at(1)) && lag.stored() == 9);
         lag.lost();
-        lag.failed("LogDamaged", "changes are missing");
+        lag.failed(FailureReason::LogDamaged, "changes are missing");
         assert!(lag.json(at(1)).starts_with(r#"{"revision":0,"behindRevisions":9,"reason":"LogDamaged""#));
         lag.begin(7, true);
         lag.found(9);
@@ -229,7 +230,7 @@ mod tests {
         let mut lag = Lag::default();
         lag.begin(5, true);
         lag.saw(at(0), 6);
-        lag.failed("PlaceFails", "no answer");
+        lag.failed(FailureReason::PlaceFails, "no answer");
         lag.saw(at(1), 6);
         assert!(lag.json(at(1)).ends_with(r#","reason":"PlaceFails","message":"no answer"}"#), "{}", lag.json(at(1)));
         lag.shipped(6);
