@@ -209,6 +209,19 @@ check_go() {
   echo "setup: Go $have"
 }
 
+# Points plain cargo and rust-analyzer at the prebuilt RocksDB. A configuration that someone else wrote is kept.
+configure_cargo() {
+  local file="$root/.cargo/config.toml" header="# Written by 'make setup'. Without this file, plain cargo compiles RocksDB from source."
+  local dir=${ROCKSDB_LIB_DIR//\\/\\\\}
+  [ -z "${CARGO_BUILD_TARGET:-}" ] && [ -w "$root" ] || return 0
+  if [ -e "$file" ] && [ "$(head -1 "$file")" != "$header" ]; then
+    echo "setup: keeping $file; to use the prebuilt RocksDB, set ROCKSDB_LIB_DIR=$ROCKSDB_LIB_DIR and ROCKSDB_STATIC=1 in its [env]"
+    return
+  fi
+  mkdir -p "$root/.cargo"
+  printf '%s\n[env]\nROCKSDB_LIB_DIR = "%s"\nROCKSDB_STATIC = "1"\n' "$header" "${dir//\"/\\\"}" >"$file"
+}
+
 if [ "$purpose" = site ]; then
   NEEDED=$'python3 python3\nflock util-linux\ngcc gcc'
   install_packages
@@ -221,6 +234,8 @@ check_rust
 "$here/rocksdb.sh"
 case "$purpose" in
   test | long | pictures)
+    # After `sudo make test`, the cache of root is of no use to the caller.
+    [ -n "${SUDO_USER:-}" ] || configure_cargo
     [ "${3:-}" = --no-tools ] || "$here/tools.sh" --ready
     "$here/deny.sh" --install
     "$here/tool" mdbook --version

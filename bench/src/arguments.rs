@@ -9,10 +9,10 @@ use clap::{Parser, Subcommand, ValueEnum};
 use serde::Serialize;
 
 use crate::cell::{Cell, Load};
+use crate::chart::Picture;
 use crate::error::{Error, Result};
 use crate::floor::{self, Floor};
 use crate::job::Job;
-use crate::picture::Picture;
 use crate::sections::with_other_suites;
 use crate::suite::{CHOSEN, Group, Suite, keys_of};
 use crate::workload::{LIST_KEYS, Workload};

@@ -2,9 +2,9 @@
 
 use crate::cell::{CONNECTIONS, Load};
 use crate::change;
+use crate::chart::{Bar, Picture, bars};
 use crate::job::Job;
 use crate::measurement::Measurement;
-use crate::picture::{Bar, Picture, bars};
 use crate::renewals::{BATCH, LEASES};
 use crate::report::Report;
 use crate::sections::AFTER_RESULTS;

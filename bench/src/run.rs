@@ -25,7 +25,7 @@ use crate::suite::{FLOOR, Step, steps, with_floor};
 use crate::summary::summarize;
 use crate::window::{Ended, Window};
 use crate::workload::{DELETIONS, Source, Workload};
-use crate::{change, floor, loader, page, process, table};
+use crate::{change, floor, load_generator, page, process, table};
 
 /// Seed of all keys and values: every run asks for the same.
 const SEED: u64 = 1;
@@ -190,10 +190,10 @@ impl Bench {
         let (mut cluster, start) = self.cluster(cell, side, &source).await?;
         let endpoint = cluster.members[0].endpoint();
         if cell.workload == Workload::ListDeleted {
-            loader::delete_all(endpoint).await?;
+            load_generator::delete_all(endpoint).await?;
             for _ in 1..DELETIONS {
-                loader::prepare(endpoint, &source).await?;
-                loader::delete_all(endpoint).await?;
+                load_generator::prepare(endpoint, &source).await?;
+                load_generator::delete_all(endpoint).await?;
             }
         }
         let mut absent = None;
@@ -202,7 +202,7 @@ impl Bench {
             last.end().await?;
             absent = Some(last);
             cluster.wait_until_serving().await?;
-            loader::prepare(endpoint, &source).await?;
+            load_generator::prepare(endpoint, &source).await?;
         }
         let mut members = Members {
             endpoints: cluster.members.iter().map(Server::endpoint).collect(),
@@ -214,7 +214,7 @@ impl Bench {
         }
         let since = newest_revision(&mut Channel::open(endpoint).await?).await?;
         if cell.beside.revisions() > 0 {
-            loader::overwrite(&members, cell.beside.revisions(), &source).await?;
+            load_generator::overwrite(&members, cell.beside.revisions(), &source).await?;
         }
         if cell.kept().is_some() {
             // Otherwise each round would pay for the same merge, which the end of the round breaks off.
@@ -242,7 +242,7 @@ impl Bench {
             tokio::time::sleep(length.saturating_sub(began.elapsed())).await;
             Ok::<_, Error>(ended)
         };
-        let window = loader::drive(&members, (&cell, rate), &source, end).await?;
+        let window = load_generator::drive(&members, (&cell, rate), &source, end).await?;
         cluster.members.extend(absent);
 
         let disks = cluster.members.iter().map(|member| Disk::of(&member.data()));
@@ -273,7 +273,7 @@ impl Bench {
         let folder = self.folder(cell).join(kind.name());
         let mut cluster = Cluster::of(cell.shape(), kind, &self.programs[side], &folder).await?;
         let start = began.elapsed();
-        loader::prepare(cluster.members[0].endpoint(), source).await?;
+        load_generator::prepare(cluster.members[0].endpoint(), source).await?;
         // After this, the members have applied everything that was written.
         cluster.wait_until_serving().await?;
         Ok((cluster, Some(start)))

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use quorate_api::etcdserverpb::RangeRequest;
+pub use quorate_harness::cache_folder;
 use quorate_harness::tie;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
@@ -73,13 +74,6 @@ pub fn client_beside(quorate: &Path) -> Result<PathBuf> {
     let path = quorate.with_file_name("quoratectl");
     let remedy = "run `scripts/cargo build --release -p quoratectl`, or put it beside the program of --quorate";
     if path.is_file() { Ok(path) } else { Err(Error::ProgramMissing { server: "quoratectl", path, remedy }) }
-}
-
-/// `$QUORATE_CACHE`, else what scripts/env.sh makes of the user's cache directory.
-pub fn cache_folder() -> PathBuf {
-    let home = || PathBuf::from(std::env::var_os("HOME").unwrap_or_else(|| "/root".into())).join(".cache");
-    let usual = || std::env::var_os("XDG_CACHE_HOME").map_or_else(home, PathBuf::from).join("quorate");
-    std::env::var_os("QUORATE_CACHE").map_or_else(usual, PathBuf::from)
 }
 
 fn target_folder() -> PathBuf {

@@ -6,7 +6,7 @@ use std::fs::{self, Permissions};
 use std::io::{BufRead, BufReader, Read};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::{Mutex, PoisonError};
 
 use clap::ValueEnum;
@@ -19,7 +19,8 @@ use quorate_bench::server::Kind;
 use quorate_bench::soak::cluster::{Cluster, Members};
 use quorate_bench::window::Ended;
 use quorate_bench::workload::{LIST_KEYS, Source, VALUE_BYTES, Workload};
-use quorate_bench::{floor, loader};
+use quorate_bench::{floor, load_generator};
+use quorate_testkit::Process;
 use serde_json::Value;
 
 /// A response this late means that the machine stalled. Servers are right to reject requests then.
@@ -162,10 +163,10 @@ fn the_floor_answers_its_workloads_alone_and_at_each_of_five_members() {
         let cluster = Cluster::of(cells[0].shape(), Kind::Floor, program, &data).await.unwrap();
         let (endpoints, pids) = cluster.members.iter().map(|member| (member.endpoint(), member.pid())).unzip();
         let members = Members { endpoints, pids };
-        loader::prepare(members.endpoints[0], &source).await.unwrap();
+        load_generator::prepare(members.endpoints[0], &source).await.unwrap();
         for cell in &cells {
             // The window is empty: the load is that of the warm-up, and all of it has to be answered.
-            let window = loader::drive(&members, (cell, None), &source, async { Ok(Ended::default()) }).await;
+            let window = load_generator::drive(&members, (cell, None), &source, async { Ok(Ended::default()) }).await;
             window.unwrap_or_else(|error| panic!("{}: {error}", cell.name()));
         }
         let mut revisions = Vec::new();
@@ -208,16 +209,6 @@ fn a_row_that_fails_is_named_and_the_others_are_measured() {
     assert!(failure.starts_with("get, 1 client, 3 members") && failure.contains("only alone"), "{failure}");
 }
 
-/// Killed with this value.
-struct Running(Child);
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
 /// The output of a process, which is shown when the test fails.
 fn lines(pipe: Option<impl Read>) -> impl Iterator<Item = String> {
     BufReader::new(pipe.unwrap()).lines().map(Result::unwrap).inspect(|line| println!("{line}"))
@@ -228,13 +219,13 @@ fn a_soak_that_found_its_rate_and_is_interrupted_leaves_nothing() {
     let _one = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
     let folder = tempfile::tempdir().unwrap();
     let mut command = load("soak", folder.path(), "5");
-    let mut running = Running(command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap());
-    let (mut output, mut progress) = (lines(running.0.stdout.take()), lines(running.0.stderr.take()));
+    let mut running = Process::spawn(command.stdout(Stdio::piped()).stderr(Stdio::piped()));
+    let (mut output, mut progress) = (lines(running.stdout.take()), lines(running.stderr.take()));
     assert!(progress.any(|line| line == "quorate warms up for 6 s"), "it ended before Quorate was loaded");
     let rate = output.next().unwrap();
     assert!(rate.contains(" requests a second for 5 s") && !rate.starts_with("0 "), "{rate}");
-    kill(Pid::from_raw(running.0.id().try_into().unwrap()), Signal::SIGINT).unwrap();
-    assert_eq!(running.0.wait().unwrap().code(), Some(130));
+    kill(Pid::from_raw(running.id().try_into().unwrap()), Signal::SIGINT).unwrap();
+    assert_eq!(running.wait().unwrap().code(), Some(130));
     assert!(!folder.path().join("data").exists(), "the servers' data are left");
 }
 

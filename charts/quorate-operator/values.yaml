@@ -36,6 +36,11 @@ serviceAccount:
 clusterDomain: ""
 # A log level, or a list of target=level.
 logLevel: info
+tracing:
+  # host:port of an OpenTelemetry collector (OTLP over gRPC, without TLS) for the operator's traces. Empty disables tracing.
+  address: ""
+  # Number of reconciles per million that are traced.
+  samplingRatePerMillion: 1000000
 # Additional env and envFrom entries of the operator. `quorate-operator --help` lists the variables.
 extraEnv: []
 extraEnvFrom: []

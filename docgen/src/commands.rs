@@ -1,13 +1,13 @@
 //! The reference of `quoratectl`, from its command table.
 
-use quoratectl::commands::{ALL, Body, Command, Group};
+use quoratectl::command_tree::{ALL, Body, Command, Group};
 use quoratectl::flags::{Flag, Kind};
 use quoratectl::settings::GLOBAL;
 
 use crate::markdown::{Page, code, inline};
 
 pub(crate) fn page() -> Page {
-    let mut page = Page::new("quoratectl", "store/ctl/src/commands.rs");
+    let mut page = Page::new("quoratectl", "store/ctl/src/command_tree.rs");
     page.block("## Global flags");
     page.block("Every command accepts these flags. Each has an environment variable: `QUORATECTL_ENDPOINTS` or `ETCDCTL_ENDPOINTS` for `--endpoints`.");
     flags(&mut page, GLOBAL);

@@ -5,7 +5,7 @@ use prometheus::core::Desc;
 use crate::markdown::{Page, code};
 
 pub(crate) fn page() -> Page {
-    let mut page = Page::new("Metrics", "store/server/src/metrics and operator/src/metrics.rs");
+    let mut page = Page::new("Metrics", "store/server/src/telemetry/metrics and operator/src/telemetry/metrics.rs");
     page.block("A metric with labels appears with its first sample. [Monitoring](../monitoring.md) covers scraping, dashboards and alerts, and [Backups](../backups.md) the metrics of `quoratectl backup follow`.");
     for (title, mut descriptors) in [
         ("Members", quorate::member::metric_descriptors()),

@@ -5,13 +5,14 @@
 use std::fs;
 use std::io::{BufRead, BufReader, Read};
 use std::path::{Path, PathBuf};
-use std::process::{Child, ChildStdout, Command, Stdio};
+use std::process::{ChildStdout, Stdio};
 use std::time::{Duration, Instant};
 
 use quorate_e2e::authority::Authority;
 use quorate_e2e::crash::namespace::Namespace;
 use quorate_e2e::kubernetes::{Tools, run, workspace_program};
 use quorate_harness::tie;
+use quorate_testkit::Process;
 
 /// A start takes well under a second; a machine that is busy with other tests may need longer.
 const READY_TIMEOUT: Duration = Duration::from_secs(300);
@@ -39,25 +40,9 @@ _etcd-client._tcp.short       60 IN SRV 1 0 2379 m2
 /// The resolver also looks for names without a final dot below this domain.
 const RESOLVER: &str = "nameserver 127.0.0.1\nsearch example.test\noptions timeout:10\n";
 
-/// A process that is killed when this value is dropped, and when the test is killed.
-struct Running(Child);
-
-impl Running {
-    fn start(command: &mut Command) -> Running {
-        Running(tie(command).spawn().unwrap())
-    }
-}
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
 struct Site {
     /// This is dropped first, because processes in the namespace keep its mounts.
-    running: Vec<Running>,
+    running: Vec<Process>,
     /// This stays open, because the DNS server ends when nobody can read its output.
     dns_output: Option<BufReader<ChildStdout>>,
     namespace: Namespace,
@@ -126,8 +111,8 @@ impl Site {
     /// Starts the DNS server and waits until it prints its version. Then it listens.
     fn start_dns(&mut self, program: &Path, settings: &Path) {
         let mut command = self.namespace.command(program);
-        let mut server = Running::start(command.arg("-conf").arg(settings).stdout(Stdio::piped()));
-        let mut output = BufReader::new(server.0.stdout.take().unwrap());
+        let mut server = Process::spawn(tie(command.arg("-conf").arg(settings).stdout(Stdio::piped())));
+        let mut output = BufReader::new(server.stdout.take().unwrap());
         let listens = output.by_ref().lines().any(|line| line.unwrap().starts_with("CoreDNS-"));
         assert!(listens, "the DNS server did not start");
         self.dns_output = Some(output);
@@ -141,7 +126,7 @@ impl Site {
         command.args(["--listen-client-urls", url, "--advertise-client-urls", url]);
         command.args(["--listen-peer-urls=http://127.0.0.1:0", "--initial-advertise-peer-urls", peer]);
         command.arg(format!("--initial-cluster={name}={peer}")).args(flags);
-        self.running.push(Running::start(command.stdout(Stdio::null()).stderr(Stdio::null())));
+        self.running.push(Process::spawn(tie(command.stdout(Stdio::null()).stderr(Stdio::null()))));
     }
 
     fn await_done(&self, arguments: &[&str]) {

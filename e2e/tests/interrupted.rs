@@ -2,8 +2,6 @@
 //! with it, and the next run removes the rest.
 #![allow(clippy::unwrap_used)] // clippy's allow-unwrap-in-tests does not reach files in tests/
 
-mod common;
-
 use std::fs;
 use std::io::{BufRead, BufReader, Lines};
 use std::os::unix::fs::symlink;
@@ -11,10 +9,10 @@ use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Child, ChildStdout, Command, Stdio};
 
-use common::Footprint;
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 use quorate_e2e::kubernetes::cache_folder;
+use quorate_fixtures::Footprint;
 use tokio::sync::Mutex;
 
 /// Processes: the harness, three members, the Go clients and four holders of namespaces. Namespaces: a mount and a network namespace for

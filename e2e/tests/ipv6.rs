@@ -4,26 +4,17 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use quorate_e2e::crash::namespace::Namespace;
 use quorate_e2e::kubernetes::{Tools, run, workspace_program};
 use quorate_harness::tie;
+use quorate_testkit::Process;
 
 const MEMBERS: [u16; 3] = [0, 1, 2];
 /// A start takes well under a second; a machine that is busy with other tests may need longer.
 const READY_TIMEOUT: Duration = Duration::from_secs(300);
-
-/// A process that is killed when this value is dropped, and when the test is killed.
-struct Running(Child);
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
 
 fn address(member: u16) -> String {
     format!("fd00::{}", member + 1)
@@ -58,7 +49,7 @@ fn network(folder: &Path) -> Namespace {
     namespace
 }
 
-fn start(namespace: &Namespace, folder: &Path, member: u16) -> Running {
+fn start(namespace: &Namespace, folder: &Path, member: u16) -> Process {
     let (name, host) = (format!("main-{member}"), host(member));
     let cluster = MEMBERS.map(|member| format!("main-{member}={}", peer_url(&self::host(member), member))).join(",");
     let mut command: Command = namespace.command(workspace_program("quorate").unwrap());
@@ -71,7 +62,7 @@ fn start(namespace: &Namespace, folder: &Path, member: u16) -> Running {
         format!("--initial-advertise-peer-urls={}", peer_url(&host, member)),
         format!("--initial-cluster={cluster}"),
     ]);
-    Running(tie(command.stdout(Stdio::null()).stderr(Stdio::null())).spawn().unwrap())
+    Process::spawn(tie(command.stdout(Stdio::null()).stderr(Stdio::null())))
 }
 
 #[test]

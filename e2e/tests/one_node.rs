@@ -1,14 +1,10 @@
 //! Tests a cluster with one node: pods, DNS, volumes, and a store that is killed. Nothing may be left when the cluster was stopped. With
 //! QUORATE_TEST_LONG=1 (`make test-long`) nothing may be left of a killed harness either, as `three_nodes.rs` tests with more nodes.
 
-mod common;
-
 use std::collections::BTreeSet;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use common::{await_running, cluster, load_toolbox, machine, pod};
-use common::{killed_harness_leaves_nothing, ready_in_time, stop_leaves_nothing};
 use futures::FutureExt;
 use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolume, PersistentVolumeClaim, Pod};
 use kube::api::{DeleteParams, ListParams, Patch, PatchParams, PostParams};
@@ -17,6 +13,10 @@ use kube::runtime::wait::await_condition;
 use kube::{Api, ResourceExt};
 use quorate_e2e::kubernetes::Cluster;
 use quorate_e2e::scenario::{Outcome, Runner};
+use quorate_fixtures::{
+    await_running, cluster, killed_harness_leaves_nothing, load_toolbox, machine, pod, ready_in_time,
+    stop_leaves_nothing,
+};
 use serde_json::json;
 use tokio::sync::watch;
 
@@ -159,7 +159,7 @@ async fn write(maps: Api<ConfigMap>, acknowledge: watch::Sender<Vec<String>>) {
 }
 
 /// The output of a pod after it has succeeded.
-async fn logs_at_end(cluster: &Cluster, name: &str) -> Result<String, common::Error> {
+async fn logs_at_end(cluster: &Cluster, name: &str) -> Result<String, quorate_fixtures::Error> {
     let pods = Api::<Pod>::default_namespaced(cluster.client());
     let phase = |pod: Option<&Pod>| pod.and_then(|pod| pod.status.as_ref()?.phase.clone());
     let ended = await_condition(pods.clone(), name, move |pod: Option<&Pod>| {

@@ -1,17 +1,17 @@
 //! Tests a cluster with three nodes. One loses its network, and one its power. Nothing may be left when the cluster was stopped or its
 //! harness was killed.
 
-mod common;
-
 use std::process::ExitCode;
 
-use common::{await_running, cluster, load_toolbox, machine, pod};
-use common::{killed_harness_leaves_nothing, ready_in_time, stop_leaves_nothing};
 use futures::FutureExt;
 use k8s_openapi::api::core::v1::Pod;
 use kube::{Api, ResourceExt};
 use quorate_e2e::kubernetes::Cluster;
 use quorate_e2e::scenario::{Outcome, Runner};
+use quorate_fixtures::{
+    await_running, cluster, killed_harness_leaves_nothing, load_toolbox, machine, pod, ready_in_time,
+    stop_leaves_nothing,
+};
 
 #[tokio::main]
 async fn main() -> ExitCode {

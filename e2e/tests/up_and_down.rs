@@ -1,18 +1,16 @@
 //! Runs `make up` and `make down`, with images of the dev profile and in a folder of their own. `make up` must bring up a `QuorateCluster`
 //! of three members on three nodes. The commands that it prints for the user must work, and `make down` must remove everything.
 
-mod common;
-
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
 use std::time::{Duration, Instant};
 
-use common::{Error, Footprint, folder, local, machine};
 use futures::FutureExt;
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 use quorate_e2e::kubernetes::{Layout, State, run};
 use quorate_e2e::scenario::{Outcome, Runner};
+use quorate_fixtures::{Error, Footprint, folder, local, machine};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdin, ChildStdout};
 

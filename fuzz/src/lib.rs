@@ -8,9 +8,9 @@ mod clients;
 mod commands;
 mod log;
 mod objects;
-mod people;
 mod rows;
 mod snapshots;
+mod user_input;
 mod wire;
 
 use quorate::fuzzing;
@@ -28,11 +28,16 @@ pub struct Target {
 /// Every target, by name.
 pub const TARGETS: [Target; 18] = [
     Target { name: "apply", reads: "batches of commands, applied", run: commands::apply, seeds: commands::seeds },
-    Target { name: "arguments", reads: "flags and environment", run: people::arguments, seeds: people::argument_seeds },
+    Target {
+        name: "arguments",
+        reads: "flags and environment",
+        run: user_input::arguments,
+        seeds: user_input::argument_seeds,
+    },
     Target { name: "backup", reads: "etcd's database files", run: backups::run, seeds: backups::seeds },
     Target { name: "change", reads: "membership changes", run: commands::change, seeds: commands::change_seeds },
     Target { name: "commands", reads: "batches of commands", run: commands::batch, seeds: commands::seeds },
-    Target { name: "config", reads: "configuration files", run: fuzzing::config_file, seeds: people::config_seeds },
+    Target { name: "config", reads: "configuration files", run: fuzzing::config_file, seeds: user_input::config_seeds },
     Target {
         name: "connection",
         reads: "TLS server names, HTTP/2 authorities",
@@ -44,10 +49,20 @@ pub const TARGETS: [Target; 18] = [
     Target { name: "json", reads: "gateway requests", run: fuzzing::json, seeds: clients::json_seeds },
     Target { name: "jwt", reads: "JSON web tokens", run: clients::jwt, seeds: clients::jwt_seeds },
     Target { name: "manifest", reads: "snapshot manifests, chunks", run: snapshots::run, seeds: snapshots::seeds },
-    Target { name: "member", reads: "member-local files", run: people::member_file, seeds: people::member_seeds },
+    Target {
+        name: "member",
+        reads: "member-local files",
+        run: user_input::member_file,
+        seeds: user_input::member_seeds,
+    },
     Target { name: "object", reads: "objects of backups", run: quorate_backup::fuzzing::object, seeds: objects::seeds },
     Target { name: "rows", reads: "rows of the database", run: rows::run, seeds: rows::seeds },
-    Target { name: "txn", reads: "transactions as text", run: people::transaction, seeds: people::transaction_seeds },
+    Target {
+        name: "txn",
+        reads: "transactions as text",
+        run: user_input::transaction,
+        seeds: user_input::transaction_seeds,
+    },
     Target { name: "wal", reads: "WAL segments", run: log::run, seeds: log::seeds },
     Target { name: "websocket", reads: "WebSocket frames", run: fuzzing::websocket, seeds: clients::websocket_seeds },
 ];

@@ -2,7 +2,7 @@
 //! because otherwise the code after their check would never be reached.
 
 use bytes::Bytes;
-use quorate::snapshot::{Chunk, FORMAT, FileEntry, Manifest, Progress};
+use quorate::storage::snapshot::{Chunk, FORMAT, FileEntry, Manifest, Progress};
 use quorate_core::log::{ConfState, SnapshotMeta};
 use quorate_core::membership::Member;
 

@@ -2,10 +2,10 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 use quorate::peer::handshake::{self, Channel, Hello};
-use quorate::peer::{Call, DiskRoom, Frame, Reply};
+use quorate::peer::{Call, DiskSpaceReport, Frame, Reply};
 use quorate_core::command::CommandId;
 use quorate_core::log::ConfState;
-use quorate_core::membership::{Change, Proposed, Word};
+use quorate_core::membership::{Change, PeerAnnouncement, Proposed};
 use quorate_core::node::{Payload, Proposal};
 use quorate_core::replica::Message;
 
@@ -55,10 +55,10 @@ pub fn frame_seeds() -> Vec<Vec<u8>> {
         Frame::Reply { number: 4, reply: Reply::Failed(quorate_api::Error::NotLeader) },
         Frame::Reply {
             number: 5,
-            reply: Reply::DiskRoom(DiskRoom { has_room: true, alarm_raised: false, goes_on: true }),
+            reply: Reply::DiskRoom(DiskSpaceReport { has_room: true, alarm_raised: false, goes_on: true }),
         },
         Frame::Ping { sent: 8 },
-        Frame::Reachable(Word { index: 9, urls: vec!["https://a:2380".into()] }),
+        Frame::Reachable(PeerAnnouncement { index: 9, urls: vec!["https://a:2380".into()] }),
         Frame::Pong { sent: 8 },
         Frame::FetchSnapshot,
     ];

@@ -9,7 +9,8 @@ use quorate_operator::controller::{self, Shared, leader};
 use quorate_operator::kubernetes::platform::{self, Platform, PodUsers};
 use quorate_operator::kubernetes::{self, protection};
 use quorate_operator::telemetry::metrics::Metrics;
-use quorate_operator::telemetry::{self, http};
+use quorate_operator::telemetry::{self, http, traces};
+use quorate_trace::{Exporter, MILLION, Settings};
 use tokio::signal::unix::{SignalKind, signal};
 
 /// Runs Quorate clusters on Kubernetes by reconciling QuorateCluster objects.
@@ -46,6 +47,12 @@ struct Flags {
     /// Log format.
     #[arg(long, env = "LOG_FORMAT", value_enum, default_value = "json")]
     log_format: telemetry::Format,
+    /// Address (host:port) of an OpenTelemetry collector that accepts OTLP over gRPC without TLS. Empty disables tracing.
+    #[arg(long, env = "TRACING_ADDRESS", default_value = "", value_parser = traces::parse_address)]
+    tracing_address: String,
+    /// Number of reconciles per million that are traced.
+    #[arg(long, env = "TRACING_SAMPLING_RATE", default_value_t = MILLION, value_parser = clap::value_parser!(u32).range(..=i64::from(MILLION)))]
+    tracing_sampling_rate: u32,
 }
 
 // Multiple threads would wake each other for every message: 53 idle clusters cost 2.1 % of a core with two threads, and
@@ -53,17 +60,32 @@ struct Flags {
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {
     let flags = Flags::parse();
-    if let Err(error) = telemetry::start(&flags.log_level, flags.log_format) {
+    let settings = Settings {
+        address: &flags.tracing_address,
+        service_name: "quorate-operator",
+        instance_id: &flags.identity,
+        sampled_per_million: flags.tracing_sampling_rate,
+    };
+    let exporter = match (!settings.address.is_empty()).then(|| Exporter::start(settings)).transpose() {
+        Ok(exporter) => exporter,
+        Err(error) => {
+            eprintln!("--tracing-address: {error}");
+            return ExitCode::FAILURE;
+        }
+    };
+    if let Err(error) = telemetry::start_with_traces(&flags.log_level, flags.log_format, exporter.as_ref()) {
         eprintln!("--log-level {:?}: {error}", flags.log_level);
         return ExitCode::FAILURE;
     }
-    match run(flags).await {
-        Ok(code) => code,
-        Err(error) => {
-            tracing::error!(error = format!("{error:#}"), "the operator is exiting on an error");
-            ExitCode::FAILURE
-        }
+    let code = run(flags).await.unwrap_or_else(|error| {
+        tracing::error!(error = format!("{error:#}"), "the operator is exiting on an error");
+        ExitCode::FAILURE
+    });
+    // After a failure, tasks that write may still exist, and must not run any longer.
+    if let Some(exporter) = exporter.filter(|_| code == ExitCode::SUCCESS) {
+        exporter.shutdown().await;
     }
+    code
 }
 
 async fn run(flags: Flags) -> anyhow::Result<ExitCode> {

@@ -93,7 +93,7 @@ async fn renew(mut requests: RecvStream, mut answers: SendStream<Bytes>) -> Resu
     Ok(())
 }
 
-/// Has HTTP/2 collect frames of up to 1 KiB for one system call, as Quorate does (`store/server/src/listen/stream.rs`).
+/// Has HTTP/2 collect frames of up to 1 KiB for one system call, as Quorate does (`store/server/src/api/listen/stream.rs`).
 struct Socket {
     socket: TcpStream,
     has_spoken: bool,

@@ -22,7 +22,7 @@ use crate::soak::connection::read;
 const KEYS: &str = "keys";
 const VALUES: &str = "values";
 const LOG: &str = "log";
-/// Those of Quorate's options (`store/server/src/backend/options.rs`) that change the CPU of these workloads.
+/// Those of Quorate's options (`store/server/src/storage/rocksdb/options.rs`) that change the CPU of these workloads.
 const OPTIONS: &str = "write_buffer_size=32M;max_write_buffer_number=8;memtable_op_scan_flush_trigger=32768;\
                        memtable_insert_with_hint_prefix_extractor=capped:1";
 /// Size of a row of `log`, in addition to the key.

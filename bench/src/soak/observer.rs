@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep_until};
 use super::cluster::Cluster;
 use super::load::Load;
 use super::reading::{Reading, read_all};
-use super::row::{Row, Stretch};
+use super::row::{Interval, Row};
 use crate::error::Result;
 use crate::server::Server;
 
@@ -54,7 +54,7 @@ impl Observer {
             let ledger = self.load.ledger.borrow();
             (ledger.term, ledger.given_up)
         };
-        let stretch = Stretch {
+        let stretch = Interval {
             end,
             length: now - self.since,
             meter: &meter,

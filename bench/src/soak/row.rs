@@ -1,5 +1,7 @@
 //! The metrics of one interval of a soak: a minute, in a one-hour run.
 
+pub use crate::compat::in_soak_row::*;
+
 use std::time::Duration;
 
 use serde::Serialize;
@@ -11,7 +13,7 @@ use crate::statistics::float;
 
 /// The measurements between two readings of all members.
 #[derive(Debug)]
-pub struct Stretch<'a> {
+pub struct Interval<'a> {
     /// Its end, since the end of the warm-up: 0 for the warm-up itself.
     pub end: Duration,
     /// Its length.
@@ -55,7 +57,7 @@ pub struct Row {
 
 impl Row {
     /// Computes a row from the same members' readings before and after the interval.
-    pub fn of(stretch: &Stretch<'_>, before: &[Reading], after: &[Reading]) -> Self {
+    pub fn of(stretch: &Interval<'_>, before: &[Reading], after: &[Reading]) -> Self {
         let sum = |readings: &[Reading]| readings.iter().map(|member| member.late_heartbeats).sum::<Option<f64>>();
         let each = |count: u64, figure: fn(&Reading) -> u64| {
             let grown = after.iter().map(figure).sum::<u64>() - before.iter().map(figure).sum::<u64>();
@@ -167,7 +169,7 @@ pub(super) mod tests {
         };
         let smaller = Reading { swept: Some(70.0), resident_bytes: 1, ..after };
         let (end, length) = (Duration::from_secs(90), Duration::from_secs(10));
-        let stretch = Stretch { end, length, meter: &meter, elections: 1, given_up: 60, stolen_percent: Some(7.0) };
+        let stretch = Interval { end, length, meter: &meter, elections: 1, given_up: 60, stolen_percent: Some(7.0) };
         Row::of(&stretch, &[before, before], &[after, smaller])
     }
 
@@ -191,7 +193,7 @@ pub(super) mod tests {
     fn what_a_member_does_not_show_is_left_out() {
         let stretch_meter = Meter { latencies: histogram(), writes: 0 };
         let (end, length) = (Duration::from_secs(1), Duration::from_secs(1));
-        let stretch = Stretch { end, length, meter: &stretch_meter, elections: 0, given_up: 0, stolen_percent: None };
+        let stretch = Interval { end, length, meter: &stretch_meter, elections: 0, given_up: 0, stolen_percent: None };
         let row = Row::of(&stretch, &[Reading::default()], &[Reading::default()]);
         assert_eq!(row.cells(Kind::Etcd)[7..], ["-", "0", "0", "-", "-", "-", "-"]);
         assert_eq!(row.disk_over_use, None);

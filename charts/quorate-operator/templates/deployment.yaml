@@ -86,6 +86,14 @@ spec:
         - name: CLUSTER_DOMAIN
           value: {{ . | quote }}
         {{- end }}
+        {{- with .Values.tracing }}
+        {{- if .address }}
+        - name: TRACING_ADDRESS
+          value: {{ .address | quote }}
+        - name: TRACING_SAMPLING_RATE
+          value: {{ .samplingRatePerMillion | int | quote }}
+        {{- end }}
+        {{- end }}
         {{- with .Values.extraEnv }}
         {{- toYaml . | nindent 8 }}
         {{- end }}

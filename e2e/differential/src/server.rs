@@ -8,7 +8,7 @@ use std::process::Stdio;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use quorate_harness::tie;
+use quorate_harness::{cache_folder, member_flags, tie};
 use rand::RngExt;
 use tempfile::TempDir;
 use tokio::io::{AsyncBufReadExt, AsyncRead, BufReader};
@@ -41,7 +41,7 @@ impl Programs {
         // target/PROFILE/NAME, or target/PROFILE/deps/NAME-HASH for a test
         let beside = current.ancestors().skip(1).map(|folder| folder.join("quorate")).find(|path| path.is_file());
         let quorate = std::env::var_os("QUORATE_BIN").map(PathBuf::from).or(beside).unwrap_or_else(|| "quorate".into());
-        let etcd = cache().join("tools/bin/etcd");
+        let etcd = cache_folder().join("tools/bin/etcd");
         for (path, remedy) in [
             (&quorate, "build it with `scripts/cargo build -p quorate --bins`, or set QUORATE_BIN"),
             (&etcd, "run `make setup`"),
@@ -69,14 +69,6 @@ impl Default for Setting {
     fn default() -> Setting {
         Setting { flags: Vec::new(), quorate_flags: Vec::new(), members: 1 }
     }
-}
-
-fn cache() -> PathBuf {
-    let variable = |name| std::env::var_os(name).map(PathBuf::from);
-    variable("QUORATE_CACHE").unwrap_or_else(|| {
-        let home = || variable("HOME").unwrap_or_default().join(".cache");
-        variable("XDG_CACHE_HOME").unwrap_or_else(home).join("quorate")
-    })
 }
 
 /// A port that is reserved for servers started with `--socket-reuse-port`.
@@ -154,17 +146,13 @@ impl Server {
         let mut started = Vec::new();
         for (n, peer) in peers.iter().enumerate() {
             let port = Port::reserve()?;
-            let mut arguments = vec![
-                format!("--name=m{n}"),
-                format!("--data-dir={}", folder.path().join(format!("m{n}")).display()),
-                format!("--listen-client-urls={}", port.url()),
-                format!("--advertise-client-urls={}", port.url()),
-                format!("--listen-peer-urls={}", peer.listening),
-                format!("--initial-advertise-peer-urls={}", peer.advertised),
+            let (name, data_dir) = (format!("m{n}"), folder.path().join(format!("m{n}")));
+            let mut arguments = member_flags(&name, &data_dir, &port.url(), &peer.listening, &peer.advertised);
+            arguments.extend([
                 format!("--initial-cluster={}", all.join(",")),
                 "--socket-reuse-port=true".to_owned(),
                 "--unsafe-no-fsync=true".to_owned(),
-            ];
+            ]);
             arguments.extend(flags.iter().cloned());
             let (child, log, ready) = spawn(program, &arguments)?;
             let server = Server { program: program.to_owned(), arguments, port, child, log };

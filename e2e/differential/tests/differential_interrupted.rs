@@ -5,24 +5,25 @@
 use std::fs;
 use std::io::{BufRead, BufReader};
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use quorate_harness::Identity;
+use quorate_testkit::Process;
 
 /// Servers start within a second and end within milliseconds; a machine that is busy with other tests may need longer.
 const WITHIN: Duration = Duration::from_secs(60);
 
 /// A comparison that would run for ten minutes. It is killed when this value is dropped.
-struct Judge(Child);
+struct Judge(Process);
 
 impl Judge {
     fn start(folder: &Path) -> Judge {
         let mut command = Command::new(env!("CARGO_BIN_EXE_quorate-differential"));
         command.args(["--duration", "600", "--first-seed", "1"]).env("TMPDIR", folder);
-        Judge(command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap())
+        Judge(Process::spawn(command.stdout(Stdio::piped()).stderr(Stdio::piped())))
     }
 
     /// Its servers, once both sides run.
@@ -40,13 +41,6 @@ impl Judge {
 
     fn signal(&self, signal: Signal) {
         kill(Pid::from_raw(self.0.id().try_into().unwrap()), signal).unwrap();
-    }
-}
-
-impl Drop for Judge {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
     }
 }
 

@@ -5,6 +5,8 @@
 //! is what /proc shows of a process, and [`Processors`] what it shows of the machine. [`signal`] returns when a process that was told to stop has
 //! stopped.
 
+mod cache;
+mod flags;
 mod identity;
 mod interrupt;
 pub mod processors;
@@ -12,6 +14,8 @@ mod signal;
 pub mod status;
 mod tie;
 
+pub use cache::cache_folder;
+pub use flags::member_flags;
 pub use identity::Identity;
 pub use interrupt::{Interrupt, Interrupted};
 pub use processors::Processors;

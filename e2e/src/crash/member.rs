@@ -2,13 +2,14 @@
 
 use std::io::ErrorKind;
 use std::net::{IpAddr, TcpListener};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, Instant};
 
 use quorate_api::etcdserverpb::kv_client::KvClient;
 use quorate_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use quorate_api::etcdserverpb::{DefragmentRequest, RangeRequest, RangeResponse};
+use quorate_harness::member_flags;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Response, Status};
 
@@ -50,6 +51,11 @@ impl Address {
         let (client_url, peer_url) =
             free().and_then(|client| Ok((client, free()?))).map_err(Error::io("bind a port of", host.to_string()))?;
         Ok(Address { name, client_url, peer_url })
+    }
+
+    /// The flags for this name, these URLs and a data directory.
+    pub fn flags(&self, data_dir: &Path) -> Vec<String> {
+        member_flags(&self.name, data_dir, &self.client_url, &self.peer_url, &self.peer_url)
     }
 }
 
@@ -118,12 +124,7 @@ impl Member {
         let binary = server_binary()?;
         let mut command = self.disk.command(&binary);
         command
-            .arg(format!("--name={}", self.address.name))
-            .arg(format!("--data-dir={}", self.disk.path().join("data").display()))
-            .arg(format!("--listen-client-urls={}", self.address.client_url))
-            .arg(format!("--advertise-client-urls={}", self.address.client_url))
-            .arg(format!("--listen-peer-urls={}", self.address.peer_url))
-            .arg(format!("--initial-advertise-peer-urls={}", self.address.peer_url))
+            .args(self.address.flags(&self.disk.path().join("data")))
             .arg(format!("--initial-cluster={}", self.settings.initial_cluster))
             .arg(format!("--initial-cluster-token={}", self.settings.token))
             .arg(format!("--election-timeout={}", self.settings.election.as_millis()))
@@ -182,7 +183,7 @@ impl Member {
         };
         self.process = None;
         let log = tail(&self.log);
-        let last = log.lines().rfind(|line| line.contains("the member ended")).unwrap_or_default();
+        let last = log.lines().rfind(|line| line.contains("the member failed")).unwrap_or_default();
         let disk = self.disk.path().display().to_string();
         // A sync that was running when the file system failed gets another error code than later ones.
         let says = |cause, remedy| last.contains(cause) && last.contains(remedy);

@@ -2,6 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
+pub use quorate_harness::cache_folder;
+
 use super::error::{Error, Result};
 
 /// Programs in the cache that every cluster needs. scripts/tools.sh builds them from e2e/tools/. etcd is not among them: only a cluster that
@@ -79,15 +81,6 @@ pub fn workspace_program(name: &str) -> Result<PathBuf> {
     let folders: Vec<PathBuf> = own.ancestors().skip(1).take(2).map(Path::to_path_buf).collect();
     let found = folders.iter().map(|folder| folder.join(name)).find(|file| file.is_file());
     found.ok_or(Error::NotBuilt { program: name.into(), folders })
-}
-
-/// `$QUORATE_CACHE`, or the same default below the user's cache directory as in scripts/env.sh.
-pub fn cache_folder() -> PathBuf {
-    if let Some(folder) = std::env::var_os("QUORATE_CACHE") {
-        return folder.into();
-    }
-    let home = || PathBuf::from(std::env::var_os("HOME").unwrap_or_else(|| "/root".into())).join(".cache");
-    std::env::var_os("XDG_CACHE_HOME").map_or_else(home, PathBuf::from).join("quorate")
 }
 
 #[cfg(test)]

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use quorate_api::etcdserverpb::DefragmentRequest;
 use quorate_e2e::crash::workspace::Workspace;
+use quorate_fixtures::prometheus::LOOK_EVERY;
+use quorate_testkit::SmallDisk;
 
 use crate::member::{Member, addresses, noise};
-use crate::prometheus::LOOK_EVERY;
-use crate::small_disk::SmallDisk;
 use crate::watch;
 
 /// Each sync of the log takes longer than a second, and each batch of the database 400 ms.

@@ -8,18 +8,13 @@
 mod disks;
 mod identity;
 mod member;
-#[path = "../prometheus/mod.rs"]
-#[allow(dead_code, reason = "for the quick tests, too")]
-mod prometheus;
 mod quorum;
-#[path = "../../../store/server/tests/cluster/small_disk.rs"]
-mod small_disk;
 mod space;
 
 use quorate_e2e::crash::workspace::Workspace;
+use quorate_fixtures::prometheus::{Prometheus, files};
 
 use member::Member;
-use prometheus::{Prometheus, files};
 
 /// The port of Prometheus on the address that each test has for itself.
 const PORT: u16 = 9090;

@@ -10,6 +10,7 @@ use quorate_api::etcdserverpb::{CompactionRequest, PutRequest};
 use quorate_e2e::crash::member::Address;
 use quorate_e2e::crash::process::{Process, server_binary, tail};
 use quorate_e2e::crash::workspace::Workspace;
+use quorate_testkit::member_flags;
 use tokio::task::JoinHandle;
 use tonic::transport::{Channel, Endpoint};
 
@@ -71,14 +72,7 @@ impl Member {
     fn run(&mut self, mut command: Command) {
         let Address { name, client_url, peer_url } = &self.address;
         assert!(self.process.is_none(), "{name} runs already");
-        command
-            .arg(format!("--name={name}"))
-            .arg(format!("--data-dir={}", self.data.display()))
-            .arg(format!("--listen-client-urls={client_url}"))
-            .arg(format!("--advertise-client-urls={client_url}"))
-            .arg(format!("--listen-peer-urls={}", self.peers_at))
-            .arg(format!("--initial-advertise-peer-urls={peer_url}"))
-            .args(&self.flags);
+        command.args(member_flags(name, &self.data, client_url, &self.peers_at, peer_url)).args(&self.flags);
         self.process = Some(Process::start(name, command, &self.log).unwrap());
     }
 

@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use quorate_api::etcdserverpb::{MoveLeaderRequest, StatusRequest};
 use quorate_e2e::crash::workspace::Workspace;
+use quorate_fixtures::prometheus::LOOK_EVERY;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::member::{Member, Writer, addresses};
-use crate::prometheus::LOOK_EVERY;
 use crate::watch;
 
 /// Each of them has one write under way, which fails after seven seconds without a quorum.

@@ -5,10 +5,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use quorate_e2e::kubernetes::{Tools, run};
+use quorate_fixtures::Error;
 use serde::Deserialize;
 use serde_json::Value;
-
-use crate::common::Error;
 
 /// Objects by `Kind [NAMESPACE/]NAME`.
 pub type Objects = BTreeMap<String, Value>;

@@ -15,10 +15,10 @@ use kube::runtime::wait::await_condition;
 use kube::{Api, Client, ResourceExt};
 use quorate_e2e::kubernetes::{Cluster, run};
 use quorate_e2e::scenario::Outcome;
+use quorate_fixtures::{Error, cluster, images};
 use quorate_operator::crd::QuorateCluster;
 use serde_json::json;
 
-use crate::common::{Error, cluster, images};
 use crate::helm::{Helm, sources};
 
 /// The operator starts in seconds and founds a member in a few more; builds beside it slow both down.

@@ -6,9 +6,9 @@ use std::process::Command;
 
 use quorate_e2e::kubernetes::{Tools, run};
 use quorate_e2e::scenario::Outcome;
+use quorate_fixtures::Error;
 use serde_json::{Value, json};
 
-use crate::common::Error;
 use crate::helm::{Objects, objects, sources};
 
 /// Whatever this machine's user has configured.

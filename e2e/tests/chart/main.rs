@@ -3,8 +3,6 @@
 //!
 //! With QUORATE_TEST_LONG=1 (`make test-long`) a release also takes over what the manifests installed, and is upgraded and rolled back.
 
-#[path = "../common/mod.rs"]
-mod common;
 mod helm;
 mod installed;
 mod kustomized;

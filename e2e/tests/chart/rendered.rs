@@ -4,10 +4,10 @@ use std::fs;
 
 use quorate_e2e::kubernetes::run;
 use quorate_e2e::scenario::Outcome;
-use quorate_operator::protection::of_definition;
+use quorate_fixtures::Error;
+use quorate_operator::kubernetes::protection::of_definition;
 use serde_json::{Value, json};
 
-use crate::common::Error;
 use crate::helm::{Helm, Objects, objects, sources};
 
 /// A value for everything that `values.yaml` lists, none of them the default.

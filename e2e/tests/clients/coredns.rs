@@ -4,16 +4,17 @@ use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
 
 use quorate_e2e::kubernetes::Tools;
+use quorate_fixtures::trial::{built, endpoints, holds, three_members};
 use quorate_harness::tie;
 
-use super::trial::{built, endpoints, holds, three_members};
+use super::ELECTION;
 
 /// On the loopback address of the run, which has it to itself.
 const PORT: u16 = 5300;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn coredns_serves_the_names_that_are_in_the_store() {
-    let cluster = three_members().await;
+    let cluster = three_members(ELECTION).await;
     let members = endpoints(&cluster);
     let host = members[0].split(':').next().unwrap().to_owned();
     let urls = members.join(" http://");

@@ -4,13 +4,12 @@
 
 mod coredns;
 mod quoratectl;
-mod trial;
 
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use trial::{built, holds, three_members};
+use quorate_fixtures::trial::{built, holds, three_members};
 
 /// The members' election timeout. Clients do not repeat a write that an election has ended, so there shall be none but that after the loss, also on a
 /// machine that stands still for a moment.
@@ -27,20 +26,20 @@ fn python(script: &str) -> Command {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_python_client_puts_reads_watches_and_leases() {
-    holds(three_members().await, &mut python("scenario.py"), 12);
+    holds(three_members(ELECTION).await, &mut python("scenario.py"), 12);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_python_client_of_the_json_gateway_watches_leases_and_locks() {
-    holds(three_members().await, &mut python("gateway.py"), 22);
+    holds(three_members(ELECTION).await, &mut python("gateway.py"), 22);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_node_client_transacts_watches_locks_and_elects() {
-    holds(three_members().await, Command::new("node").arg(built("node/scenario.js")), 15);
+    holds(three_members(ELECTION).await, Command::new("node").arg(built("node/scenario.js")), 15);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn etcds_go_client_works_with_all_that_comes_with_it() {
-    holds(three_members().await, &mut Command::new(built("go/clients")), 88);
+    holds(three_members(ELECTION).await, &mut Command::new(built("go/clients")), 88);
 }

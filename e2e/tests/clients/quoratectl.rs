@@ -4,8 +4,9 @@ use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
 
 use quorate_e2e::kubernetes::workspace_program;
+use quorate_fixtures::trial::{endpoints, three_members};
 
-use super::trial::{endpoints, three_members};
+use super::ELECTION;
 
 /// `quoratectl` at one member.
 fn quoratectl(endpoint: &str, arguments: &[&str]) -> Command {
@@ -34,7 +35,7 @@ fn first_lines(endpoint: &str, arguments: &[&str], count: usize) -> Vec<String> 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lease_granted_at_one_member_is_kept_told_and_revoked_at_the_others_by_quoratectl() {
-    let cluster = three_members().await;
+    let cluster = three_members(ELECTION).await;
     let &[one, two, three] = endpoints(&cluster).as_slice() else { panic!("three members") };
 
     let granted = said(one, &["lease", "grant", "600"]);
@@ -60,7 +61,7 @@ async fn a_lease_granted_at_one_member_is_kept_told_and_revoked_at_the_others_by
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lease_lives_as_long_as_quoratectl_keeps_it_and_takes_its_keys_along() {
-    let cluster = three_members().await;
+    let cluster = three_members(ELECTION).await;
     let &[one, two, three] = endpoints(&cluster).as_slice() else { panic!("three members") };
     let granted = said(one, &["lease", "grant", "12"]);
     let id = granted.split(' ').nth(1).unwrap().to_owned();

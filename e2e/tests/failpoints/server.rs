@@ -102,15 +102,9 @@ impl Server {
             Build::WithPoints => released.with_file_name("quorate-failpoints"),
         };
         assert!(binary.is_file(), "{} is missing: scripts/failpoints.sh builds it", binary.display());
-        let Address { name, client_url, peer_url } = &self.address;
         let mut command = Command::new(binary);
         command
-            .arg(format!("--name={name}"))
-            .arg(format!("--data-dir={}", self.data.display()))
-            .arg(format!("--listen-client-urls={client_url}"))
-            .arg(format!("--advertise-client-urls={client_url}"))
-            .arg(format!("--listen-peer-urls={peer_url}"))
-            .arg(format!("--initial-advertise-peer-urls={peer_url}"))
+            .args(self.address.flags(&self.data))
             .arg(format!("--initial-cluster={}", self.initial_cluster))
             .arg(format!("--initial-cluster-state={}", if self.joins { "existing" } else { "new" }))
             .arg(format!("--listen-admin-urls={}", self.admin_url))
@@ -118,7 +112,7 @@ impl Server {
             .arg("--snapshot-catchup-entries=5")
             .arg("--wal-keep-bytes=1")
             .env("FAILPOINTS", points);
-        self.process = Some(Process::start(name, command, &self.log).unwrap());
+        self.process = Some(Process::start(&self.address.name, command, &self.log).unwrap());
         self.point = points.to_owned();
         self.starts += 1;
     }

@@ -10,12 +10,12 @@ use kube::Api;
 use kube::api::{ApiResource, DynamicObject, GroupVersionKind};
 use quorate_e2e::crash::process::Process;
 use quorate_e2e::kubernetes::{Tools, write_secret};
+use quorate_fixtures::Error;
+use quorate_fixtures::world::World;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::common::Error;
 use crate::repository::Repository;
-use crate::world::World;
 
 const SOURCE: &str = "source-controller";
 const KUSTOMIZE: &str = "kustomize-controller";

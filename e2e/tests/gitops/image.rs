@@ -3,10 +3,10 @@
 use std::fs::File;
 use std::io::Read;
 
-use tar::{Archive, Builder};
+use quorate_fixtures::Error;
+use quorate_fixtures::world::{World, images};
 
-use crate::common::Error;
-use crate::world::{World, images};
+use tar::{Archive, Builder};
 
 /// The files of an archive that name its image; the others are found by their digests.
 const NAMING: [&str; 2] = ["index.json", "manifest.json"];

@@ -1,32 +1,24 @@
 //! Tests a `QuorateCluster` that Flux keeps as a git repository says, with the manifests of the manual. Commits found the cluster, upgrade it
 //! under load and take it back; what is changed by hand is undone; and a cluster that leaves the repository comes back with its data.
 
-#[path = "../common/mod.rs"]
-mod common;
 mod flux;
 mod image;
-#[path = "../operator_lifecycle/load.rs"]
-#[allow(dead_code, reason = "shared with the tests of the operator")]
-mod load;
 mod repository;
-#[path = "../operator_lifecycle/world.rs"]
-#[allow(dead_code, reason = "shared with the tests of the operator")]
-mod world;
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use common::Error;
 use flux::Flux;
 use futures::FutureExt;
 use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim};
 use kube::api::ListParams;
 use kube::{Api, ResourceExt};
-use load::{Load, Record};
 use quorate_e2e::scenario::{Outcome, Runner};
+use quorate_fixtures::Error;
+use quorate_fixtures::load::{Load, Record};
+use quorate_fixtures::world::World;
 use repository::Repository;
-use world::World;
 
 /// The version of this source, and a later one, which is the same server under another tag.
 const THIS: &str = env!("CARGO_PKG_VERSION");

@@ -12,12 +12,11 @@ use axum::extract::Request;
 use axum::http::StatusCode;
 use axum::response::Response;
 use quorate_e2e::kubernetes::run;
+use quorate_fixtures::Error;
 use tempfile::TempDir;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
-
-use crate::common::Error;
 
 /// Name of the repository, and the last part of its URL.
 const NAME: &str = "clusters";

@@ -6,13 +6,7 @@
 
 mod operator;
 mod panels;
-#[path = "../prometheus/mod.rs"]
-#[allow(dead_code, reason = "for the long tests, too")]
-mod prometheus;
 mod public;
-#[path = "../clients/trial.rs"]
-#[allow(dead_code, reason = "for foreign clients, of which there is none here")]
-mod trial;
 
 use std::collections::BTreeSet;
 use std::process::Command;
@@ -23,11 +17,13 @@ use quorate_e2e::crash::ELECTION;
 use quorate_e2e::crash::cluster::Cluster;
 use quorate_e2e::crash::process::{Process, server_binary};
 use quorate_e2e::kubernetes::{Tools, run};
+use quorate_fixtures::prometheus::files::{self, Alert};
+use quorate_fixtures::prometheus::{LOOK_EVERY, Prometheus, until_nothing};
+use quorate_fixtures::trial;
+use quorate_testkit::repository;
 use tokio::task::JoinHandle;
 
 use operator::Operator;
-use prometheus::files::{self, Alert};
-use prometheus::{LOOK_EVERY, Prometheus, until_nothing};
 
 /// Ports on the loopback address of this run, which nothing else uses.
 const PROMETHEUS: u16 = 9090;
@@ -97,7 +93,7 @@ async fn alarm(cluster: &Cluster, action: AlarmAction) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_dashboard_is_full_and_alerts_begin_and_end_with_their_trouble() {
-    let mut cluster = trial::three_members().await;
+    let mut cluster = trial::three_members(ELECTION).await;
     let members = trial::endpoints(&cluster).join(", ");
     let host = members.split(':').next().unwrap().to_owned();
     let folder = tempfile::tempdir().unwrap();
@@ -149,7 +145,7 @@ async fn the_dashboard_is_full_and_alerts_begin_and_end_with_their_trouble() {
 fn every_alert_fires_for_its_trouble_and_no_other() {
     let promtool = Tools::find().unwrap().program("promtool").unwrap();
     let [troubles, harmless] =
-        ["troubles", "harmless"].map(|name| files::top().join(format!("e2e/tests/monitoring/{name}.yaml")));
+        ["troubles", "harmless"].map(|name| repository().join(format!("e2e/tests/monitoring/{name}.yaml")));
     run(Command::new(&promtool).args(["check", "rules", "--lint=all", "--lint-fatal"]).arg(files::ALERTS.path()))
         .unwrap();
     run(Command::new(&promtool).args(["test", "rules"]).args([&troubles, &harmless])).unwrap();
@@ -161,7 +157,7 @@ fn every_alert_fires_for_its_trouble_and_no_other() {
 
 #[test]
 fn every_alert_has_a_real_trouble_in_the_long_tests() {
-    let tests = files::top().join("e2e/tests");
+    let tests = repository().join("e2e/tests");
     let members = std::fs::read_dir(tests.join("alerts")).unwrap().map(|entry| entry.unwrap().path());
     let sources = members.chain([tests.join("operator_lifecycle/alerts.rs")]);
     let text: String = sources.map(|path| std::fs::read_to_string(path).unwrap()).collect();

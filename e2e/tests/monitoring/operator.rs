@@ -7,8 +7,8 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use quorate_operator::crd::status::{ContinuousBackupStatus, QuorumStatus};
 use quorate_operator::crd::{OperationStatus, QuorateClusterStatus};
-use quorate_operator::telemetry::metrics::Metrics;
 use quorate_operator::status::type_;
+use quorate_operator::telemetry::metrics::Metrics;
 
 const CLUSTER: (&str, &str) = ("default", "main");
 /// Conditions that are true of a healthy cluster, as far as alerts ask for them.

@@ -4,9 +4,8 @@ use std::fs;
 use std::process::Command;
 
 use quorate_e2e::kubernetes::{Tools, run};
+use quorate_fixtures::prometheus::files;
 use serde_json::{Value, json};
-
-use crate::prometheus::files;
 
 /// A panel by its number in the dashboard, the series with their values as promtool writes them, one a minute, and what the panel shows after
 /// eight hours: labels and a number each.

@@ -14,14 +14,14 @@ use nix::sys::signal::Signal;
 use quorate_e2e::crash::workspace::Workspace;
 use quorate_e2e::kubernetes::Relay;
 use quorate_e2e::scenario::Outcome;
+use quorate_fixtures::Error;
+use quorate_fixtures::load::Load;
+use quorate_fixtures::prometheus::{Prometheus, files};
+use quorate_fixtures::world::World;
 use quorate_operator::crd::backup::BackupPhase;
 use serde_json::json;
 
 use crate::backups::{self, Bucket};
-use crate::common::Error;
-use crate::load::Load;
-use crate::prometheus::{Prometheus, files};
-use crate::world::World;
 
 /// Where the operator serves its metrics.
 const METRICS: u16 = 8080;

@@ -8,6 +8,8 @@ use nix::sys::signal::Signal;
 use quorate_api::etcdserverpb::auth_client::AuthClient;
 use quorate_api::etcdserverpb::{AuthEnableRequest, AuthUserAddRequest, AuthUserGrantRoleRequest};
 use quorate_e2e::scenario::{Lane, Outcome};
+use quorate_fixtures::load::Load;
+use quorate_fixtures::world::World;
 use quorate_operator::crd::backup::BackupPhase;
 use serde_json::{Value, json};
 
@@ -15,8 +17,6 @@ use crate::backups::{
     Bucket, NAME, NAMESPACE, SECRET, ask, await_healthy, await_phase, backup, backups, cleaned_up, create, is_shipped,
     tell_secret, with_backups,
 };
-use crate::load::Load;
-use crate::world::World;
 
 /// They share the bucket's port and the namespace, so they run one at a time.
 pub fn scenarios(world: &World) -> Lane<'_> {

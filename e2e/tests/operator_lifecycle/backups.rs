@@ -15,15 +15,15 @@ use quorate_api::etcdserverpb::RangeRequest;
 use quorate_api::etcdserverpb::kv_client::KvClient;
 use quorate_e2e::kubernetes::{LAN_ADDRESS, cache_folder};
 use quorate_e2e::scenario::Outcome;
+use quorate_fixtures::Error;
+use quorate_fixtures::load::Load;
+use quorate_fixtures::world::{Session, World};
 use quorate_operator::crd::backup::{BackupPhase, QuorateBackup, QuorateBackupStatus};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::ELECTION_MIN;
-use crate::common::Error;
 use crate::crashing;
-use crate::load::Load;
-use crate::world::{Session, World};
 
 pub const NAMESPACE: &str = "shop";
 pub const NAME: &str = "main";

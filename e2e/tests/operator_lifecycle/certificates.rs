@@ -11,6 +11,9 @@ use k8s_openapi::api::core::v1::Secret;
 use kube::Api;
 use kube::api::{Patch, PatchParams};
 use quorate_e2e::scenario::Outcome;
+use quorate_fixtures::Error;
+use quorate_fixtures::load::Load;
+use quorate_fixtures::world::World;
 use quorate_operator::desired::Desired;
 use quorate_operator::tls::{self, LEAF_LIFE, LeafKind, Pair, Plane, SecretKind};
 use rustls::pki_types::pem::PemObject as _;
@@ -19,9 +22,6 @@ use serde_json::json;
 use tokio::io::AsyncWriteExt as _;
 
 use crate::ELECTION;
-use crate::common::Error;
-use crate::load::Load;
-use crate::world::World;
 
 /// The remaining life of the short certificates. A kubelet takes seconds to bring a changed Secret into its pods, on a busy machine a minute, and
 /// here this happens twice. The scenarios between this one and that after their end take as long.

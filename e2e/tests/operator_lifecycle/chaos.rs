@@ -10,17 +10,17 @@ use kube::Api;
 use kube::api::{DeleteParams, ListParams};
 use quorate_e2e::kubernetes::node_name;
 use quorate_e2e::scenario::Outcome;
+use quorate_fixtures::Error;
+use quorate_fixtures::world::World;
 use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use serde_json::json;
 
-use crate::common::Error;
 use crate::disruptions::delete_node;
 use crate::five::cordon;
 use crate::orders;
 use crate::trial::Trial;
-use crate::world::World;
 
 const SECONDS: u64 = 30 * 60;
 /// A drain, or a series of evictions, lasts for this many writes: long enough to overlap with the update of several members.

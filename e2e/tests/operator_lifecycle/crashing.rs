@@ -14,15 +14,14 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use http::Request;
 use kube::client::{Body, ClientBuilder};
+use quorate_fixtures::Error;
+use quorate_fixtures::world::World;
+use quorate_operator::controller::leader::OwnLease;
 use quorate_operator::controller::{self, Shared};
-use quorate_operator::leader::OwnLease;
-use quorate_operator::metrics::Metrics;
-use quorate_operator::platform::Platform;
+use quorate_operator::kubernetes::platform::Platform;
+use quorate_operator::telemetry::metrics::Metrics;
 use rand::{RngExt as _, SeedableRng as _};
 use tower::{Layer, Service};
-
-use crate::common::Error;
-use crate::world::World;
 
 const BUDGET: &str = "QUORATE_E2E_OPERATOR_REQUESTS";
 /// Whether the last request is answered before the operator dies.

@@ -6,13 +6,13 @@ use kube::api::DeleteParams;
 use kube::{Api, ResourceExt};
 use quorate_e2e::kubernetes::node_name;
 use quorate_e2e::scenario::{Lane, Outcome};
+use quorate_fixtures::Error;
+use quorate_fixtures::world::World;
 use quorate_operator::observe::is_serving;
 use serde_json::json;
 
-use crate::common::Error;
 use crate::five::cordon;
 use crate::trial::Trial;
-use crate::world::World;
 
 /// They kill and cordon nodes, so nothing else may run concurrently.
 pub fn scenarios(world: &World) -> Lane<'_> {

@@ -4,9 +4,8 @@
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::Api;
 use quorate_e2e::scenario::Outcome;
+use quorate_fixtures::world::World;
 use serde_json::json;
-
-use crate::world::World;
 
 pub async fn corrected(world: &World) -> Outcome {
     let claims: Api<PersistentVolumeClaim> = Api::default_namespaced(world.client.clone());

@@ -7,10 +7,9 @@ use kube::Api;
 use kube::api::{DeleteParams, ListParams, Patch, PatchParams};
 use nix::sys::signal::Signal;
 use quorate_e2e::scenario::Outcome;
+use quorate_fixtures::Error;
+use quorate_fixtures::world::World;
 use serde_json::{Value, json};
-
-use crate::common::Error;
-use crate::world::World;
 
 /// Founds the cluster while two of three nodes accept no pods, so all volumes are on one node.
 pub async fn on_one_node(world: &World) -> Outcome {

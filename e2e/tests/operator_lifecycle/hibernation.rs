@@ -4,11 +4,10 @@ use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::api::ListParams;
 use kube::{Api, ResourceExt};
 use quorate_e2e::scenario::Outcome;
+use quorate_fixtures::Error;
+use quorate_fixtures::load::Load;
+use quorate_fixtures::world::World;
 use serde_json::json;
-
-use crate::common::Error;
-use crate::load::Load;
-use crate::world::World;
 
 /// The cluster is hibernated under load. An acknowledged write is one that no member can lose by ending.
 pub async fn under_load(world: &World) -> Outcome {

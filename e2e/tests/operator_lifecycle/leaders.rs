@@ -9,9 +9,8 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
 use quorate_api::etcdserverpb::StatusRequest;
 use quorate_api::etcdserverpb::maintenance_client::MaintenanceClient;
-
-use crate::load::Change;
-use crate::world::{Session, World, is_ready};
+use quorate_fixtures::load::Change;
+use quorate_fixtures::world::{Session, World, is_ready};
 
 /// Time between two requests to a member: a small part of an election timeout.
 const PAUSE: Duration = Duration::from_millis(10);

@@ -10,10 +10,9 @@ use nix::sys::signal::Signal;
 use nix::unistd::Pid;
 use quorate_e2e::kubernetes::workspace_program;
 use quorate_e2e::scenario::Outcome;
+use quorate_fixtures::Error;
+use quorate_fixtures::world::World;
 use serde_json::json;
-
-use crate::common::Error;
-use crate::world::World;
 
 /// The duration of the lease: long enough to be renewed on a machine that another scenario keeps busy, and short enough to wait for twice.
 const LEASE_SECONDS: &str = "20";

@@ -7,11 +7,11 @@ use quorate_api::etcdserverpb::kv_client::KvClient;
 use quorate_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use quorate_api::etcdserverpb::{CompactionRequest, RangeRequest, StatusRequest};
 use quorate_e2e::scenario::Outcome;
+use quorate_fixtures::Error;
+use quorate_fixtures::world::{Session, World};
 use serde_json::{Value, json};
 
-use crate::common::Error;
 use crate::leaders;
-use crate::world::{Session, World};
 
 /// Versions of one key that are written and then compacted: 3 MB in total.
 const VERSIONS: usize = 100;

@@ -7,11 +7,11 @@ use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim};
 use kube::api::DeleteParams;
 use kube::{Api, ResourceExt};
 use quorate_e2e::scenario::Outcome;
+use quorate_fixtures::Error;
+use quorate_fixtures::world::World;
 use serde_json::json;
 
-use crate::common::Error;
 use crate::crashing::{self, FEW_REQUESTS};
-use crate::world::World;
 
 const NAME: &str = "mortal";
 const WAL_SIZE: &str = "256Mi";

@@ -11,14 +11,14 @@ use quorate_api::etcdserverpb::StatusRequest;
 use quorate_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use quorate_e2e::kubernetes::node_name;
 use quorate_e2e::scenario::Outcome;
+use quorate_fixtures::Error;
+use quorate_fixtures::load::Load;
+use quorate_fixtures::world::World;
 use quorate_operator::observe::is_serving;
 use serde_json::json;
 
-use crate::common::Error;
-use crate::load::Load;
 use crate::serving::backends;
 use crate::tuning::while_timed;
-use crate::world::World;
 use crate::{ELECTION, five};
 
 /// The number of puts that must succeed while a node is missing. After so many, the new leader has served for a while.

@@ -7,10 +7,9 @@ use futures::future::{Either, select};
 use futures::{StreamExt as _, TryStreamExt as _};
 use kube::ResourceExt as _;
 use kube::api::{WatchEvent, WatchParams};
+use quorate_fixtures::Error;
+use quorate_fixtures::world::World;
 use quorate_operator::crd::status::OperationStatus;
-
-use crate::common::Error;
-use crate::world::World;
 
 /// Runs the work. Also returns every operation that the cluster's status showed since before the work began.
 pub async fn while_recorded<T>(

@@ -3,14 +3,14 @@
 use kube::api::{Api, DeleteParams, PostParams};
 use nix::sys::signal::Signal;
 use quorate_e2e::scenario::Outcome;
+use quorate_fixtures::Error;
+use quorate_fixtures::load::Load;
+use quorate_fixtures::world::World;
 use quorate_operator::crd::operation::{OperationPhase, QuorateOperation, QuorateOperationStatus};
 use serde_json::{Value, json};
 
 use crate::ELECTION_MIN;
-use crate::common::Error;
 use crate::leaders;
-use crate::load::Load;
-use crate::world::World;
 
 /// The given member becomes the leader, and nothing else changes.
 pub async fn leader_moved(world: &World) -> Outcome {

@@ -12,6 +12,8 @@ use kube::{Api, ResourceExt as _};
 use quorate_e2e::authority::Authority;
 use quorate_e2e::kubernetes::LAN_ADDRESS;
 use quorate_e2e::scenario::Outcome;
+use quorate_fixtures::world::World;
+use quorate_fixtures::{TOOLBOX, load_toolbox};
 use quorate_operator::crd::backup::BackupPhase;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -24,8 +26,6 @@ use crate::backup_changes::{add_to_secret, await_message, edit};
 use crate::backups::{
     Bucket, NAME, NAMESPACE, SECRET, ask, await_healthy, await_phase, cleaned_up, create, is_shipped, with_backups,
 };
-use crate::common::{TOOLBOX, load_toolbox};
-use crate::world::World;
 
 const WEBHOOK: &str = "platform.example.org";
 const NATIVE: &str = "sidecar.istio.io/nativeSidecar";

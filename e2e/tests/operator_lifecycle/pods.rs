@@ -6,9 +6,8 @@ use k8s_openapi::api::scheduling::v1::PriorityClass;
 use kube::Api;
 use kube::api::{DeleteParams, Patch, PatchParams, PostParams};
 use quorate_e2e::scenario::Outcome;
+use quorate_fixtures::world::World;
 use serde_json::{Value, json};
-
-use crate::world::World;
 
 /// Tests a cluster with every field of `spec.pods`. They make it run on one certain node.
 pub async fn passed_on(world: &World) -> Outcome {

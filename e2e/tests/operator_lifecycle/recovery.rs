@@ -4,11 +4,11 @@ use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolume, PersistentVolumeCl
 use kube::api::{DeleteParams, Patch, PatchParams, PostParams};
 use kube::{Api, ResourceExt};
 use quorate_e2e::scenario::Outcome;
+use quorate_fixtures::world::World;
 use quorate_operator::crd::operation::OperationPhase;
 use serde_json::{Value, json};
 
 use crate::orders;
-use crate::world::World;
 
 const KEYS: usize = 100;
 

@@ -4,10 +4,9 @@ use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomRe
 use kube::api::{DeleteParams, DynamicObject, ObjectMeta, Patch, PatchParams, PostParams};
 use kube::{Api, ResourceExt};
 use quorate_e2e::scenario::Outcome;
+use quorate_fixtures::Error;
+use quorate_fixtures::world::World;
 use serde_json::{Value, json};
-
-use crate::common::Error;
-use crate::world::World;
 
 const DEFINITION: &str = "quorateclusters.quorate.io";
 /// The name of a cluster that only another release can read.

@@ -11,10 +11,9 @@ use kube::{Api, ResourceExt};
 use nix::sys::signal::Signal;
 use quorate_e2e::kubernetes::run;
 use quorate_e2e::scenario::Outcome;
+use quorate_fixtures::Error;
+use quorate_fixtures::world::World;
 use serde_json::json;
-
-use crate::common::Error;
-use crate::world::World;
 
 const STRANGER: &str = "stranger";
 

@@ -4,9 +4,8 @@ use k8s_openapi::api::core::v1::Event;
 use kube::Api;
 use kube::api::ListParams;
 use quorate_e2e::scenario::Outcome;
+use quorate_fixtures::world::World;
 use serde_json::json;
-
-use crate::world::World;
 
 const NAME: &str = "nine";
 

@@ -9,15 +9,15 @@ use kube::api::{DeleteParams, EvictParams, PostParams};
 use kube::{Api, ResourceExt};
 use quorate_e2e::kubernetes::{NodeState, node_name};
 use quorate_e2e::scenario::Outcome;
+use quorate_fixtures::Error;
+use quorate_fixtures::world::World;
 use quorate_operator::crd::operation::QuorateOperation;
 use quorate_operator::observe::RECORD_KEY;
 use quorate_operator::record::Record;
 use serde_json::json;
 use tokio::time::{Interval, MissedTickBehavior, interval, timeout};
 
-use crate::common::Error;
 use crate::five::cordon;
-use crate::world::World;
 
 /// Time between two writes, and between two checks of the quorum. Replacing a pod takes several times as long.
 const TICK: Duration = Duration::from_millis(200);

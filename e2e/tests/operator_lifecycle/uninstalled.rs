@@ -7,10 +7,9 @@ use k8s_openapi::api::core::v1::{ConfigMap, Namespace, PersistentVolumeClaim};
 use kube::api::{DeleteParams, ListParams, Patch, PatchParams};
 use kube::{Api, ResourceExt};
 use quorate_e2e::scenario::Outcome;
+use quorate_fixtures::Error;
+use quorate_fixtures::world::World;
 use serde_json::json;
-
-use crate::common::Error;
-use crate::world::World;
 
 /// GitOps tools recognise their objects by this label.
 const TRACKING: &str = "app.kubernetes.io/instance";

@@ -3,11 +3,11 @@
 
 use kube::ResourceExt as _;
 use quorate_e2e::scenario::Outcome;
+use quorate_fixtures::Error;
+use quorate_fixtures::load::Load;
+use quorate_fixtures::world::World;
 use serde_json::{Value, json};
 
-use crate::common::Error;
-use crate::load::Load;
-use crate::world::World;
 use crate::{ELECTION_MIN, leaders, session_of_service_at};
 
 /// Much shorter than the default, but long enough to see that the operator waits for it.

@@ -12,11 +12,11 @@ use quorate_api::etcdserverpb::downgrade_request::DowngradeAction;
 use quorate_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use quorate_e2e::kubernetes::{cache_folder, run, workspace_program};
 use quorate_e2e::scenario::Outcome;
+use quorate_fixtures::Error;
+use quorate_fixtures::load::Load;
+use quorate_fixtures::world::World;
 use serde_json::json;
 
-use crate::common::Error;
-use crate::load::Load;
-use crate::world::World;
 use crate::{ELECTION_MIN, leaders, orders, serving};
 
 const NAME: &str = "next";

@@ -3,13 +3,6 @@
 //! they are only tried.
 #![allow(clippy::unwrap_used)] // clippy's allow-unwrap-in-tests does not reach files in tests/
 
-#[path = "../prometheus/mod.rs"]
-#[allow(dead_code, reason = "for the tests of alerts, too")]
-mod prometheus;
-#[path = "../clients/trial.rs"]
-#[allow(dead_code, reason = "for foreign clients, too")]
-mod trial;
-
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
@@ -19,8 +12,8 @@ use std::sync::{Arc, Weak};
 use quorate_e2e::chaos::longlived::LongLived;
 use quorate_e2e::crash::ELECTION;
 use quorate_e2e::kubernetes::run;
-
-use prometheus::{Prometheus, files, until_nothing};
+use quorate_fixtures::prometheus::{Prometheus, files, until_nothing};
+use quorate_fixtures::trial;
 
 /// The port of Prometheus on the loopback address of this run, which nothing else uses.
 const PORT: u16 = 9090;
@@ -65,7 +58,7 @@ fn keep_disk_busy(file: &File, wanted: &Weak<()>) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_dashboard_shows_how_a_cluster_loses_its_leader() {
-    let mut cluster = trial::three_members().await;
+    let mut cluster = trial::three_members(ELECTION).await;
     let members: Vec<String> = trial::endpoints(&cluster).into_iter().map(str::to_owned).collect();
     let folder = tempfile::tempdir().unwrap();
     let _clients = LongLived::start(&members, None).unwrap();

@@ -12,13 +12,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use quorate_e2e::crash::ELECTION;
 use quorate_e2e::crash::cluster::Cluster;
 use quorate_e2e::kubernetes::{run, workspace_program};
+use quorate_fixtures::trial::{built, endpoints, three_members};
 use quorate_harness::tie;
 use serde_json::Value;
 use tokio::time::sleep;
-
-use super::trial::{built, endpoints, three_members};
 
 const NODES: u16 = 3;
 /// Of the key that the primary holds, in seconds; Patroni takes no less.
@@ -276,12 +276,12 @@ async fn outlives_the_loss_of_a_member_and_of_its_primary(store: Cluster, login:
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn patroni_outlives_the_loss_of_a_member_and_replaces_a_dead_primary() {
-    outlives_the_loss_of_a_member_and_of_its_primary(three_members().await, "").await;
+    outlives_the_loss_of_a_member_and_of_its_primary(three_members(ELECTION).await, "").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn patroni_does_so_too_as_a_user_who_may_touch_only_its_own_keys() {
-    let store = three_members().await;
+    let store = three_members(ELECTION).await;
     let endpoint = endpoints(&store)[0];
     for command in [
         "user add root:secret",

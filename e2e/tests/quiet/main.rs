@@ -2,15 +2,7 @@
 //! audit log, and what the operator needs for fifty. It looks at a cluster the more seldom the longer nothing has happened, so this takes half an
 //! hour (`make test-long`).
 
-#[path = "../operator_lifecycle/apart.rs"]
-#[allow(dead_code, reason = "shared with the tests of the operator")]
-mod apart;
-#[path = "../common/mod.rs"]
-mod common;
 mod usage;
-#[path = "../operator_lifecycle/world.rs"]
-#[allow(dead_code, reason = "shared with the tests of the operator")]
-mod world;
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
@@ -20,9 +12,9 @@ use futures::FutureExt;
 use jiff::Timestamp;
 use quorate_e2e::kubernetes::{Deadline, Request};
 use quorate_e2e::scenario::{Outcome, Runner};
+use quorate_fixtures::world::{self, World};
 use serde_json::json;
 use usage::Usage;
-use world::World;
 
 /// Clusters of one member, unless this machine has no memory for so many.
 const CLUSTERS: u64 = 50;
@@ -64,7 +56,7 @@ async fn start(slot: &mut Option<World>) -> Outcome {
     // With images of the user's, the operator is among them.
     let of_operator = match std::env::var_os("QUORATE_E2E_IMAGES") {
         Some(_) => images.clone(),
-        None => common::shipped_image("quorate-operator")?,
+        None => quorate_fixtures::shipped_image("quorate-operator")?,
     };
     let world = slot.insert(World::start_with("quiet", images, &of_operator).await?);
     world.run_operators(1).await

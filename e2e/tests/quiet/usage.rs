@@ -4,8 +4,7 @@ use std::fs;
 use std::time::Instant;
 
 use quorate_e2e::kubernetes::{Cgroup, Layout};
-
-use crate::common::Error;
+use quorate_fixtures::Error;
 
 /// Ticks of a processor in a second, for every program on Linux (USER_HZ).
 const TICKS: f64 = 100.0;

@@ -9,7 +9,7 @@ use crate::desired::Desired;
 use crate::observed::{BackupListError, Failure, Observed, ObservedBackup};
 use crate::reason::BackupReason;
 
-use super::{continuous, inventory, run, schedule, status};
+use super::{continuous, inventory, run, schedule};
 
 /// The reported health of a cluster's backups.
 #[derive(Clone, Debug, PartialEq)]

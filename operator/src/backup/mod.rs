@@ -113,7 +113,7 @@ impl Act {
     /// The name used in metrics, logs and events. Dashboards depend on these names, so they must not change.
     pub fn name(&self) -> &'static str {
         match self {
-            Self::Ask { .. } => EventReason::AskBackup,
+            Self::Ask { .. } => "AskBackup",
             Self::WriteStatus { .. } => "TellBackup",
             Self::Create { .. } => "CreateBackup",
             Self::Verify { .. } => "VerifyBackup",

@@ -5,6 +5,8 @@ use serde_json::json;
 use super::fixture::{asks, backup, cluster, job, time};
 use super::*;
 use crate::crd::backup::ClusterBackupSpec;
+use crate::crd::backup::OF_UPDATE;
+use crate::observed::JobState;
 use crate::plan::fixture;
 
 /// A cluster with a yearly schedule, and a simulated API server that performs the actions.

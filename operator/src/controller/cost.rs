@@ -77,7 +77,7 @@ async fn of_half_an_hour(change: impl FnOnce(&mut Value), kind: &str) -> (u32, S
             let pause = backups::look(&shared, &cluster).await;
             shared.backups.end(&cluster, pause, at);
         }
-        let pause = [STEADY, rest::READ_EVERY].into_iter().find(|pause| next == Next::requeue(*pause));
+        let pause = [STEADY, idle::READ_EVERY].into_iter().find(|pause| next == Next::requeue(*pause));
         passed += pause.unwrap_or_else(|| panic!("it is not at rest after {passed:?}: {next:?}"));
     }
     let conditions = memory.object.lock().unwrap()["status"]["conditions"].take();

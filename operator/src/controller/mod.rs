@@ -42,7 +42,6 @@ use tokio::time::Instant;
 
 use crate::act;
 use crate::controller::leader::OwnLease;
-use crate::controller::rbac;
 use crate::crd::{ANNOTATION_RETRIED_AT, LABEL_CLUSTER, QuorateCluster};
 use crate::desired::Desired;
 use crate::kubernetes::platform::Platform;

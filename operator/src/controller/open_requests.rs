@@ -155,7 +155,7 @@ async fn report_missing_cluster(
         if !is_of_it || !order.data["status"].is_null() || !shared.own_lease.holds() {
             continue;
         }
-        act::orders::tell_of_no_cluster(client, namespace, order).await?;
+        act::requests::report_no_cluster(client, namespace, order).await?;
     }
     Ok(())
 }

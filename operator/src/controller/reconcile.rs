@@ -9,6 +9,7 @@ use kube::runtime::controller::Action as Next;
 use kube::{Api, Resource as _, ResourceExt as _};
 use tokio::sync::SemaphorePermit;
 use tokio::time::Instant;
+use tracing::{Instrument as _, Span};
 
 use crate::act::{self, Context};
 use crate::controller::rbac::{self, Obtained};
@@ -16,7 +17,8 @@ use crate::crd::{QuorateCluster, Stored};
 use crate::desired::Desired;
 use crate::observe::{self, Extras, Observation};
 use crate::plan::{self, Decision, Stall, Step};
-use crate::status::{self, events, rejection};
+use crate::status::{events, rejection};
+use crate::telemetry::traces;
 
 use super::perform::perform;
 use super::probe::Known;
@@ -38,17 +40,19 @@ pub(super) async fn reconcile_until_idle(object: &Trigger, shared: &Shared, at: 
         // The operator is shutting down, and the next leader continues.
         let Ok(permit) = shared.read_permits.acquire().await else { return Ok(Next::await_change()) };
         let timer = shared.metrics.round(&namespace, &name);
+        let span = traces::reconcile(&namespace, &name);
         // The trigger's copy comes from a cache, but decisions need live reads.
         let unread = |error: kube::Error| rbac::lost(object, &error).map_or(Error::Observe(error), Error::Rights);
-        let Some(live) = clusters.get_opt(&name).await.map_err(unread)? else {
+        let Some(live) = clusters.get_opt(&name).instrument(span.clone()).await.map_err(unread)? else {
             shared.forget(object);
             return Ok(Next::await_change());
         };
         let stored = Stored::read(live);
-        let next = match reconcile_once(shared, &stored, at, permit).await {
+        let next = match reconcile_once(shared, &stored, at, permit).instrument(span.clone()).await {
             Ok(next) => next,
             Err(error) => {
-                show_failure(shared, &stored.object, &error).await;
+                span.record("otel.status_code", "ERROR");
+                show_failure(shared, &stored.object, &error).instrument(span).await;
                 return Err(error);
             }
         };
@@ -129,7 +133,9 @@ async fn reconcile_once(
     let desired = shared.settle(desired, &observation.observed, now);
     share_observation(shared, object, &desired, &observation);
     let decision = plan::plan(&desired, &observation.observed, now, rand::random());
-    if !matches!(decision.step, Step::Act { .. }) {
+    if let Step::Act { action, .. } = &decision.step {
+        Span::current().record("action", action.name());
+    } else {
         shared.rejections.end(&desired.uid);
     }
     let lasting = shared.rejections.lasting(&desired.uid);

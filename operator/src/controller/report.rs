@@ -75,7 +75,7 @@ pub(super) async fn publish(shared: &Shared, about: &ObjectReference, event: &Ne
         secondary: None,
     };
     if let Err(error) = shared.recorder.publish(&event, about).await {
-        tracing::warn!(about = ?about.name, %error, "cannot record an event");
+        tracing::warn!(about = about.name.as_deref(), %error, "cannot record an event");
     }
 }
 

@@ -1,6 +1,6 @@
 //! Builds the CEL validation rules of the schema.
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 /// CEL rules of a field or struct with their messages, as `x-kubernetes-validations` wants them. (kube's own attribute
 /// does not work on a struct whose defaults come from `Default`.)

@@ -11,6 +11,7 @@ use super::backup::ClusterBackupSpec;
 use super::bootstrap::BootstrapSpec;
 use super::cel::{and_if_changed, rules};
 use super::maintenance::MaintenanceSpec;
+use super::observability::ObservabilitySpec;
 use super::pods::{PodsSpec, QuantityText};
 use super::raft::RaftSpec;
 use super::repair::RepairSpec;
@@ -60,7 +61,9 @@ use super::update::UpdateSpec;
             minor version at a time, and cannot go below that of the features in use"),
     validation = Rule::new("!has(self.spec.storage.walStorage) || !has(oldSelf.spec.storage.walStorage) || self.spec.storage.walStorage.size == oldSelf.spec.storage.walStorage.size || !has(self.status) || !has(self.status.storage) || !has(self.status.storage.minWalCapacity) || quantity(string(self.spec.storage.walStorage.size)).compareTo(quantity(self.status.storage.minWalCapacity)) >= 0")
         .message("spec.storage.walStorage.size cannot be less than status.storage.minWalCapacity, the capacity already \
-            provisioned: volumes cannot shrink")
+            provisioned: volumes cannot shrink"),
+    validation = Rule::new("!has(self.spec.observability) || !has(self.spec.observability.tracing) || !has(self.spec.pods) || !has(self.spec.pods.env) || self.spec.pods.env.all(one, !one.name.matches('^(ETCD|QUORATE)_(ENABLE_DISTRIBUTED_TRACING|DISTRIBUTED_TRACING_(ADDRESS|INSTANCE_ID|SAMPLING_RATE))$'))")
+        .message("spec.pods.env sets a tracing flag that spec.observability.tracing also sets: remove the variable")
 )]
 #[serde(rename_all = "camelCase")]
 pub struct QuorateClusterSpec {
@@ -119,6 +122,10 @@ pub struct QuorateClusterSpec {
     /// Defragmentation, history compaction and maintenance windows.
     #[serde(default)]
     pub maintenance: MaintenanceSpec,
+
+    /// Tracing of the members. Disabled by default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub observability: Option<ObservabilitySpec>,
 
     /// Makes the API server reject deletion of the QuorateCluster. The condition DeletionProtected shows whether the protection is
     /// enforced. Defaults to false.

@@ -10,6 +10,7 @@ pub mod cluster;
 pub mod destination;
 pub mod id;
 pub mod maintenance;
+pub mod observability;
 pub mod operation;
 pub mod pods;
 pub(crate) mod quantity;
@@ -30,6 +31,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 pub use cluster::{ImageSpec, LimitsSpec, PullPolicy, QuorateCluster, QuorateClusterSpec};
 pub use maintenance::{DefragmentationSpec, MaintenanceSpec, WindowSpec};
+pub use observability::{ObservabilitySpec, TracingSpec};
 pub use pods::PodsSpec;
 pub use raft::{RaftProfile, RaftSpec};
 pub use repair::RepairSpec;

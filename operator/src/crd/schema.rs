@@ -4,7 +4,8 @@
 //! message; without `nullable` the API server drops such a null before validation.
 
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
-use serde_json::Value;
+use kube::CustomResourceExt;
+use serde_json::{Value, json};
 
 use super::QuorateCluster;
 use super::backup::QuorateBackup;

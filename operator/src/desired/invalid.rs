@@ -33,6 +33,7 @@ impl Desired {
         spec.limits = LimitsSpec::default();
         (spec.update, spec.repair) = (UpdateSpec::default(), RepairSpec::default());
         spec.pods.env.clear();
+        spec.observability = None;
         // The valid names stay in the certificates.
         spec.tls.server_names.retain(|name| is_server_name(name));
         Self::parse(&object)

@@ -8,6 +8,7 @@ mod maintenance;
 pub mod restore;
 mod schedule;
 mod times;
+mod traces;
 pub mod version;
 
 use std::net::IpAddr;
@@ -15,16 +16,18 @@ use std::ops::RangeInclusive;
 
 use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
-use sha2::{Digest as _, Sha256};
+
+use serde_json::json;
 
 use crate::crd::backup::ClusterBackupSpec;
 use crate::crd::bootstrap::BootstrapSpec;
 use crate::crd::id::{Id, InvalidId};
 use crate::crd::pods::is_reserved;
+use crate::crd::quantity;
 use crate::crd::raft::Timers;
 use crate::crd::{
     ANNOTATION_ADOPT, ANNOTATION_PAUSED, ANNOTATION_PLAINTEXT_PEERS, Finalize, ImageSpec, PodsSpec, QuorateCluster,
-    RaftProfile, RaftSpec, TlsMode, UpdateStrategy, VolumePolicy,
+    RaftProfile, RaftSpec, TlsMode, TracingSpec, UpdateStrategy, VolumePolicy,
 };
 use crate::desired::claim::Claim;
 use crate::kubernetes::platform::{Platform, parse_domain};
@@ -35,6 +38,7 @@ pub(crate) use hash::hash;
 pub use maintenance::Maintenance;
 pub use schedule::InvalidSchedule;
 pub use times::{InvalidTimes, Times};
+pub(crate) use traces::is_host_and_port;
 
 /// Version of the pod renderer (`render`). An operator rejects a record with a higher one, so it rises only if earlier
 /// operators cannot manage the pods.
@@ -106,6 +110,8 @@ pub struct Template {
     pub snapshot_entries: i64,
     #[serde(default = "pre_vote_default")]
     pub pre_vote: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tracing: Option<TracingSpec>,
     /// Initial values for an empty data directory. Later changes are pushed to running members.
     pub timers: Timers,
     pub limits: Limits,
@@ -115,9 +121,10 @@ impl Template {
     /// Whether both templates yield equivalent pods. Timers and limits are ignored: they only initialize an empty data
     /// directory, and running members get new values without a restart.
     pub fn is_alike(&self, other: &Self) -> bool {
-        let Self { version, image, pods, snapshot_entries, pre_vote, timers: _, limits: _ } = self;
+        let Self { version, image, pods, snapshot_entries, pre_vote, tracing, timers: _, limits: _ } = self;
         (version, image, pods) == (&other.version, &other.image, &other.pods)
             && (*snapshot_entries, *pre_vote) == (other.snapshot_entries, other.pre_vote)
+            && *tracing == other.tracing
     }
 
     /// Whether both templates have the same scheduling constraints.
@@ -133,9 +140,11 @@ impl Template {
 
     /// A hash that is equal for equivalent templates, within one operator release.
     pub fn fingerprint(&self) -> String {
-        let Self { version, image, pods, snapshot_entries, pre_vote, timers: _, limits: _ } = self;
-        let text = json!([version, image, pods, snapshot_entries, pre_vote]).to_string();
-        hex::encode(&Sha256::digest(text)[..8])
+        let Self { version, image, pods, snapshot_entries, pre_vote, tracing, timers: _, limits: _ } = self;
+        let mut inputs = vec![json!(version), json!(image), json!(pods), json!(snapshot_entries), json!(pre_vote)];
+        // Without tracing, the hash is that of earlier releases.
+        inputs.extend(tracing.as_ref().map(|tracing| json!(tracing)));
+        hash(&inputs.into())
     }
 }
 
@@ -219,6 +228,11 @@ pub enum Error {
     PlaintextPeers,
     #[error("spec.tls.serverNames contains {name:?}: only lower-case DNS names and IP addresses are allowed")]
     ServerName { name: String },
+    #[error(
+        "spec.observability.tracing.address is {address:?}: use host:port without a scheme, such as \
+         otel-collector.monitoring:4317"
+    )]
+    CollectorAddress { address: String },
 }
 
 impl Desired {
@@ -277,6 +291,7 @@ impl Desired {
                 pods: spec.pods.clone(),
                 snapshot_entries: spec.raft.snapshot_entries,
                 pre_vote: spec.raft.pre_vote,
+                tracing: traces::parse(spec)?,
                 timers,
                 limits,
             },

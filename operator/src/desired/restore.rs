@@ -1,5 +1,7 @@
 //! The restore that `spec.bootstrap` requests: its source, and the identity of its Job.
 
+use serde_json::json;
+
 use crate::crd::bootstrap::BootstrapSpec;
 use crate::crd::destination::DestinationSpec;
 

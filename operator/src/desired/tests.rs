@@ -97,3 +97,35 @@ fn equivalent_spellings_give_the_same_cluster() {
     }));
     assert_eq!(one, other);
 }
+
+#[test]
+fn without_tracing_a_template_is_stored_and_hashed_as_by_earlier_releases() {
+    let template = Desired::parse(&object(|object| object["spec"]["observability"] = json!({}))).unwrap().template;
+    assert!(json!(template).get("tracing").is_none());
+    let Template { version, image, pods, snapshot_entries, pre_vote, .. } = &template;
+    assert_eq!(template.fingerprint(), hash(&json!([version, image, pods, snapshot_entries, pre_vote])));
+}
+
+#[test]
+fn tracing_needs_a_host_and_port_a_rate_in_range_and_no_conflicting_variable() {
+    let parse = |address: &str, rate: i64, variable: &str| {
+        let object = object(|object| {
+            object["spec"]["observability"] = json!({"tracing": {"address": address, "samplingRatePerMillion": rate}});
+            object["spec"]["pods"] = json!({"env": [{"name": variable, "value": "1"}]});
+        });
+        assert!(Desired::parse_certain(&object).is_ok(), "a cluster with an invalid spec can still be deleted");
+        Desired::parse(&object).map_err(|error| error.to_string())
+    };
+    let harmless = "ETCD_DISTRIBUTED_TRACING_SERVICE_NAME";
+    for address in ["otel.monitoring:4317", "10.0.0.1:1", "[fd00::1]:65535"] {
+        assert_eq!(parse(address, 1_000_000, harmless).unwrap().template.tracing.unwrap().address, address);
+    }
+    for address in ["", "otel", ":4317", "http://otel:4317", "otel:0", "otel:65536", "fd00::1:4317", "$(HOST):4317"] {
+        assert!(parse(address, 0, harmless).unwrap_err().contains("use host:port"), "{address}");
+    }
+    for rate in [-1, 1_000_001] {
+        assert!(parse("otel:4317", rate, harmless).unwrap_err().contains("0 to 1000000 is allowed"));
+    }
+    let conflicting = "QUORATE_DISTRIBUTED_TRACING_ADDRESS";
+    assert!(parse("otel:4317", 0, conflicting).unwrap_err().contains(conflicting));
+}

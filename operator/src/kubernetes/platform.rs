@@ -54,7 +54,7 @@ impl Platform {
             PodUsers::Assigned => true,
         };
         let platform = Self { domain, assigns_users };
-        tracing::info!(?platform, "detected the platform");
+        tracing::info!(domain = %platform.domain, assigns_users = platform.assigns_users, "detected the platform");
         platform
     }
 }

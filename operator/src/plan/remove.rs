@@ -10,7 +10,7 @@ use crate::reason::{StallReason, WaitReason};
 use crate::record::{Disk, Record, RemovalReason, Work};
 
 use super::facts::state;
-use super::guard::{self, Guard, guard};
+use super::guard::{Guard, guard};
 use super::stuck::{self, stays_for_others};
 use super::tolerance::{self, Needed, refusal};
 use super::{Action, Context, MembershipChange, Step, depart, operation, replace, scale, terminating};

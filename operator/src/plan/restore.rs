@@ -92,7 +92,7 @@ pub(super) fn record(context: Context<'_>) -> Option<Record> {
     }
     let founder = bootstrap::disk(context, FIRST, member_id, restored.disk_id.clone()).ok()?;
     let members = vec![RecordedMember { ordinal: FIRST, disk: founder.clone(), voter: true }];
-    Some(Record { cluster_id, phase: Phase::Founded, members, ..founding::record(context, founder) })
+    Some(Record { cluster_id, phase: Phase::Founded, members, ..bootstrap::record(context, founder) })
 }
 
 /// The reason for creating the record, including what was restored if the Job still reports it.

@@ -6,7 +6,7 @@ use crate::observed::{Observed, ObservedPod};
 use crate::reason::WaitReason;
 
 use super::facts::{is_full, staying};
-use super::guard::{self, Guard, Refusal, VOTERS_MIN, Votes, guard, is_removed};
+use super::guard::{self, Guard, Refusal, VOTERS_MIN, Votes, is_removed};
 use super::health::{self, await_member, is_ready, is_whole};
 use super::{Context, Facts, Step, resize, terminating};
 

@@ -3,6 +3,8 @@
 
 use jiff::SignedDuration;
 
+use serde_json::json;
+
 use crate::crd::GROUP;
 use crate::observed::MemberPhase;
 use crate::reason::StallReason;

@@ -7,7 +7,7 @@ use crate::observed::ObservedRecord;
 use crate::reason::{StallReason, WaitReason};
 use crate::record::{Operation, Record, Work};
 
-use super::facts::{answered, defragmenting, is_full, state};
+use super::facts::{answered, defragmenting, is_full};
 use super::health::{self, await_member, has_soaked, is_ready, is_whole};
 use super::tolerance::{Obstacle, may_go};
 use super::{Action, Context, Step, backup_first, depart, operation, stuck, template};

@@ -8,7 +8,7 @@ mod lenient;
 mod service;
 mod statefulset;
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::crd::{GROUP, LABEL_CLUSTER};
 use crate::desired::claim::Claim;

@@ -9,8 +9,7 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
-use serde_json::{Map, Value};
-use sha2::Digest as _;
+use serde_json::{Map, Value, json};
 
 use crate::crd::LABEL_CLUSTER;
 use crate::crd::pods::{PodsSpec, QuantityText};
@@ -349,6 +348,14 @@ fn arguments(desired: &Desired, template: &Template) -> Vec<String> {
         arguments.push("--pre-vote=false".to_owned());
     }
     arguments.extend(tls_arguments(desired));
+    if let Some(tracing) = &template.tracing {
+        arguments.extend([
+            "--enable-distributed-tracing=true".to_owned(),
+            format!("--distributed-tracing-address={}", tracing.address),
+            format!("--distributed-tracing-sampling-rate={}", tracing.sampling_rate_per_million),
+            "--distributed-tracing-instance-id=$(POD_NAME)".to_owned(),
+        ]);
+    }
     arguments
 }
 

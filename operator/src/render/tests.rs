@@ -183,3 +183,24 @@ fn child_of_another_owner_is_a_conflict_and_never_forced() {
     live["metadata"]["ownerReferences"] = json!([]);
     assert!(conflict(&live).contains("kubectl delete services main -n team"), "{}", conflict(&live));
 }
+
+#[test]
+fn tracing_adds_four_flags_and_is_a_new_template_revision() {
+    let desired = fixture::desired(3);
+    let tracing =
+        crate::crd::TracingSpec { address: "otel.monitoring:4317".to_owned(), sampling_rate_per_million: 100 };
+    let (plain, traced) = (&desired.template, &Template { tracing: Some(tracing), ..desired.template.clone() });
+    let arguments = |template: &Template| {
+        let set = statefulset::statefulset(&desired, (0, template), 3, None, false);
+        set["spec"]["template"]["spec"]["containers"][0]["args"].as_array().unwrap().clone()
+    };
+    let added = [
+        "--enable-distributed-tracing=true",
+        "--distributed-tracing-address=otel.monitoring:4317",
+        "--distributed-tracing-sampling-rate=100",
+        "--distributed-tracing-instance-id=$(POD_NAME)",
+    ];
+    assert_eq!(arguments(traced), [arguments(plain), added.map(Value::from).to_vec()].concat());
+    assert!(!traced.is_alike(plain));
+    assert_ne!(traced.fingerprint(), plain.fingerprint());
+}

@@ -187,7 +187,7 @@ fn ready(view: &View<'_>) -> Draft {
         Step::Paused if all_serve => {
             draft(type_::READY, false, Reason::Paused, "the spec is not applied while the cluster is paused")
         }
-        Step::Wait { .. } | Step::Act { .. } => draft(type_::READY, false, doing, activity),
+        Step::Wait { .. } | Step::Act { .. } => repeat(type_::READY, false, doing, activity),
         _ => draft(type_::READY, false, Reason::MembersUnhealthy, view.member_count()),
     }
 }

@@ -20,7 +20,7 @@ use crate::history::{archive_of, enter};
 use crate::log::KEYS;
 use crate::manifest::{FORMAT, Manifest, Part, main_revision};
 use crate::prune::{CLEANING_MAX, UNUSED_KEPT};
-use crate::{Error, Key, Place, cut};
+use crate::{Destination, Error, Key, chunking};
 
 /// Number of concurrent part uploads: enough that the next part is ready when an upload finishes.
 const UPLOADS_MAX: usize = 4;
@@ -46,7 +46,7 @@ pub type SourceError = Box<dyn std::error::Error + Send + Sync>;
 /// # Errors
 /// The destination or the stream failed, or the stream ended before the state was complete.
 pub async fn create(
-    place: &Arc<Place>,
+    place: &Arc<Destination>,
     key: Option<&Key>,
     time: Timestamp,
     blocks: impl Stream<Item = Result<StateBlock, SourceError>>,
@@ -232,7 +232,7 @@ impl Writer {
         row.encode_length_delimited(&mut self.content).expect("a Vec grows as needed");
         let row_bytes = self.content.len() - before;
         self.bytes += row_bytes as u64;
-        if cut::ends(self.content.len(), &row.key, row_bytes) { self.cut().await } else { Ok(()) }
+        if chunking::ends(self.content.len(), &row.key, row_bytes) { self.cut().await } else { Ok(()) }
     }
 
     /// Finishes the current part and starts its upload.

@@ -1,16 +1,16 @@
 //! Errors from creating, finding, reading or deleting a backup.
 
 use crate::changes::plan;
-use crate::{choice, place, seal};
+use crate::{destination, restore_plan, seal};
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error(transparent)]
-    Place(#[from] place::Error),
+    Place(#[from] destination::Error),
     #[error(transparent)]
     Seal(#[from] seal::Error),
     #[error(transparent)]
-    Choice(#[from] choice::Error),
+    Choice(#[from] restore_plan::Error),
     #[error(transparent)]
     Plan(#[from] plan::Error),
     #[error(
@@ -91,21 +91,21 @@ impl Error {
     /// Whether a lifecycle rule has moved the object to a cold storage class, from which it must be retrieved before it
     /// can be read.
     pub fn is_cold(&self) -> bool {
-        matches!(self, Error::Place(place::Error::Failed { answer, .. }) if answer.is_cold())
+        matches!(self, Error::Place(destination::Error::Failed { answer, .. }) if answer.is_cold())
     }
 
     /// Whether the destination denies writes to this user.
     pub fn is_read_only(&self) -> bool {
         match self {
-            Error::Place(place::Error::Refused { .. }) => true,
-            Error::Place(place::Error::Failed { answer, .. }) => answer.is_read_only(),
+            Error::Place(destination::Error::Refused { .. }) => true,
+            Error::Place(destination::Error::Failed { answer, .. }) => answer.is_read_only(),
             _ => false,
         }
     }
 
     /// Whether the destination is out of space.
     pub fn is_full(&self) -> bool {
-        matches!(self, Error::Place(place::Error::Failed { answer, .. }) if answer.is_full())
+        matches!(self, Error::Place(destination::Error::Failed { answer, .. }) if answer.is_full())
     }
 
     /// Whether the backup itself is corrupt, as opposed to unreachable.
@@ -113,7 +113,7 @@ impl Error {
         use seal::Error as Seal;
         matches!(
             self,
-            Error::Place(place::Error::Missing { .. })
+            Error::Place(destination::Error::Missing { .. })
                 | Error::Seal(Seal::Damaged { .. } | Seal::NotEncrypted { .. })
                 | Error::Manifest { .. }
                 | Error::Content { .. }

@@ -1,5 +1,7 @@
 //! Ships the legacy log: collects the events of a watch on all keys, and writes them as segments.
 
+pub use crate::compat::in_follow::*;
+
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -9,11 +11,11 @@ use quorate_api::mvccpb::event::EventType;
 use quorate_api::mvccpb::{Event, KeyValue};
 
 use crate::archive::Archive;
-use crate::choice::{End, Stretch, Target, chain, choose};
-use crate::log::{KEYS, Segment, Small};
+use crate::log::{KEYS, Segment, SmallBuckets};
 use crate::manifest::main_revision;
 use crate::merged::Written;
 use crate::merger::{Inbox, Merger};
+use crate::restore_plan::{End, RevisionRange, Target, chain, choose};
 use crate::{Error, Manifest, state};
 
 /// Delay between attempts to write a segment. Each attempt includes the destination client's own retries.
@@ -58,7 +60,7 @@ pub struct Shipper {
     archive: Archive,
     segment: Segment,
     /// The leases and users as of the last segment; `None` before the first one.
-    logged: Option<Small>,
+    logged: Option<SmallBuckets>,
     inbox: Option<Inbox>,
 }
 
@@ -85,7 +87,7 @@ impl Shipper {
     }
 
     /// Whether these leases and users differ from those in the log.
-    pub fn is_news(&self, small: &Small) -> bool {
+    pub fn is_news(&self, small: &SmallBuckets) -> bool {
         self.logged.as_ref() != Some(small)
     }
 
@@ -106,7 +108,11 @@ impl Shipper {
     ///
     /// # Errors
     /// The error is not retryable, or `should_retry` returned false.
-    pub async fn ship(&mut self, small: Small, mut should_retry: impl FnMut(&Error) -> bool) -> Result<Stretch, Error> {
+    pub async fn ship(
+        &mut self,
+        small: SmallBuckets,
+        mut should_retry: impl FnMut(&Error) -> bool,
+    ) -> Result<RevisionRange, Error> {
         let (logged, until) = (self.logged.as_ref(), Timestamp::now());
         let next = Segment::after(self.segment.last());
         let (stretch, content) = std::mem::replace(&mut self.segment, next).end(logged, &small, until);
@@ -131,7 +137,7 @@ impl Shipper {
 ///
 /// # Errors
 /// `Gap` if it is not, or an error of the destination.
-pub async fn refuse_gap(archive: &Archive, stored: i64) -> Result<(), Error> {
+pub async fn check_no_gap(archive: &Archive, stored: i64) -> Result<(), Error> {
     let newest = newest_backup(archive).await?;
     let reached = match newest {
         Some(newest) if newest < stored => {

@@ -7,7 +7,7 @@ use quorate_api::admin::change::Kind;
 
 use crate::changes::segment::{Builder, Content, SegmentName};
 use crate::changes::timeline::Head;
-use crate::choice::Stretch;
+use crate::restore_plan::RevisionRange;
 use crate::seal::Seal;
 use crate::{Manifest, log, state};
 
@@ -19,7 +19,7 @@ pub fn object(data: &[u8]) {
     let text = String::from_utf8_lossy(data);
     let _ = (
         Manifest::read_name(&text),
-        Stretch::parse(&text),
+        RevisionRange::parse(&text),
         SegmentName::parse_path(&text).map(|name| name.last.time()),
     );
     let _ = (Seal(None).open("path", data), state::rows("id", data.to_vec()), log::read(data.to_vec()));

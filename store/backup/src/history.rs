@@ -11,9 +11,9 @@ use quorate_api::admin::StateBegin;
 use ring::digest;
 
 use crate::archive::{Archive, Folder};
-use crate::choice::CLOCKS_APART_SECONDS;
-use crate::place::Found;
-use crate::{Error, Key, Manifest, Place};
+use crate::destination::ObjectInfo;
+use crate::restore_plan::CLOCKS_APART_SECONDS;
+use crate::{Destination, Error, Key, Manifest};
 
 /// Length of a hashed disk id. The disk id itself is never stored in the destination.
 const DISK_BYTES: usize = 8;
@@ -29,7 +29,7 @@ pub(crate) fn disks_of(begin: &StateBegin) -> BTreeSet<String> {
 
 /// Whether an archive with these markers has recorded one of these disks. The directory name contains the first disk
 /// id, and survives a lifecycle rule that deletes the markers, which are as old as the archive.
-pub(crate) fn has_known(folder: &Folder, marks: &[Found], disks: &BTreeSet<String>) -> bool {
+pub(crate) fn has_known(folder: &Folder, marks: &[ObjectInfo], disks: &BTreeSet<String>) -> bool {
     disks.contains(&folder.disk) || marks.iter().any(|found| disks.contains(&found.name))
 }
 
@@ -39,7 +39,7 @@ pub(crate) fn has_known(folder: &Folder, marks: &[Found], disks: &BTreeSet<Strin
 /// The destination failed; or there are encrypted archives and no key is given; or a key is given and there are
 /// unencrypted backups; or the archive has held newer revisions than this state for some time.
 pub async fn archive_of(
-    place: &Arc<Place>,
+    place: &Arc<Destination>,
     key: Option<&Key>,
     begin: &StateBegin,
     time: Timestamp,
@@ -91,7 +91,7 @@ pub async fn enter(archive: &Archive, begin: &StateBegin) -> Result<(), Error> {
 
 /// Encrypted backups must start in a destination without unencrypted ones: a `follow` that runs without the key would
 /// keep writing there, and no restore reads both.
-async fn reject_unencrypted(place: &Place, folders: &[Folder]) -> Result<(), Error> {
+async fn reject_unencrypted(place: &Destination, folders: &[Folder]) -> Result<(), Error> {
     for folder in folders.iter().filter(|folder| folder.key.is_none()) {
         if !place.list(&format!("{}/full", folder.cluster())).await?.is_empty() {
             return Err(Error::Plain { url: place.url().to_owned() });

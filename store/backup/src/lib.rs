@@ -16,31 +16,34 @@
 pub mod archive;
 pub mod bump;
 pub mod changes;
-pub mod choice;
+pub mod chunking;
+mod compat;
 pub mod create;
-pub mod cut;
+pub mod destination;
 mod error;
 pub mod follow;
 #[doc(hidden)]
 pub mod fuzzing;
+pub mod gaps;
 pub mod history;
-pub mod late;
 pub mod log;
 pub mod manifest;
 pub mod merged;
 pub mod merger;
 pub mod owner;
-pub mod place;
 pub mod proof;
 pub mod prune;
+pub mod restore_plan;
 pub mod retention;
 pub mod seal;
 pub mod state;
 
+pub use compat::*;
+
+pub use crate::destination::{Access, Destination};
+pub use crate::restore_plan::Target;
 pub use archive::{Archive, Backup, Verdict};
-pub use choice::Target;
 pub use error::Error;
 pub use manifest::Manifest;
-pub use place::{Access, Place};
 pub use retention::Retention;
 pub use seal::Key;

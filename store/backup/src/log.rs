@@ -4,6 +4,8 @@
 //! preceded by the time by which they had been written. The changes of the small buckets come last. There, a row
 //! without a value is a deletion, and a row without a key deletes all earlier rows.
 
+pub use crate::compat::in_log::*;
+
 use std::collections::BTreeMap;
 
 use bytes::{Bytes, BytesMut};
@@ -13,8 +15,8 @@ use quorate_api::admin::{StateRow, StateRows};
 use quorate_api::mvccpb::event::EventType;
 use quorate_api::mvccpb::{Event, KeyValue};
 
-use crate::choice::Stretch;
 use crate::manifest::main_revision;
+use crate::restore_plan::RevisionRange;
 
 pub const KEYS: &str = "key";
 /// The block of a segment with the time by which the following rows had been written, in milliseconds.
@@ -40,10 +42,10 @@ pub(crate) fn is_of_users(bucket: &str) -> bool {
     bucket != LEASES && SMALL.contains(&bucket)
 }
 
-impl Stretch {
+impl RevisionRange {
     /// The name of its segment. Names sort by revision.
     pub fn name(&self) -> String {
-        let Stretch { after, last, until, has_small } = self;
+        let RevisionRange { after, last, until, has_small } = self;
         let small = if *has_small { "-s" } else { "" };
         format!("{after:016x}-{last:016x}-{}{small}", until.as_millisecond())
     }
@@ -54,21 +56,21 @@ impl Stretch {
     }
 
     /// `None` if this is not the name of a segment.
-    pub fn parse(name: &str) -> Option<Stretch> {
+    pub fn parse(name: &str) -> Option<RevisionRange> {
         let mut parts = name.split('-');
         let mut revision = || i64::from_str_radix(parts.next()?, 16).ok();
         let (after, last) = (revision()?, revision()?);
         let until = Timestamp::from_millisecond(parts.next()?.parse().ok()?).ok()?;
         let has_small = parts.next() == Some("s");
-        Some(Stretch { after, last, until, has_small })
+        Some(RevisionRange { after, last, until, has_small })
     }
 }
 
 /// The small buckets at one moment.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Small(BTreeMap<&'static str, BTreeMap<Bytes, Bytes>>);
+pub struct SmallBuckets(BTreeMap<&'static str, BTreeMap<Bytes, Bytes>>);
 
-impl Small {
+impl SmallBuckets {
     /// Applies the rows of a segment or a state; rows of other buckets are ignored.
     pub fn take(&mut self, rows: StateRows) {
         let Some(name) = SMALL.into_iter().find(|name| *name == rows.bucket) else { return };
@@ -107,7 +109,7 @@ impl Small {
     }
 
     /// The changes from `before` to this; everything if `before` is not known.
-    fn changes(&self, before: Option<&Small>) -> Vec<StateRows> {
+    fn changes(&self, before: Option<&SmallBuckets>) -> Vec<StateRows> {
         let nothing = BTreeMap::new();
         // A backup between the two may contain other users, and unchanged rows are not in the log. So all users and roles are written
         // whenever any has changed, which the revision in `auth` shows.
@@ -215,7 +217,12 @@ impl Segment {
 
     /// Finishes the segment with the changes of the small buckets; `before` is their last logged state, if there is
     /// one.
-    pub fn end(mut self, before: Option<&Small>, now: &Small, until: Timestamp) -> (Stretch, Vec<u8>) {
+    pub fn end(
+        mut self,
+        before: Option<&SmallBuckets>,
+        now: &SmallBuckets,
+        until: Timestamp,
+    ) -> (RevisionRange, Vec<u8>) {
         let changes = now.changes(before);
         let has_small = !changes.is_empty();
         for StateRows { bucket, rows } in changes {
@@ -223,7 +230,7 @@ impl Segment {
         }
         // The clock may have jumped backwards.
         let until = self.stamp.map_or(until, |stamp| stamp.max(until));
-        (Stretch { after: self.after, last: self.last, until, has_small }, self.content.into())
+        (RevisionRange { after: self.after, last: self.last, until, has_small }, self.content.into())
     }
 }
 
@@ -276,7 +283,7 @@ mod tests {
         segment.add(vec![event("old", 5, false), event("a", 6, false), event("b", 6, true)], at(1_000));
         segment.add(vec![event("a", 7, false)], at(1_050));
         segment.add(vec![event("a", 9, true)], at(2_000));
-        let (stretch, content) = segment.end(None, &Small::default(), at(2_500));
+        let (stretch, content) = segment.end(None, &SmallBuckets::default(), at(2_500));
         assert_eq!((stretch.after, stretch.last, stretch.has_small), (5, 9, true));
         let blocks = read(content).unwrap();
         let rows = blocks.iter().filter(|(_, block)| block.bucket == KEYS).flat_map(|(time, block)| {
@@ -296,7 +303,7 @@ mod tests {
     fn no_change_is_newer_than_its_segment_when_the_clock_jumps_backwards() {
         let mut segment = Segment::after(5);
         segment.add(vec![event("a", 6, false)], at(2_000));
-        let (stretch, content) = segment.end(None, &Small::default(), at(1_000));
+        let (stretch, content) = segment.end(None, &SmallBuckets::default(), at(1_000));
         assert_eq!((stretch.until, read(content).unwrap()[0].0), (at(2_000), at(2_000)));
     }
 
@@ -314,17 +321,17 @@ mod tests {
     #[test]
     fn a_segment_name_round_trips_its_range() {
         for has_small in [true, false] {
-            let stretch = Stretch { after: 255, last: 4_096, until: at(1_766_529_000_123), has_small };
-            assert_eq!(Stretch::parse(&stretch.name()), Some(stretch));
+            let stretch = RevisionRange { after: 255, last: 4_096, until: at(1_766_529_000_123), has_small };
+            assert_eq!(RevisionRange::parse(&stretch.name()), Some(stretch));
         }
-        assert!(["", "x-y-z", "1-2"].into_iter().all(|name| Stretch::parse(name).is_none()));
+        assert!(["", "x-y-z", "1-2"].into_iter().all(|name| RevisionRange::parse(name).is_none()));
     }
 
     #[test]
     fn lease_changes_transform_one_state_into_the_next() {
-        let mut before = Small::default();
+        let mut before = SmallBuckets::default();
         before.take(leases(&[("1", "a"), ("2", "b")]));
-        let mut now = Small::default();
+        let mut now = SmallBuckets::default();
         now.take(leases(&[("2", "b"), ("3", "c")]));
         let mut followed = before.clone();
         now.changes(Some(&before)).into_iter().for_each(|rows| followed.take(rows));
@@ -341,7 +348,7 @@ mod tests {
     #[test]
     fn users_come_from_the_log_even_if_a_backup_in_between_had_others() {
         let small = |revision, enabled, user| {
-            let mut small = Small::default();
+            let mut small = SmallBuckets::default();
             small.take(bucket_rows(AUTH, &[("authRevision", revision), ("authEnabled", enabled)]));
             small.take(bucket_rows("authUsers", &[(user, "x")]));
             small

@@ -12,9 +12,9 @@ use jiff::Timestamp;
 use tokio::sync::mpsc;
 
 use crate::archive::Archive;
-use crate::choice::Stretch;
 use crate::log::SEGMENT_REVISIONS_MAX;
 use crate::merged::{INPUT_BYTES_MAX, Span, Written, due, is_last_input, unmerged};
+use crate::restore_plan::RevisionRange;
 use crate::{Error, proof, state};
 
 /// Capacity of the queue of segments to merge, each of up to [`INPUT_BYTES_MAX`]. More arrive while a merged segment is
@@ -125,7 +125,7 @@ impl Merger {
         deleted
     }
 
-    async fn delete(&self, steps: [Vec<Stretch>; 2]) -> Result<(), Error> {
+    async fn delete(&self, steps: [Vec<RevisionRange>; 2]) -> Result<(), Error> {
         let archive = &self.archive;
         for inputs in steps {
             let deletes = stream::iter(inputs)
@@ -145,11 +145,11 @@ impl Merger {
 /// A request to the destination failed, or the merged segment is corrupt.
 pub(crate) async fn superfluous(
     archive: &Archive,
-    merged: &Stretch,
-    mut listed: Vec<Stretch>,
-) -> Result<[Vec<Stretch>; 2], Error> {
+    merged: &RevisionRange,
+    mut listed: Vec<RevisionRange>,
+) -> Result<[Vec<RevisionRange>; 2], Error> {
     let contents = state::segment(archive, merged).await?;
-    let inputs: BTreeSet<Stretch> = contents.iter().map(|(input, _)| *input).collect();
+    let inputs: BTreeSet<RevisionRange> = contents.iter().map(|(input, _)| *input).collect();
     let blocks = contents.into_iter().flat_map(|(_, blocks)| blocks).map(|(_, rows)| rows);
     let is_whole = proof::gap(merged, blocks).is_none();
     listed.retain(|stretch| is_whole && inputs.contains(stretch));

@@ -6,6 +6,8 @@
 //! process that ships the log of a live cluster writes a periodic heartbeat to the destination, even while nothing
 //! changes.
 
+pub use crate::compat::in_owner::*;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,10 +18,10 @@ use tokio::time::{sleep, timeout};
 use crate::archive::{Archive, Folder};
 use crate::bump::is_raised;
 use crate::changes::timeline::HEADS;
-use crate::choice::CLOCKS_APART_SECONDS;
 use crate::history::{disks_of, has_known};
 use crate::prune::token;
-use crate::{Error, Manifest, Place};
+use crate::restore_plan::CLOCKS_APART_SECONDS;
+use crate::{Destination, Error, Manifest};
 
 /// Interval between heartbeats. Buckets charge for each request.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(60);
@@ -34,18 +36,18 @@ const REMOVING_MAX: Duration = Duration::from_secs(3);
 const SILENT_SECONDS: i64 = 80 + CLOCKS_APART_SECONDS;
 
 /// The heartbeat object of a process that ships a cluster's log.
-pub struct Sign {
+pub struct Heartbeat {
     archive: Archive,
     path: String,
 }
 
-impl Sign {
+impl Heartbeat {
     /// Chooses the heartbeat's name, without writing it.
     ///
     /// # Errors
     /// The system's random number generator failed.
-    pub fn new(archive: &Archive) -> Result<Sign, Error> {
-        Ok(Sign { archive: archive.clone(), path: format!("{HEARTBEATS}/{}", token()?) })
+    pub fn new(archive: &Archive) -> Result<Heartbeat, Error> {
+        Ok(Heartbeat { archive: archive.clone(), path: format!("{HEARTBEATS}/{}", token()?) })
     }
 
     /// Renews the heartbeat indefinitely. Failures are ignored: the destination then also rejects the log, and that is
@@ -76,7 +78,7 @@ struct Other {
 ///
 /// # Errors
 /// `Taken`, or an error of the destination.
-pub async fn refuse_other(place: &Arc<Place>, begin: &StateBegin, before: Option<&str>) -> Result<(), Error> {
+pub async fn check_ownership(place: &Arc<Destination>, begin: &StateBegin, before: Option<&str>) -> Result<(), Error> {
     let disks = disks_of(begin);
     // Backups are ordered in two ways: by their creators' clocks, which may be wrong, and by the destination's
     // modification times, which copying resets.
@@ -113,7 +115,7 @@ pub async fn refuse_other(place: &Arc<Place>, begin: &StateBegin, before: Option
 ///
 /// # Errors
 /// `Taken`, or an error of the destination.
-pub async fn refuse_taken(place: &Place, begin: &StateBegin) -> Result<(), Error> {
+pub async fn check_not_in_use(place: &Destination, begin: &StateBegin) -> Result<(), Error> {
     let (disks, mut others) = (disks_of(begin), Vec::new());
     for name in place.folders().await? {
         let Some(folder) = Folder::parse(&name) else { continue };
@@ -179,8 +181,8 @@ mod tests {
 
     use super::*;
     use crate::Access;
-    use crate::choice::Stretch;
     use crate::history::{archive_of, enter};
+    use crate::restore_plan::RevisionRange;
 
     /// Higher than any revision that a cluster reaches by ordinary writes.
     const RAISED: i64 = 1_000_000_000;
@@ -188,7 +190,7 @@ mod tests {
     /// A destination in a local directory.
     struct Local {
         folder: TempDir,
-        place: Arc<Place>,
+        place: Arc<Destination>,
     }
 
     impl Local {
@@ -196,7 +198,7 @@ mod tests {
             let folder = tempfile::tempdir().unwrap();
             let (environment, patience) = (BTreeMap::new(), Duration::from_secs(1));
             let access = Access { environment, instance_credentials: false, patience, tell: |_| {} };
-            let place = Place::open(&format!("file://{}", folder.path().display()), &access).unwrap();
+            let place = Destination::open(&format!("file://{}", folder.path().display()), &access).unwrap();
             Local { folder, place: Arc::new(place) }
         }
 
@@ -218,7 +220,7 @@ mod tests {
 
         /// The destination's owner, if this cluster is rejected.
         async fn owner(&self, cluster: &StateBegin, before: Option<&Archive>) -> Option<String> {
-            match refuse_other(&self.place, cluster, before.map(Archive::cluster)).await {
+            match check_ownership(&self.place, cluster, before.map(Archive::cluster)).await {
                 Ok(()) => None,
                 Err(Error::Taken { cluster, .. }) => Some(cluster),
                 Err(error) => panic!("{error}"),
@@ -261,7 +263,7 @@ mod tests {
         place.back_up(&cluster(1, "a", 900), 1, 1).await;
         let owner = place.back_up(&cluster(2, "b", RAISED + 900), 3, 3).await;
         place.back_up(&cluster(3, "c", 900), 2, 2).await;
-        let refused = refuse_taken(&place.place, &cluster(4, "d", 5)).await.unwrap_err();
+        let refused = check_not_in_use(&place.place, &cluster(4, "d", 5)).await.unwrap_err();
         assert!(matches!(&refused, Error::Taken { cluster, .. } if cluster == owner.cluster()), "{refused}");
     }
 
@@ -316,7 +318,7 @@ mod tests {
         let began = Timestamp::now();
         let ship = |number: i64| {
             let until = began + SignedDuration::from_secs(number);
-            let stretch = Stretch { after: 900 + number, last: 901 + number, until, has_small: false };
+            let stretch = RevisionRange { after: 900 + number, last: 901 + number, until, has_small: false };
             place.write(&archive, &stretch.path());
         };
         ship(-SILENT_SECONDS - 1);
@@ -337,7 +339,7 @@ mod tests {
         assert!(is_alive);
         let quiet = place.back_up(&cluster(3, "c", RAISED * 2 + 900), 2, 2).await;
         let other = Other { archive: quiet.clone(), newest: (began, RAISED * 2 + 900) };
-        let sign = Sign::new(&quiet).unwrap();
+        let sign = Heartbeat::new(&quiet).unwrap();
         assert_eq!(shipped_until(&other).await.unwrap(), None);
         tokio::select! {
             () = sign.renew() => {}

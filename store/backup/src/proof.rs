@@ -1,6 +1,8 @@
 //! Verifies the legacy log after a backup: every segment that a restore would read must be intact, and no revision may
 //! be missing.
 
+pub use crate::compat::in_proof::*;
+
 use std::collections::BTreeSet;
 
 use futures::{StreamExt, stream};
@@ -10,10 +12,10 @@ use quorate_api::admin::StateRows;
 use quorate_api::mvccpb::KeyValue;
 
 use crate::archive::Archive;
-use crate::choice::{self, Chosen, End, Stretch, lead};
 use crate::log::KEYS;
 use crate::manifest::main_revision;
 use crate::merged::needed;
+use crate::restore_plan::{self, End, RestorePlan, RevisionRange, lead};
 use crate::{Error, state};
 
 /// Number of segments that are read concurrently.
@@ -21,9 +23,9 @@ const READS_MAX: usize = 4;
 
 /// The result of checking the log after a backup.
 #[derive(Debug)]
-pub struct Proof {
+pub struct LogVerification {
     /// The backup with the readable part of the log.
-    pub chosen: Chosen,
+    pub chosen: RestorePlan,
     /// The revision that this restores, and its time.
     pub revision: i64,
     pub time: Timestamp,
@@ -35,14 +37,15 @@ pub struct Proof {
 ///
 /// # Errors
 /// A request to the destination failed, or there is no such backup.
-pub async fn prove(archive: &Archive, name: &str) -> Result<Proof, Error> {
+pub async fn verify_log(archive: &Archive, name: &str) -> Result<LogVerification, Error> {
     let (backups, mut noted, mut log) = (archive.fulls().await?, archive.damaged().await?, archive.log().await?);
     let found = backups.iter().find(|backup| backup.name == name);
-    let backup = found.ok_or_else(|| choice::Error::Name(name.to_owned()))?;
+    let backup = found.ok_or_else(|| restore_plan::Error::Name(name.to_owned()))?;
     // From that revision on, a restore uses the next backup.
     let next = backups.iter().map(|other| other.revision).filter(|revision| *revision > backup.revision).min();
-    let is_behind =
-        |stretch: &Stretch| stretch.last > backup.revision && next.is_none_or(|revision| stretch.after < revision);
+    let is_behind = |stretch: &RevisionRange| {
+        stretch.last > backup.revision && next.is_none_or(|revision| stretch.after < revision)
+    };
     let mut faults: Vec<String> = Vec::new();
     // A corrupt segment does not matter if it was later merged from memory.
     let mut before = needed(log.clone());
@@ -66,8 +69,8 @@ pub async fn prove(archive: &Archive, name: &str) -> Result<Proof, Error> {
     // revisions.
     let chosen = loop {
         let chosen = lead(backup, &needed(log.clone()), next.map_or(End::Whole, End::Revision));
-        let unread: BTreeSet<Stretch> = chosen.log.iter().chain(&chosen.small).copied().collect();
-        let unread: Vec<Stretch> = unread.difference(&read).copied().collect();
+        let unread: BTreeSet<RevisionRange> = chosen.log.iter().chain(&chosen.small).copied().collect();
+        let unread: Vec<RevisionRange> = unread.difference(&read).copied().collect();
         let mut checks = stream::iter(unread)
             .map(|stretch| async move { (stretch, state::segment(archive, &stretch).await) })
             .buffered(READS_MAX);
@@ -94,11 +97,11 @@ pub async fn prove(archive: &Archive, name: &str) -> Result<Proof, Error> {
         faults.push(format!("it continues to revision {last}, but an earlier segment is missing"));
     }
     let (revision, time) = chosen.log.last().map_or((backup.revision, backup.time), |last| (last.last, last.until));
-    Ok(Proof { revision: next.map_or(revision, |next| revision.min(next)), time, chosen, faults })
+    Ok(LogVerification { revision: next.map_or(revision, |next| revision.min(next)), time, chosen, faults })
 }
 
 /// Describes what is missing in a segment. Every revision changes a key, and the changes of a revision are numbered.
-pub(crate) fn gap(stretch: &Stretch, blocks: impl Iterator<Item = StateRows>) -> Option<String> {
+pub(crate) fn gap(stretch: &RevisionRange, blocks: impl Iterator<Item = StateRows>) -> Option<String> {
     let (mut last, mut changes) = (stretch.after, 0);
     for row in blocks.filter(|block| block.bucket == KEYS).flat_map(|block| block.rows) {
         let revision = main_revision(&row.key);
@@ -116,7 +119,7 @@ pub(crate) fn gap(stretch: &Stretch, blocks: impl Iterator<Item = StateRows>) ->
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::log::{Segment, Small, read};
+    use crate::log::{Segment, SmallBuckets, read};
     use quorate_api::mvccpb::Event;
 
     /// Describes what is missing in a segment that contains `revisions`, and should contain all revisions after `after`
@@ -128,8 +131,8 @@ mod tests {
             Event { kv: Some(kv), ..Event::default() }
         };
         segment.add(revisions.iter().map(event).collect(), Timestamp::UNIX_EPOCH);
-        let (stretch, content) = segment.end(None, &Small::default(), Timestamp::UNIX_EPOCH);
-        gap(&Stretch { last, ..stretch }, read(content).unwrap().into_iter().map(|(_, rows)| rows))
+        let (stretch, content) = segment.end(None, &SmallBuckets::default(), Timestamp::UNIX_EPOCH);
+        gap(&RevisionRange { last, ..stretch }, read(content).unwrap().into_iter().map(|(_, rows)| rows))
     }
 
     #[test]

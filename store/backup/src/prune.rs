@@ -14,12 +14,12 @@ use crate::archive::Archive;
 use crate::changes::catalog::Catalog;
 use crate::changes::timeline::Head;
 use crate::changes::{merge, segment};
-use crate::choice::Stretch;
 use crate::merged::{Listed, due};
 use crate::merger::superfluous;
 use crate::owner::HEARTBEATS;
+use crate::restore_plan::RevisionRange;
 use crate::retention::{Known, Retention};
-use crate::{Error, Manifest, Verdict, place, seal};
+use crate::{Error, Manifest, Verdict, destination, seal};
 
 /// Time limit for deletions after the manifests were read; the rest waits for the next prune. A process that creates a
 /// backup waits this long for a prune that was killed.
@@ -107,7 +107,7 @@ impl Cleaner<'_> {
         // Some destinations enforce a retention period on each object, so delete the oldest first.
         parts.sort_by_key(|found| found.modified);
         let parts = parts.iter().map(|found| format!("parts/{}", found.name)).collect();
-        let is_needed = |stretch: &Stretch| {
+        let is_needed = |stretch: &RevisionRange| {
             manifests.iter().any(|manifest| stretch.last > manifest.revision || stretch.is_after(manifest.time))
         };
         let log = archive.log_from(0).await?.into_iter();
@@ -170,7 +170,7 @@ impl Cleaner<'_> {
             }
             match archive.manifest_at(&path).await {
                 Ok(manifest) => needed.extend(manifest.parts.into_iter().map(|part| part.id)),
-                Err(Error::Place(place::Error::Missing { .. })) => {}
+                Err(Error::Place(destination::Error::Missing { .. })) => {}
                 Err(source) => return Err(Error::Unreadable { name: path, source: Box::new(source) }),
             }
         }
@@ -225,7 +225,7 @@ impl Cleaner<'_> {
                 _ => return deleted,
             };
             for inputs in steps {
-                let gone = self.sweep(inputs.iter().map(Stretch::path).collect()).await;
+                let gone = self.sweep(inputs.iter().map(RevisionRange::path).collect()).await;
                 deleted += gone;
                 if gone < inputs.len() {
                     return deleted;
@@ -274,8 +274,8 @@ impl Cleaner<'_> {
                 Err(_) => Ok(None),
             }
         });
-        let deleted: Vec<Result<Option<String>, place::Error>> = deletes.buffered(DELETES_MAX).collect().await;
-        let deleted: Result<Vec<Option<String>>, place::Error> = deleted.into_iter().collect();
+        let deleted: Vec<Result<Option<String>, destination::Error>> = deletes.buffered(DELETES_MAX).collect().await;
+        let deleted: Result<Vec<Option<String>>, destination::Error> = deleted.into_iter().collect();
         Ok(deleted?.into_iter().flatten().collect())
     }
 }

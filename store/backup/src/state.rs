@@ -7,11 +7,11 @@ use quorate_api::admin::state_block::Content;
 use quorate_api::admin::{StateBegin, StateBlock, StateEnd, StateRow, StateRows};
 
 use crate::archive::Archive;
-use crate::choice::{Chosen, End, Stretch};
-use crate::log::{self, Blocks, KEYS, SMALL, Small};
+use crate::log::{self, Blocks, KEYS, SMALL, SmallBuckets};
 use crate::manifest::{Manifest, main_revision};
 use crate::merged::{self, Contents};
-use crate::{Error, place, seal};
+use crate::restore_plan::{End, RestorePlan, RevisionRange};
+use crate::{Error, destination, seal};
 
 /// Number of parts and segments that are read concurrently.
 pub(crate) const READS_MAX: usize = 4;
@@ -42,9 +42,9 @@ pub(crate) fn block(content: Content) -> StateBlock {
 pub async fn read(
     archive: &Archive,
     manifest: &Manifest,
-    chosen: &Chosen,
+    chosen: &RestorePlan,
 ) -> Result<BoxStream<'static, Result<StateBlock, Error>>, Error> {
-    let Chosen { log, small: small_log, end, .. } = chosen.clone();
+    let RestorePlan { log, small: small_log, end, .. } = chosen.clone();
     let (mut small, meta) = small_buckets(archive, manifest).await?;
     let has_small_log = !small_log.is_empty();
     let mut small_log =
@@ -64,8 +64,11 @@ pub async fn read(
 }
 
 /// The leases and users of a backup, and the rows of its bucket `meta`.
-pub(crate) async fn small_buckets(archive: &Archive, manifest: &Manifest) -> Result<(Small, Vec<StateRow>), Error> {
-    let (mut small, mut meta) = (Small::default(), Vec::new());
+pub(crate) async fn small_buckets(
+    archive: &Archive,
+    manifest: &Manifest,
+) -> Result<(SmallBuckets, Vec<StateRow>), Error> {
+    let (mut small, mut meta) = (SmallBuckets::default(), Vec::new());
     for part in manifest.parts.iter().filter(|part| part.bucket == META || SMALL.contains(&part.bucket.as_str())) {
         let rows = rows(&part.id, archive.part(&part.id).await?)?;
         if part.bucket == META {
@@ -89,7 +92,7 @@ pub(crate) fn begin(manifest: &Manifest) -> StateBegin {
 }
 
 /// The blocks before the keys.
-pub(crate) fn first_blocks(begin: StateBegin, meta: Vec<StateRow>, small: &Small) -> Vec<StateBlock> {
+pub(crate) fn first_blocks(begin: StateBegin, meta: Vec<StateRow>, small: &SmallBuckets) -> Vec<StateBlock> {
     let buckets = [(META, meta)].into_iter().chain(SMALL.map(|name| (name, small.rows(name))));
     let buckets = buckets.filter(|(_, rows)| !rows.is_empty());
     let rows = buckets.map(|(name, rows)| Content::Rows(StateRows { bucket: name.to_owned(), rows }));
@@ -103,7 +106,7 @@ pub(crate) fn end(manifest: &Manifest, has_all_keys: bool) -> StateEnd {
 }
 
 /// Whether a segment extends past the target.
-fn is_beyond(stretch: &Stretch, end: End) -> bool {
+fn is_beyond(stretch: &RevisionRange, end: End) -> bool {
     match end {
         End::Whole => false,
         End::Revision(end) => stretch.last > end,
@@ -112,7 +115,7 @@ fn is_beyond(stretch: &Stretch, end: End) -> bool {
 }
 
 /// Applies a segment's changes of leases and users up to the target.
-pub(crate) fn take_small(small: &mut Small, contents: Contents, end: End) {
+pub(crate) fn take_small(small: &mut SmallBuckets, contents: Contents, end: End) {
     for (stretch, blocks) in contents {
         let is_beyond = is_beyond(&stretch, end);
         for (_, rows) in blocks {
@@ -145,9 +148,9 @@ pub(crate) fn wanted(contents: Contents, reached: &mut i64, end: End) -> Vec<Sta
 }
 
 /// Reads a segment, and marks it as corrupt if it is.
-pub(crate) async fn segment(archive: &Archive, stretch: &Stretch) -> Result<Contents, Error> {
+pub(crate) async fn segment(archive: &Archive, stretch: &RevisionRange) -> Result<Contents, Error> {
     let mut read = read_segment(archive, stretch).await;
-    let is_missing = matches!(read, Err(Error::Place(place::Error::Missing { .. })));
+    let is_missing = matches!(read, Err(Error::Place(destination::Error::Missing { .. })));
     if is_missing && let Some(blocks) = within_merged(archive, stretch).await? {
         read = Ok(vec![(*stretch, blocks)]);
     }
@@ -157,14 +160,14 @@ pub(crate) async fn segment(archive: &Archive, stretch: &Stretch) -> Result<Cont
     read
 }
 
-async fn read_segment(archive: &Archive, stretch: &Stretch) -> Result<Contents, Error> {
+async fn read_segment(archive: &Archive, stretch: &RevisionRange) -> Result<Contents, Error> {
     let path = stretch.path();
     let contents = merged::read(*stretch, archive.get(&path).await?.into());
     contents.ok_or_else(|| Error::Seal(seal::Error::Damaged { path, reason: "its rows cannot be read" }))
 }
 
 /// Reads a segment that was deleted since it was listed from the merged segment that contains it.
-async fn within_merged(archive: &Archive, stretch: &Stretch) -> Result<Option<Blocks>, Error> {
+async fn within_merged(archive: &Archive, stretch: &RevisionRange) -> Result<Option<Blocks>, Error> {
     let mut candidates = archive.log_beyond(stretch.after).await?;
     candidates.retain(|candidate| merged::covers(candidate, stretch));
     for candidate in candidates {
@@ -206,7 +209,7 @@ pub(crate) fn keys(
 fn changes(
     archive: Archive,
     mut reached: i64,
-    log: Vec<Stretch>,
+    log: Vec<RevisionRange>,
     end: End,
 ) -> impl Stream<Item = Result<StateBlock, Error>> + use<> {
     let read = stream::iter(log).map(move |stretch| {
@@ -237,7 +240,7 @@ mod tests {
                 let kv = KeyValue { key: "k".into(), mod_revision: revision, ..KeyValue::default() };
                 segment.add(vec![Event { kv: Some(kv), ..Event::default() }], at(second));
             }
-            let (stretch, content) = segment.end(None, &Small::default(), at(9));
+            let (stretch, content) = segment.end(None, &SmallBuckets::default(), at(9));
             vec![(stretch, log::read(content).unwrap())]
         };
         let restored = |contents: [Contents; 2], end| {

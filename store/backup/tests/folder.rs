@@ -14,21 +14,21 @@ use quorate_api::admin::state_block::Content;
 use quorate_api::admin::{StateBegin, StateBlock, StateEnd, StateRow, StateRows};
 use quorate_api::mvccpb::{Event, KeyValue};
 use quorate_backup::archive::{Verification, find, highest_revision};
-use quorate_backup::choice::Stretch;
 use quorate_backup::create::{Created, SourceError, create};
-use quorate_backup::follow::{Shipper, reached, refuse_gap};
-use quorate_backup::log::Small;
-use quorate_backup::owner::refuse_taken;
-use quorate_backup::proof::prove;
+use quorate_backup::follow::{Shipper, check_no_gap, reached};
+use quorate_backup::log::SmallBuckets;
+use quorate_backup::owner::check_not_in_use;
+use quorate_backup::proof::verify_log;
 use quorate_backup::prune::prune;
-use quorate_backup::{Access, Archive, Error, Place, Retention, Target, state};
+use quorate_backup::restore_plan::RevisionRange;
+use quorate_backup::{Access, Archive, Destination, Error, Retention, Target, state};
 use tempfile::TempDir;
 
 /// A stop flag that is never set.
 static NOT_STOPPED: AtomicBool = AtomicBool::new(false);
 const CLUSTER: u64 = 0x0123_4567_89ab_cdef;
 
-fn dir() -> (TempDir, Arc<Place>) {
+fn dir() -> (TempDir, Arc<Destination>) {
     let dir = tempfile::tempdir().unwrap();
     let access = Access {
         environment: BTreeMap::new(),
@@ -36,7 +36,7 @@ fn dir() -> (TempDir, Arc<Place>) {
         patience: Duration::from_secs(1),
         tell: |_| {},
     };
-    let place = Place::open(&format!("file://{}", dir.path().display()), &access).unwrap();
+    let place = Destination::open(&format!("file://{}", dir.path().display()), &access).unwrap();
     (dir, Arc::new(place))
 }
 
@@ -73,13 +73,16 @@ fn blocks(contents: Vec<Content>) -> impl Stream<Item = Result<StateBlock, Sourc
     stream::iter(contents).map(|content| Ok(StateBlock { content: Some(content) }))
 }
 
-async fn make(place: &Arc<Place>, last: i64, value_bytes: usize) -> Created {
+async fn make(place: &Arc<Destination>, last: i64, value_bytes: usize) -> Created {
     create(place, None, Timestamp::now(), blocks(sent(last, value_bytes)), |_| {}).await.unwrap()
 }
 
 /// The blocks that a restore to this target receives: the first block, the buckets in order with their keys, and the
 /// last block.
-async fn restored_blocks(place: &Arc<Place>, target: Target) -> (StateBegin, Vec<(String, Vec<Vec<u8>>)>, StateEnd) {
+async fn restored_blocks(
+    place: &Arc<Destination>,
+    target: Target,
+) -> (StateBegin, Vec<(String, Vec<Vec<u8>>)>, StateEnd) {
     let (archive, chosen) = find(place, None, &target).await.unwrap();
     let manifest = archive.manifest(&chosen.name).await.unwrap();
     let blocks: Vec<StateBlock> = state::read(&archive, &manifest, &chosen).await.unwrap().try_collect().await.unwrap();
@@ -101,7 +104,7 @@ async fn restored_blocks(place: &Arc<Place>, target: Target) -> (StateBegin, Vec
 }
 
 /// The revisions of the keys that a restore receives.
-async fn revisions(place: &Arc<Place>, target: Target) -> Vec<i64> {
+async fn revisions(place: &Arc<Destination>, target: Target) -> Vec<i64> {
     let (_, buckets, _) = restored_blocks(place, target).await;
     let keys = buckets.into_iter().filter(|(bucket, _)| bucket == "key").flat_map(|(_, keys)| keys);
     keys.map(|key| i64::from_be_bytes(key[..8].try_into().unwrap())).collect()
@@ -228,7 +231,7 @@ async fn an_undeletable_marker_does_not_fail_a_backup() {
 }
 
 /// Makes a backup of a cluster on these disks.
-async fn make_on(place: &Arc<Place>, disks: &[&str], last: i64) -> Result<Created, Error> {
+async fn make_on(place: &Arc<Destination>, disks: &[&str], last: i64) -> Result<Created, Error> {
     let mut contents = sent(last, 10);
     if let Content::Begin(begin) = &mut contents[0] {
         begin.disks = disks.iter().map(|disk| (*disk).to_owned()).collect();
@@ -257,15 +260,15 @@ async fn a_destination_with_only_other_clusters_backups_is_in_use() {
         StateBegin { cluster_id, disks, ..StateBegin::default() }
     };
     let (own, new) = (begin(CLUSTER, "disk"), begin(CLUSTER, "another"));
-    refuse_taken(&place, &new).await.unwrap();
+    check_not_in_use(&place, &new).await.unwrap();
     let made = make(&place, 9, 10).await;
-    refuse_taken(&place, &own).await.unwrap();
+    check_not_in_use(&place, &own).await.unwrap();
     for other in [&new, &begin(1, "disk")] {
-        let refused = refuse_taken(&place, other).await.unwrap_err();
+        let refused = check_not_in_use(&place, other).await.unwrap_err();
         assert!(matches!(&refused, Error::Taken { cluster, .. } if cluster == made.archive.cluster()), "{refused}");
     }
     make_on(&place, &["another"], 9).await.unwrap();
-    refuse_taken(&place, &new).await.unwrap();
+    check_not_in_use(&place, &new).await.unwrap();
 }
 
 #[tokio::test]
@@ -276,7 +279,7 @@ async fn following_resumes_at_the_end_of_a_log_of_any_length() {
     let log = archive_dir(dir.path()).join("log");
     std::fs::create_dir_all(&log).unwrap();
     let write = |after, last| {
-        let stretch = Stretch { after, last, until: Timestamp::now(), has_small: false };
+        let stretch = RevisionRange { after, last, until: Timestamp::now(), has_small: false };
         std::fs::write(log.join(stretch.name()), "").unwrap();
     };
     write(9, 5_000_000);
@@ -296,14 +299,14 @@ async fn a_gap_in_the_log_is_noticed_until_a_backup_covers_it() {
     let (dir, place) = dir();
     let archive = make(&place, 9, 10).await.archive;
     ship(&archive, 10..=14, false).await;
-    refuse_gap(&archive, 14).await.unwrap();
+    check_no_gap(&archive, 14).await.unwrap();
     let mut log = files(dir.path(), "log");
     log.sort();
     std::fs::remove_file(&log[2]).unwrap();
-    refuse_gap(&archive, 11).await.unwrap();
-    assert!(matches!(refuse_gap(&archive, 14).await, Err(Error::Gap { .. })));
+    check_no_gap(&archive, 11).await.unwrap();
+    assert!(matches!(check_no_gap(&archive, 14).await, Err(Error::Gap { .. })));
     make(&place, 13, 10).await;
-    refuse_gap(&archive, 14).await.unwrap();
+    check_no_gap(&archive, 14).await.unwrap();
 }
 
 #[tokio::test]
@@ -313,7 +316,7 @@ async fn a_rolled_back_cluster_is_rejected() {
     let log = archive_dir(dir.path()).join("log");
     std::fs::create_dir_all(&log).unwrap();
     let until = Timestamp::from_second(Timestamp::now().as_second() - 3_600).unwrap();
-    std::fs::write(log.join(Stretch { after: 9, last: 99, until, has_small: false }.name()), "").unwrap();
+    std::fs::write(log.join(RevisionRange { after: 9, last: 99, until, has_small: false }.name()), "").unwrap();
     let refused = make_on(&place, &["disk"], 50).await;
     assert!(matches!(refused, Err(Error::SetBack { held: 99, revision: 50, .. })));
     make_on(&place, &["disk"], 99).await.unwrap();
@@ -327,7 +330,8 @@ async fn a_backup_has_the_time_of_its_state_even_with_a_slow_destination() {
     std::fs::create_dir_all(&log).unwrap();
     // Another process has shipped newer changes since the state was read.
     let before = |seconds| Timestamp::from_second(Timestamp::now().as_second() - seconds).unwrap();
-    std::fs::write(log.join(Stretch { after: 9, last: 99, until: before(90), has_small: false }.name()), "").unwrap();
+    std::fs::write(log.join(RevisionRange { after: 9, last: 99, until: before(90), has_small: false }.name()), "")
+        .unwrap();
     let time = before(120);
     let made = create(&place, None, time, blocks(sent(50, 10)), |_| {}).await.unwrap();
     assert_eq!(made.manifest.time, time);
@@ -423,15 +427,15 @@ async fn an_interrupted_prune_deletes_nothing_more_and_removes_its_marker() {
 async fn the_log_after_a_backup_is_verified_and_its_faults_are_reported() {
     let (dir, place) = dir();
     let Created { archive, name, .. } = make(&place, 9, 10).await;
-    let proof = prove(&archive, &name).await.unwrap();
+    let proof = verify_log(&archive, &name).await.unwrap();
     assert_eq!((proof.revision, proof.faults.len(), proof.chosen.log.len()), (9, 0, 0));
     let mut shipper = Shipper::new(archive.clone(), 9);
     for revision in 10..=13 {
         let kv = KeyValue { key: "k".into(), mod_revision: revision, ..KeyValue::default() };
         shipper.add(vec![Event { kv: Some(kv), ..Event::default() }], Timestamp::now(), false);
-        shipper.ship(Small::default(), |error| panic!("{error}")).await.unwrap();
+        shipper.ship(SmallBuckets::default(), |error| panic!("{error}")).await.unwrap();
     }
-    let proof = prove(&archive, &name).await.unwrap();
+    let proof = verify_log(&archive, &name).await.unwrap();
     assert_eq!((proof.revision, proof.faults.len(), proof.chosen.log.len()), (13, 0, 4));
     assert_eq!(highest_revision(&place).await.unwrap(), 13);
 
@@ -442,7 +446,7 @@ async fn the_log_after_a_backup_is_verified_and_its_faults_are_reported() {
     std::fs::write(third, bytes).unwrap();
     // The second verification reports the same, although it skips the marked segment.
     for _ in 0..2 {
-        let proof = prove(&archive, &name).await.unwrap();
+        let proof = verify_log(&archive, &name).await.unwrap();
         let faults = proof.faults.join("\n");
         assert!(
             proof.revision == 11 && faults.contains("corrupt") && faults.contains("continues to revision 13"),
@@ -451,7 +455,7 @@ async fn the_log_after_a_backup_is_verified_and_its_faults_are_reported() {
     }
     // The log after the next backup does not need it.
     let next = make(&place, 12, 10).await;
-    let proof = prove(&archive, &next.name).await.unwrap();
+    let proof = verify_log(&archive, &next.name).await.unwrap();
     assert_eq!((proof.revision, proof.faults), (13, Vec::<String>::new()));
 }
 
@@ -465,13 +469,13 @@ async fn repaired_objects_are_used_again_after_a_verification() {
         taken.push((path.clone(), std::fs::read(&path).unwrap()));
         std::fs::write(path, "").unwrap();
     }
-    assert!(!prove(&archive, &name).await.unwrap().faults.is_empty());
+    assert!(!verify_log(&archive, &name).await.unwrap().faults.is_empty());
     let (_, chosen) = find(&place, None, &Target::Newest).await.unwrap();
     assert!(state::read(&archive, &manifest, &chosen).await.is_err_and(|error| error.is_damage()));
     taken.iter().for_each(|(path, whole)| std::fs::write(path, whole).unwrap());
     assert!(find(&place, None, &Target::Newest).await.is_err(), "the repaired objects are not verified yet");
     archive.note(&name, &Verification { time: Timestamp::now(), seconds: 1.0, damage: None }).await.unwrap();
-    let proof = prove(&archive, &name).await.unwrap();
+    let proof = verify_log(&archive, &name).await.unwrap();
     assert_eq!((proof.revision, proof.faults), (12, Vec::<String>::new()));
     assert_eq!(revisions(&place, Target::Newest).await, (2..=12).collect::<Vec<_>>());
 }
@@ -486,7 +490,7 @@ async fn the_log_restores_any_revision_and_time_after_a_backup() {
     };
     // Shipping started before the backup, so the log also contains changes that are in the backup.
     let mut shipper = Shipper::new(archive.clone(), 7);
-    let mut small = Small::default();
+    let mut small = SmallBuckets::default();
     let mut between = Vec::new();
     for revision in 8..=12 {
         shipper.add(vec![event(revision)], Timestamp::now(), false);
@@ -510,7 +514,7 @@ async fn the_log_restores_any_revision_and_time_after_a_backup() {
     let log = archive_dir(dir.path()).join("log");
     for (last, seconds) in [(7, 3_600), (8, 0), (11, 3_600)] {
         let until = Timestamp::from_second(Timestamp::now().as_second() - seconds).unwrap();
-        let stretch = Stretch { after: 1, last, until, has_small: false };
+        let stretch = RevisionRange { after: 1, last, until, has_small: false };
         std::fs::write(log.join(stretch.name()), "").unwrap();
     }
     assert_eq!(prune(&archive, Retention { count: Some(1), age: None }, &NOT_STOPPED).await.unwrap().segments, 1);
@@ -522,7 +526,7 @@ async fn ship(archive: &Archive, revisions: RangeInclusive<i64>, merges: bool) {
     let mut shipper = Shipper::new(archive.clone(), revisions.start() - 1);
     let merger = merges.then(|| shipper.merger());
     let shipping = async {
-        let mut small = Small::default();
+        let mut small = SmallBuckets::default();
         for revision in revisions.clone() {
             let kv = KeyValue { key: "k".into(), mod_revision: revision, ..KeyValue::default() };
             shipper.add(vec![Event { kv: Some(kv), ..Event::default() }], Timestamp::now(), false);
@@ -584,6 +588,6 @@ async fn small_segments_are_merged_and_deleted_when_no_longer_needed() {
     let pruned = prune(&archive, Retention { count: Some(1), age: None }, &NOT_STOPPED).await.unwrap();
     assert_eq!((pruned.segments, log().len()), (4, 6));
     assert_eq!(revisions(&place, Target::Newest).await, (2..=21).collect::<Vec<_>>());
-    let proof = prove(&archive, &listed.name).await.unwrap();
+    let proof = verify_log(&archive, &listed.name).await.unwrap();
     assert_eq!((proof.revision, proof.faults), (21, Vec::<String>::new()));
 }

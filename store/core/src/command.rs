@@ -89,7 +89,7 @@ impl Request {
             Request::Auth(_) => feature::USERS,
             Request::Downgrade { .. } => feature::DOWNGRADES,
             Request::CommitTime { .. } => feature::CHANGE_LOG,
-            _ => feature::FOUNDING,
+            _ => feature::BASE_LEVEL,
         }
     }
 

@@ -4,8 +4,10 @@
 //! entry that the older version cannot read. The server's `member/level.rs` decides when to raise it. Only a downgrade
 //! lowers it (`apply/downgrade.rs`).
 
+pub use crate::compat::in_feature::*;
+
 /// The lowest level, which every version supports.
-pub const FOUNDING: u32 = 1;
+pub const BASE_LEVEL: u32 = 1;
 /// Adds joint membership changes.
 pub const JOINT_CHANGES: u32 = 2;
 /// Adds the registration of each member's disk id.
@@ -26,7 +28,7 @@ pub const BEFORE: u32 = JOINT_CHANGES;
 
 /// Each release with the first level that it introduced.
 const RELEASES: &[(u32, &str)] = &[
-    (FOUNDING, "0.1.0"),
+    (BASE_LEVEL, "0.1.0"),
     #[cfg(feature = "next-minor")]
     (KNOWN, crate::next_minor::RELEASE),
 ];

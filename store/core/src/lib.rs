@@ -19,6 +19,7 @@ pub mod backend;
 pub mod changes;
 pub mod command;
 pub mod compactor;
+mod compat;
 pub mod feature;
 pub mod integrity;
 pub mod lease;

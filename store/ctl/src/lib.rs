@@ -7,7 +7,8 @@
 
 pub mod client;
 pub mod command;
-pub mod commands;
+pub mod command_tree;
+mod compat;
 pub mod completion;
 pub mod error;
 pub mod flags;
@@ -18,5 +19,7 @@ pub mod render;
 pub mod settings;
 pub mod snapshot;
 pub mod txn;
+
+pub use compat::*;
 
 pub use error::Error;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::command::{self, Context};
-use crate::commands::{ALL, Action, Body, Command, Group};
+use crate::command_tree::{ALL, Action, Body, Command, Group};
 use crate::completion;
 use crate::error::Error;
 use crate::flags::{self, Flag, Kind, Parsed};

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use quoratectl::commands::{self, Body, Command};
+use quoratectl::command_tree::{self, Body, Command};
 use quoratectl::settings;
 
 /// The source directories with user-facing text, relative to the repository root.
@@ -68,7 +68,7 @@ fn is_command(mut words: std::str::SplitWhitespace, commands: &[Command]) -> boo
 fn every_text_names_commands_and_flags_that_exist() {
     let mut flags: BTreeSet<String> = NOT_IN_TABLES.iter().map(|name| (*name).to_owned()).collect();
     flags.extend(settings::GLOBAL.iter().map(|flag| flag.name.to_owned()));
-    flags_below(commands::ALL, &mut flags);
+    flags_below(command_tree::ALL, &mut flags);
     let page = fs::read_to_string(top().join("docs/flags.md")).unwrap();
     flags.extend(page.lines().filter_map(|line| line.strip_prefix("| `--")).map(|rest| word(rest).to_owned()));
     assert!(flags.contains("data-dir") && flags.contains("peer-urls"), "the tables were not understood: {flags:?}");
@@ -91,7 +91,7 @@ fn every_text_names_commands_and_flags_that_exist() {
             let rest = &text[start + program.len()..];
             let call = &rest[..rest.find(['`', '"', ')', '\n', ',', ';']).unwrap_or(rest.len())];
             named_commands += 1;
-            if !is_command(call.split_whitespace(), commands::ALL) {
+            if !is_command(call.split_whitespace(), command_tree::ALL) {
                 wrong.push(format!("{}: quoratectl {call}", path.display()));
             }
         }

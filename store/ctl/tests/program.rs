@@ -123,6 +123,7 @@ fn a_terminal_does_not_show_the_password_that_is_typed() {
 }
 
 /// Each shell is asked what may follow `quoratectl lease g`.
+#[cfg(feature = "system-tests")] // Needs zsh and fish.
 #[test]
 fn completion_in_each_shell_offers_what_may_come_next() {
     let bash = r#"source <("$0" completion bash); COMP_WORDS=("$0" lease g); COMP_CWORD=2; _quoratectl; echo "${COMPREPLY[@]}""#;

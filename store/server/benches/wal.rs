@@ -6,7 +6,7 @@
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use quorate::wal::{Options, Wal};
+use quorate::storage::wal::{Options, Wal};
 use quorate_core::log::{Entry, EntryKind, HardState};
 use quorate_core::wal_format::Group;
 

@@ -13,7 +13,7 @@ use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::protocol::Role;
 use tokio_util::io::InspectReader;
 
-use crate::api::gateway::pieces::Pieces;
+use crate::api::gateway::splitter::JsonSplitter;
 use crate::api::gateway::{decode, websocket};
 use crate::api::listen::authority::AnyAuthority;
 use crate::config::{self, Jwt, SignMethod};
@@ -34,7 +34,7 @@ pub fn json(data: &[u8]) {
         })
     });
     let values = |chunk_bytes: usize| {
-        let (mut pieces, mut values) = (Pieces::default(), Vec::new());
+        let (mut pieces, mut values) = (JsonSplitter::default(), Vec::new());
         for chunk in data.chunks(chunk_bytes) {
             pieces.push(chunk);
             values.extend(std::iter::from_fn(|| pieces.cut()));

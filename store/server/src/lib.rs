@@ -1,6 +1,6 @@
 //! The server: the threads, sockets, files and RocksDB around the deterministic `quorate-core`.
 //!
-//! The modules are layers. Each imports only those below it, which `store/core/tests/imports.rs` checks:
+//! The modules are layers. Each imports only those below it, which `store/core/tests/tidy/imports.rs` checks:
 //!
 //! | Layer | Contents |
 //! |---|---|
@@ -17,6 +17,7 @@
 //! | [`sys`] | The memory budget, file descriptors, scheduling, clocks and systemd |
 
 pub mod api;
+mod compat;
 pub mod config;
 #[doc(hidden)]
 pub mod fuzzing;
@@ -30,3 +31,5 @@ pub mod storage;
 pub mod sys;
 pub mod telemetry;
 pub mod version;
+
+pub use compat::*;

@@ -1,21 +1,18 @@
-//! RocksDB on a full disk: a flush waits for room instead of closing the database, and says so meanwhile. Alone in its process, as
-//! RocksDB's threads must all see the small file system.
+//! Tests RocksDB on a full disk: a flush waits for space instead of closing the database, and reports that while it
+//! waits. The test has a dedicated process, because all of RocksDB's threads must see the small file system.
 #![allow(clippy::unwrap_used)] // clippy's allow-unwrap-in-tests does not reach files in tests/
-
-#[path = "cluster/small_disk.rs"]
-mod small_disk;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use quorate::backend::{Backend, Options, Trouble};
+use quorate::storage::rocksdb::{Backend, BackgroundError, Options};
 use quorate_core::apply::AppliedIndex;
 use quorate_core::backend::{Family, View, WriteBatch};
 use quorate_core::mvcc::APPLIED_KEY;
-use small_disk::SmallDisk;
+use quorate_testkit::SmallDisk;
 
 const ROWS: u32 = 500;
-/// A flush takes a moment; what is awaited longer will not come.
+/// A flush is quick, so anything that takes longer has failed.
 const PATIENCE: Duration = Duration::from_secs(120);
 
 /// A row that does not compress, with the applied rows that every batch has.
@@ -33,7 +30,7 @@ fn batch(index: u64, value: u8) -> WriteBatch {
 }
 
 #[test]
-fn a_flush_waits_for_room_and_the_database_goes_on() {
+fn a_flush_waits_for_space_and_the_database_resumes() {
     let folder = tempfile::tempdir().unwrap();
     let disk = SmallDisk::mount(folder.path(), 64);
     let path = folder.path().join("db");
@@ -53,7 +50,7 @@ fn a_flush_waits_for_room_and_the_database_goes_on() {
         }
         std::thread::yield_now();
     };
-    assert!(matches!(&trouble, Trouble::Full(text) if text.contains("No space left on device")), "{trouble:?}");
+    assert!(matches!(&trouble, BackgroundError::Full(text) if text.contains("No space left on device")), "{trouble:?}");
     assert_eq!(backend.durable_applied().unwrap(), (0, 0));
     // It still reads, and takes writes into memory.
     backend.write(&batch(u64::from(ROWS) + 1, 0)).unwrap();
@@ -71,7 +68,7 @@ fn a_flush_waits_for_room_and_the_database_goes_on() {
         assert!(copy.live().get(Family::Values, &index.to_be_bytes()).unwrap().is_some(), "row {index}");
     }
 
-    // A member that is told to stop must not wait for room.
+    // A member that is shutting down must not wait for space.
     copy.write(&batch(u64::from(ROWS) + 2, 0)).unwrap();
     disk.fill(4 << 10);
     let copy = Arc::new(copy);
@@ -89,7 +86,7 @@ fn a_flush_waits_for_room_and_the_database_goes_on() {
     let copy = Backend::open(&path, options).unwrap();
     assert_eq!(copy.durable_applied().unwrap(), (u64::from(ROWS) + 1, 1));
 
-    // During a restore nobody else would free space, so it does not wait for that.
+    // During a restore nothing else would free space, so the flush fails instead of waiting.
     copy.write(&batch(u64::from(ROWS) + 2, 0)).unwrap();
     disk.fill(4 << 10);
     let refused = copy.flush_or_fail().unwrap_err();
@@ -98,7 +95,7 @@ fn a_flush_waits_for_room_and_the_database_goes_on() {
     drop(copy);
     disk.free();
 
-    // What waits in memory is bounded: then no write is taken, and none waits. It goes on when there is room.
+    // Unflushed data is bounded: at the limit, writes are rejected without blocking. They resume when there is space.
     let copy = Backend::open(&path, Options { memory_bytes: 16 << 20, ..options }).unwrap();
     disk.fill(4 << 10);
     let mut index = u64::from(ROWS) + 2;

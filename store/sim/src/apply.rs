@@ -1,4 +1,4 @@
-//! Applies committed entries and responds to the waiting clients, like the server's `storage/apply.rs`. The database
+//! Applies committed entries and responds to the waiting clients, like the server's `raft/apply/entries.rs`. The database
 //! may delay writing the resulting batch (`held`).
 
 use bytes::Bytes;

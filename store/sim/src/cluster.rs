@@ -10,21 +10,21 @@ use quorate_core::node::{Event, Proposal};
 use quorate_core::replica::{LogRange, LogReadError};
 
 use crate::aftermath::Aftermath;
-use crate::asks::KEEPERS;
 use crate::chance::Chance;
 use crate::checkers::history::Call;
 use crate::clients::Operation;
+use crate::connections::Caller;
 use crate::copies::{Directory, Use};
 use crate::effects::read_log;
 use crate::flush::Flushing;
 use crate::host::Host;
-use crate::lines::Caller;
 use crate::model::Answer;
 use crate::moves::Displaced;
-use crate::network::{Packet, Weather};
+use crate::network::{NetworkFaults, Packet};
 use crate::observers::Observer;
 use crate::options::Options;
 use crate::plan::{self, Fault};
+use crate::requests::KEEPERS;
 use crate::trace;
 use crate::world::World;
 
@@ -210,7 +210,7 @@ pub struct Cluster {
     pub(crate) beside: Option<Box<Host>>,
     pub(crate) world: World,
     pub(crate) faults: bool,
-    pub(crate) weather: Weather,
+    pub(crate) weather: NetworkFaults,
     pub(crate) weather_number: u64,
     /// One-way cuts (from, to).
     pub(crate) blocked: BTreeSet<(MemberId, MemberId)>,
@@ -279,7 +279,7 @@ impl Cluster {
             beside: None,
             world: World::default(),
             faults: true,
-            weather: Weather::default(),
+            weather: NetworkFaults::default(),
             weather_number: 0,
             blocked: BTreeSet::new(),
             cut_number: 0,
@@ -328,7 +328,7 @@ impl Cluster {
         // In half of the clusters, some initial members start with the older version. Members that join later run the
         // newer one.
         if founds && self.seed.is_multiple_of(2) && self.older.percent(50) {
-            host.knows = feature::FOUNDING;
+            host.knows = feature::BASE_LEVEL;
         }
         self.hosts.insert(id, host);
         let at = self.now + self.chance.between(0, 50_000);

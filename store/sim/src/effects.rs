@@ -1,4 +1,4 @@
-//! Performs the node's effects in the same order as the server's driver: `driver/mod.rs`, `apply.rs`, `install.rs`,
+//! Performs the node's effects in the same order as the server's driver: `raft/driver/mod.rs`, `apply.rs`, `install.rs`,
 //! `log_thread.rs`.
 
 use bytes::{Bytes, BytesMut};

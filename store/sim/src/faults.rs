@@ -6,13 +6,13 @@ use quorate_core::node::Event;
 use crate::chance::Chance;
 use crate::cluster::{Cluster, TICK_MICROS, What};
 use crate::copies::Use;
+use crate::full_disk::FullDisk;
 use crate::host::Host;
 use crate::log::Tear;
 use crate::loss::LastGroupDamage;
-use crate::network::Weather;
+use crate::network::NetworkFaults;
 use crate::options::Bug;
 use crate::plan::{Fault, Kind};
-use crate::room::FullDisk;
 
 /// A pause beyond this outlasts every election timeout.
 const LONG_PAUSE_MICROS: u64 = 2_000_000;
@@ -258,7 +258,7 @@ impl Cluster {
     }
 
     fn storm(&mut self, chance: &mut Chance) {
-        self.weather = Weather {
+        self.weather = NetworkFaults {
             loss_percent: chance.pick(&[0, 5, 30]),
             duplicate_percent: chance.pick(&[0, 10, 40]),
             delay_micros: chance.pick(&[0, 20_000, 400_000]),
@@ -273,7 +273,7 @@ impl Cluster {
         if number == 2 * self.cut_number {
             self.blocked.clear();
         } else if number == 2 * self.weather_number + 1 {
-            self.weather = Weather::default();
+            self.weather = NetworkFaults::default();
         }
     }
 
@@ -295,7 +295,7 @@ impl Cluster {
     pub(crate) fn calm(&mut self) {
         self.faults = false;
         self.blocked.clear();
-        self.weather = Weather::default();
+        self.weather = NetworkFaults::default();
         let mut down = Vec::new();
         for (id, host) in &mut self.hosts {
             (host.crash_in, host.paused_until, host.fsync_micros) = (None, 0, 1_000);

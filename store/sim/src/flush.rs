@@ -1,4 +1,4 @@
-//! Flushes a member's database and truncates its log when the node requests it, like the server's `driver/flush.rs`.
+//! Flushes a member's database and truncates its log when the node requests it, like the server's `raft/driver/flush.rs`.
 
 use quorate_core::apply::AppliedIndex;
 use quorate_core::backend::{Family, Write, WriteBatch};

@@ -1,4 +1,4 @@
-//! Holds the result of applied entries until the database accepts it, like the server's `storage/apply`. The database
+//! Holds the result of applied entries until the database accepts it, like the server's `raft/apply/entries`. The database
 //! accepts nothing while its disk is full, and occasionally stalls. Parts that were already written are in the database
 //! but invisible. A member that crashes in this state rolls them back at startup. A member that receives a snapshot
 //! returns the entries to the node.

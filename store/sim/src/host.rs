@@ -1,5 +1,5 @@
 //! One simulated machine: a disk that survives crashes, and a process that does not. Startup follows the server's
-//! `member/open.rs` and `snapshot/start.rs`.
+//! `member/open.rs` and `storage/snapshot/start.rs`.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -7,24 +7,24 @@ use bytes::Bytes;
 use quorate_core::apply::{self, AppliedIndex, Machine};
 use quorate_core::backend::{Family, View, WriteBatch};
 use quorate_core::log::{Entry, HardState, Index, MemberId, SnapshotMeta};
-use quorate_core::membership::{Member, Membership, RoomAnswers};
+use quorate_core::membership::{Member, Membership, SpaceResponder};
 use quorate_core::memory::Memory;
 use quorate_core::node::{Event, FlushPolicy, Node};
 use quorate_core::replica::{self, MEMORY_BYTES_MAX, Start, Timing, Window};
 
 use crate::chance::Chance;
+use crate::connections::Lines;
 use crate::contexts::Contexts;
 use crate::copies::Directory;
 use crate::counting::Counting;
-use crate::doors::Doors;
+use crate::full_disk::FullDisk;
 use crate::held::Held;
 use crate::integrity::{HASHED_EVERY, Integrity};
 use crate::leases::Lessor;
-use crate::lines::Lines;
 use crate::log::{Log, SharedLog};
 use crate::loss::LastGroupDamage;
 use crate::parts;
-use crate::room::FullDisk;
+use crate::readiness::Readiness;
 use crate::storage::Work;
 use crate::watchers::Hub;
 
@@ -148,7 +148,7 @@ pub struct Process {
     pub held: Option<Box<Held>>,
     pub disk: FullDisk,
     /// Responds to other members whose disks are full.
-    pub answers: RoomAnswers,
+    pub answers: SpaceResponder,
     /// When it last proposed to disarm its NOSPACE alarm.
     pub asked_back_ms: Option<u64>,
     /// Number of the persist whose sync is in progress.
@@ -164,7 +164,7 @@ pub struct Process {
     pub unconfirmed: VecDeque<(u64, u64)>,
     /// (index, operation) that wait for apply.
     pub unapplied: Vec<(Index, u64)>,
-    pub doors: Doors,
+    pub doors: Readiness,
     pub hub: Hub,
     pub lessor: Lessor,
     /// The newest revision in any response of this process.
@@ -373,7 +373,7 @@ impl Host {
             work: VecDeque::new(),
             held: None,
             disk: FullDisk::default(),
-            answers: RoomAnswers::default(),
+            answers: SpaceResponder::default(),
             asked_back_ms: None,
             syncing: None,
             built: None,
@@ -383,7 +383,7 @@ impl Host {
             next_token: 0,
             unconfirmed: VecDeque::new(),
             unapplied: Vec::new(),
-            doors: Doors::new(serve_from),
+            doors: Readiness::new(serve_from),
             hub,
             lessor,
             answered: 0,

@@ -1,12 +1,12 @@
 //! Corruption handling of a member: it scrubs its rows, reports corruption, compares the members' hashes when it leads,
-//! and is rebuilt. Mirrors the server's `scrub`, `integrity`, `store/damage` and `driver/rebuild`. The decisions are
+//! and is rebuilt. Mirrors the server's `scrub`, `integrity`, `state/store/corruption` and `raft/driver/rebuild`. The decisions are
 //! made by `quorate_core::integrity`.
 
 use std::collections::BTreeMap;
 
 use quorate_api::etcdserverpb::alarm_request::AlarmAction;
 use quorate_core::command::Request;
-use quorate_core::integrity::{Confession, Leader, NOBODY, Rebuild, Report, Step, corrupt, judge};
+use quorate_core::integrity::{CLUSTER_WIDE_ALARM_ID, CorruptionReport, Leader, Rebuild, Report, Step, corrupt, judge};
 use quorate_core::log::MemberId;
 use quorate_core::membership::successor;
 use quorate_core::memory::DAMAGE;
@@ -43,7 +43,7 @@ pub struct Integrity {
     pub scrub_from: Revision,
     /// Consecutive ticks in which the scrub has not found corruption that it is able to find.
     pub missed_ticks: usize,
-    confession: Confession,
+    confession: CorruptionReport,
     round: Option<Round>,
 }
 
@@ -64,7 +64,7 @@ impl Host {
 
     /// Whether it serves no data.
     pub fn is_quarantined(&self) -> bool {
-        let nobody = |process: &Process| process.machine.alarms().is_corrupt(NOBODY);
+        let nobody = |process: &Process| process.machine.alarms().is_corrupt(CLUSTER_WIDE_ALARM_ID);
         self.is_known_wrong() || self.process.as_deref().is_some_and(nobody)
     }
 }

@@ -261,7 +261,7 @@ impl Cluster {
 
     /// Checks that a member never has to apply a feature level that its version does not support, which would stop it.
     pub(crate) fn check_known(&mut self, host: &Host, level: u32) {
-        if level > feature::FOUNDING {
+        if level > feature::BASE_LEVEL {
             self.world.counts.add("entries of a higher level applied");
         }
         if level > host.knows {

@@ -8,7 +8,7 @@
 use bytes::Bytes;
 use quorate_core::integrity::Report;
 use quorate_core::log::{MemberId, SnapshotMeta, Term};
-use quorate_core::membership::{DiskRoom, Word};
+use quorate_core::membership::{DiskSpaceReport, PeerAnnouncement};
 use quorate_core::memory::Memory;
 use quorate_core::node::{Event, Proposal};
 use quorate_core::replica::Message;
@@ -54,14 +54,14 @@ pub enum Packet {
     /// The response to `AskRoom` from the process with this boot.
     Room {
         boot: u64,
-        room: DiskRoom,
+        room: DiskSpaceReport,
     },
     /// Announces the sender's address on this connection.
     Reachable {
         /// The sender's boot.
         boot: u64,
         line: u64,
-        word: Word,
+        word: PeerAnnouncement,
     },
 }
 
@@ -70,7 +70,7 @@ const SNAPSHOT_BREAKS_PERCENT: u64 = 15;
 
 /// The current degradation of the network. All zero means healthy.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Weather {
+pub struct NetworkFaults {
     pub loss_percent: u64,
     pub duplicate_percent: u64,
     pub delay_micros: u64,

@@ -1,9 +1,9 @@
-//! Turns that are written to the database in parts (`quorate_core::apply::Parts`), like the server's `storage/parts`.
+//! Turns that are written to the database in parts (`quorate_core::apply::Parts`), like the server's `raft/apply/parts`.
 //! No simulated request is large, so turns are chosen for this at random.
 
 use std::cell::OnceCell;
 
-use quorate_core::apply::{self, Applied, Holds, Limits, Machine, Parts, Unfinished};
+use quorate_core::apply::{self, Applied, Limits, Machine, Parts, TurnMemoryLimits, Unfinished};
 use quorate_core::backend::{self, Cursor, Family, View, WriteBatch};
 use quorate_core::log::{Entry, Index};
 use quorate_core::memory::Memory;
@@ -18,9 +18,10 @@ const EVENTS_BYTES: [usize; 3] = [0, usize::MAX, usize::MAX];
 const TAKEN_BACK_AT_ONCE: usize = 3;
 
 /// The memory limits of a turn; `None` = it holds everything that it writes.
-pub fn holds(chance: &mut Chance, percent: u64) -> Option<Holds> {
+pub fn holds(chance: &mut Chance, percent: u64) -> Option<TurnMemoryLimits> {
     let in_parts = chance.percent(percent);
-    in_parts.then(|| Holds { rows_bytes: chance.pick(&ROWS_BYTES), events_bytes: chance.pick(&EVENTS_BYTES) })
+    in_parts
+        .then(|| TurnMemoryLimits { rows_bytes: chance.pick(&ROWS_BYTES), events_bytes: chance.pick(&EVENTS_BYTES) })
 }
 
 /// The rows that a turn sees: those at its start, then one version for each part that it wrote.
@@ -81,7 +82,7 @@ impl Parts for Writer<'_> {
 pub fn turn(
     machine: &mut Machine,
     live: &Memory,
-    (limits, holds): (Limits, Option<Holds>),
+    (limits, holds): (Limits, Option<TurnMemoryLimits>),
     entries: &[Entry],
 ) -> Result<(Applied, Vec<WriteBatch>), (Index, apply::Error)> {
     let rows = Rows::new(live.clone());

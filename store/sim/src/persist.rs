@@ -1,5 +1,5 @@
-//! Persists the node's output: log groups like the server's `driver/log_thread.rs`, and snapshots like
-//! `driver/install.rs`.
+//! Persists the node's output: log groups like the server's `raft/driver/wal_thread.rs`, and snapshots like
+//! `raft/driver/install.rs`.
 
 use quorate_core::log::{Entry, HardState, SnapshotMeta};
 use quorate_core::mvcc::Revision;

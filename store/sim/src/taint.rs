@@ -11,7 +11,7 @@ use prost::Message as _;
 use quorate_api::mvccpb::KeyValue;
 use quorate_core::backend::{Family, View as _, WriteBatch};
 use quorate_core::command::{self, BatchBuilder, Request};
-use quorate_core::integrity::NOBODY;
+use quorate_core::integrity::CLUSTER_WIDE_ALARM_ID;
 use quorate_core::log::{Entry, EntryKind, MemberId};
 use quorate_core::memory::Memory;
 use quorate_core::mvcc::{APPLIED_KEY, Revision, ScrubLimits, scrub};
@@ -189,7 +189,7 @@ impl Cluster {
         let Some(leader) = self.leader().and_then(|host| host.process.as_deref()).map(report) else { return };
         let Some(host) = self.hosts.get(&id) else { return };
         let Some(process) = host.process.as_deref() else { return };
-        if process.machine.alarms().is_corrupt(NOBODY) {
+        if process.machine.alarms().is_corrupt(CLUSTER_WIDE_ALARM_ID) {
             return self.world.counts.add("integrity: members that stayed undecided");
         }
         if host.is_known_wrong() {

@@ -11,8 +11,8 @@ use quorate_core::apply::Machine;
 use quorate_core::memory::Memory;
 use quorate_core::mvcc::{self, State};
 use quorate_core::watch::{
-    Feed, IntervalIndex, KeyRange, Limits, Look, Message, Next, Port, Queue, Recent, Ring, Session, Stretch, Stretches,
-    Wanted, Woken, encode,
+    DispatchBatch, EventChunk, EventChunkCache, Feed, IntervalIndex, KeyRange, Limits, Message, Next, Port, Queue,
+    Recent, Ring, Session, Wanted, Woken, encode,
 };
 
 use crate::chance::Chance;
@@ -54,7 +54,7 @@ pub struct Served {
 pub struct Hub {
     feed: Feed,
     recent: Recent,
-    stretches: RefCell<Stretches>,
+    stretches: RefCell<EventChunkCache>,
     ranges: RefCell<IntervalIndex<usize>>,
     pub streams: BTreeMap<usize, Served>,
     next_stream_id: usize,
@@ -69,7 +69,7 @@ pub struct Hub {
 /// The member as one stream sees it.
 struct At<'a> {
     feed: &'a Feed,
-    stretches: &'a RefCell<Stretches>,
+    stretches: &'a RefCell<EventChunkCache>,
     ranges: &'a RefCell<IntervalIndex<usize>>,
     stream_id: usize,
     published: i64,
@@ -112,11 +112,11 @@ impl Port for At<'_> {
         Ok((self.rows.clone(), self.state))
     }
 
-    fn stretch(&self, _view: &Memory, revision: mvcc::Revision) -> Option<Arc<Stretch>> {
+    fn stretch(&self, _view: &Memory, revision: mvcc::Revision) -> Option<Arc<EventChunk>> {
         self.stretches.borrow_mut().find(revision)
     }
 
-    fn keep_stretch(&self, _view: &Memory, stretch: Arc<Stretch>) {
+    fn keep_stretch(&self, _view: &Memory, stretch: Arc<EventChunk>) {
         self.stretches.borrow_mut().keep(stretch);
     }
 
@@ -155,7 +155,7 @@ impl Hub {
         Hub {
             feed: Feed::new(revision, RING),
             recent: Recent::new(RECENT_BYTES),
-            stretches: RefCell::new(Stretches::new(STRETCHES_BYTES)),
+            stretches: RefCell::new(EventChunkCache::new(STRETCHES_BYTES)),
             ranges: RefCell::default(),
             streams: BTreeMap::new(),
             next_stream_id: 0,
@@ -223,14 +223,14 @@ impl Hub {
         self.compacted = compact_revision;
         self.feed.reset(revision);
         self.recent = Recent::new(RECENT_BYTES);
-        self.stretches = RefCell::new(Stretches::new(STRETCHES_BYTES));
+        self.stretches = RefCell::new(EventChunkCache::new(STRETCHES_BYTES));
         self.published = revision;
         // The revision only goes back if the previous data was corrupt.
         self.dispatched = self.dispatched.min(revision);
     }
 
     fn dispatch(&mut self) {
-        let look = Look::after(self.dispatched, self.feed.ring());
+        let look = DispatchBatch::after(self.dispatched, self.feed.ring());
         let streams = &mut self.streams;
         let through = look.wake(&self.ranges.borrow(), |who, first, last| match who {
             Woken::Stream(stream_id) => {

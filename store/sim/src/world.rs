@@ -10,14 +10,14 @@ use bytes::Bytes;
 use quorate_api::etcdserverpb as pb;
 use quorate_core::apply::Compaction;
 use quorate_core::command::{self, CommandId};
-use quorate_core::integrity::NOBODY;
+use quorate_core::integrity::CLUSTER_WIDE_ALARM_ID;
 use quorate_core::log::{Entry, EntryKind, Index, MemberId, Term};
 use quorate_core::memory::Memory;
 use quorate_core::mvcc::{self, HashKv, State};
 
 use crate::checkers::alarms::{AlarmJudge, Size};
 use crate::checkers::leases::LeaseJudge;
-use crate::checkers::patience::PatienceJudge;
+use crate::checkers::timeouts::TimeoutJudge;
 use crate::counts::Counts;
 use crate::model::{Answer, Model, cost_bytes};
 
@@ -62,7 +62,7 @@ pub struct World {
     /// Simulated time, in microseconds.
     pub now: u64,
     pub leases: LeaseJudge,
-    pub patience: PatienceJudge,
+    pub patience: TimeoutJudge,
     pub alarms: AlarmJudge,
     /// The size at which writes start to fail with NoSpace.
     pub quota_bytes: Option<u64>,
@@ -105,12 +105,12 @@ impl World {
     /// Checks a proposed CORRUPT alarm for a member, or for an unidentified one (0).
     pub(crate) fn accused(&mut self, member: MemberId) {
         let lately = |at: &u64| self.now < at + ACCUSED_MICROS_MAX;
-        let is_right = if member == NOBODY {
+        let is_right = if member == CLUSTER_WIDE_ALARM_ID {
             self.wrong.values().any(lately)
         } else {
             self.wrong.get(&member).is_some_and(lately)
         };
-        self.counts.add(if member == NOBODY {
+        self.counts.add(if member == CLUSTER_WIDE_ALARM_ID {
             "integrity: accusations of nobody"
         } else {
             "integrity: accusations checked"

@@ -5,7 +5,7 @@ use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_t
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{DigitallySignedStruct, Error, SignatureScheme};
 
-use crate::shown::readable;
+use crate::sanitized::readable;
 
 /// Accepts any server that holds the private key of the certificate it presents, regardless of issuer or name. A
 /// self-signed certificate proves no more than that.

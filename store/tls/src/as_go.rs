@@ -17,8 +17,8 @@ use webpki::{EndEntityCert, KeyUsage, VerifiedPath};
 use crate::constraints::{self, Purpose, Violation};
 use crate::hostname::has_hostname;
 use crate::roots::Roots;
+use crate::sanitized::{Originals, Role, Shown, readable, source};
 use crate::short_key::ShortKey;
-use crate::shown::{Originals, Role, Shown, readable, source};
 
 #[derive(Debug)]
 pub struct AsGo<V: ?Sized> {

@@ -12,8 +12,8 @@ mod provider;
 mod reason;
 mod roots;
 mod rsa;
+mod sanitized;
 mod short_key;
-mod shown;
 
 pub use any_server::AnyServer;
 pub use as_go::AsGo;

@@ -5,7 +5,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 use rustls::{Error, InconsistentKeys};
 
-use crate::shown::readable;
+use crate::sanitized::readable;
 
 /// Loads the key of the first certificate.
 ///

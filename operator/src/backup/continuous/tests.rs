@@ -5,6 +5,7 @@ use serde_json::json;
 use super::*;
 use crate::backup::fixture::{asks, backup, cluster, complete};
 use crate::desired::Desired;
+use crate::observed::ObservedContinuousBackup;
 use crate::plan::fixture;
 
 fn asking() -> Desired {

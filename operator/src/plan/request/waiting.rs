@@ -3,7 +3,7 @@
 
 use jiff::Timestamp;
 
-use super::{fence, misses_an_answer};
+use super::misses_an_answer;
 use crate::crd::operation::OperationPhase;
 use crate::desired::Desired;
 use crate::observed::{Observed, OperationRequest, OperationRequestStatus};

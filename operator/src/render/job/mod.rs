@@ -5,7 +5,7 @@ pub mod continuous;
 
 use k8s_openapi::api::batch::v1::Job;
 use kube::ResourceExt as _;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::crd::GROUP;
 use crate::crd::backup::QuorateBackupSpec;

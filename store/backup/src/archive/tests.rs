@@ -14,18 +14,18 @@ use crate::create::create;
 use crate::prune::prune;
 use crate::{Access, Retention};
 
-fn opened(folder: &TempDir) -> Place {
+fn opened(folder: &TempDir) -> Destination {
     let (environment, patience) = (BTreeMap::new(), Duration::from_secs(1));
     let access = Access { environment, instance_credentials: false, patience, tell: |_| {} };
-    Place::open(&format!("file://{}", folder.path().display()), &access).unwrap()
+    Destination::open(&format!("file://{}", folder.path().display()), &access).unwrap()
 }
 
 /// Backs up an empty cluster. Returns the backup's name and the path of its manifest.
-async fn make(place: &Arc<Place>, revision: i64) -> (String, String) {
+async fn make(place: &Arc<Destination>, revision: i64) -> (String, String) {
     make_at(place, "disk", revision, Timestamp::now()).await
 }
 
-async fn make_at(place: &Arc<Place>, disk: &str, revision: i64, time: Timestamp) -> (String, String) {
+async fn make_at(place: &Arc<Destination>, disk: &str, revision: i64, time: Timestamp) -> (String, String) {
     let begin = StateBegin { cluster_id: 1, revision, disks: vec![disk.to_owned()], ..StateBegin::default() };
     let blocks = [Content::Begin(begin), Content::End(StateEnd::default())];
     let blocks = stream::iter(blocks.map(|content| Ok(StateBlock { content: Some(content) })));

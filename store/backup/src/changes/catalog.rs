@@ -10,7 +10,7 @@ use quorate_api::changes::BUCKET;
 use super::plan::{Base, Stored};
 use super::segment::{SEGMENTS, SegmentName};
 use super::timeline::{HEADS, Head, Mark, TimelineId};
-use crate::{Archive, Error, Key, Manifest, Place};
+use crate::{Archive, Destination, Error, Key, Manifest};
 
 /// The timelines in a destination, and its backups without a timeline.
 #[derive(Default)]
@@ -31,7 +31,7 @@ impl Catalog {
     ///
     /// # Errors
     /// A request to the destination failed, or the destination has no such archive.
-    pub async fn load(place: &Arc<Place>, key: Option<&Key>) -> Result<Catalog, Error> {
+    pub async fn load(place: &Arc<Destination>, key: Option<&Key>) -> Result<Catalog, Error> {
         Catalog::of(&Archive::all(place, key).await?).await
     }
 

@@ -7,7 +7,7 @@ use super::catalog::Catalog;
 use super::plan::{Error, Stored, describe, is_beyond};
 use super::timeline::{Cause, Mark, TimelineId};
 use crate::Target;
-use crate::choice::CLOCKS_APART_SECONDS;
+use crate::restore_plan::CLOCKS_APART_SECONDS;
 
 impl Catalog {
     pub(super) fn timeline_for(&self, target: &Target) -> Result<Option<&Stored>, Error> {

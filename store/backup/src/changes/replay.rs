@@ -15,10 +15,10 @@ use quorate_api::changes::BUCKET;
 use super::plan::{self, Plan, Request, Stored, describe, is_beyond};
 use super::segment::{self, Content, Entry, SegmentName, chain};
 use super::timeline::{Anchor, Mark, TimelineId};
-use crate::choice::End;
-use crate::log::{KEYS, Small};
+use crate::log::{KEYS, SmallBuckets};
+use crate::restore_plan::End;
 use crate::state::{self, READS_MAX, block};
-use crate::{Archive, Error, Manifest, Target, place};
+use crate::{Archive, Error, Manifest, Target, destination};
 
 /// Reads the entries after a position. If a segment is unusable, it tries the others that cover the same positions.
 struct Walk {
@@ -69,7 +69,7 @@ impl Walk {
                 }
                 Ok(None) => self.faults.push(format!("{} belongs to a fork of this timeline", name.path())),
                 // It may have been merged since it was listed.
-                Err(Error::Place(place::Error::Missing { .. })) => {
+                Err(Error::Place(destination::Error::Missing { .. })) => {
                     let listed = segment::list(&self.archive, self.timeline, self.reached.sequence).await?;
                     self.segments = listed.into_iter().map(|listed| listed.name).collect();
                 }
@@ -97,7 +97,7 @@ pub struct Replay {
     pub revision: i64,
     /// `position`, with the changes that are restored of the next entry.
     partial: Position,
-    small: Small,
+    small: SmallBuckets,
     meta: Vec<StateRow>,
     compaction: Option<i64>,
     /// Why the replay ended before it had found its target; empty if it did not.

@@ -7,7 +7,7 @@ use quorate_api::admin::{Position, StateBegin};
 use super::catalog::Catalog;
 use super::segment::{self, Builder, chain};
 use super::timeline::{Head, Mark, Timeline};
-use crate::{Archive, Error, Key, Place};
+use crate::{Archive, Destination, Error, Key};
 
 /// The cluster's response to a lookup of a position on its timeline (`Backup.ReadChanges`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -37,7 +37,7 @@ impl Resume {
     /// # Errors
     /// `RolledBack` if the cluster does not have the stored history; or an error of the destination or of `lookup`.
     pub async fn of<E: From<Error>>(
-        place: &Arc<Place>,
+        place: &Arc<Destination>,
         key: Option<&Key>,
         begin: &StateBegin,
         lookup: impl AsyncFnOnce(Position) -> Result<Lookup, E>,
@@ -68,7 +68,7 @@ impl Resume {
 }
 
 /// The error for a cluster that has never been at this stored position.
-pub fn rolled_back(place: &Place, stored: Mark) -> Error {
+pub fn rolled_back(place: &Destination, stored: Mark) -> Error {
     Error::RolledBack { url: place.url().to_owned(), sequence: stored.sequence, revision: stored.revision }
 }
 

@@ -4,14 +4,14 @@ use std::future::pending;
 use std::time::Duration;
 
 use futures::TryStreamExt;
-use quorate_backup::Place;
-use quorate_backup::place::Error;
+use quorate_backup::Destination;
+use quorate_backup::destination::Error;
 use tempfile::NamedTempFile;
 
 use crate::server::{CONTENT, LONG, SECOND, Server, asks, batch, error, listing, success};
 
 /// A destination whose credentials come from a web identity token.
-fn with_web_identity(bucket: &Server, token: &NamedTempFile, sts: &str, retry_timeout: Duration) -> Place {
+fn with_web_identity(bucket: &Server, token: &NamedTempFile, sts: &str, retry_timeout: Duration) -> Destination {
     std::fs::write(token, "the-token").unwrap();
     let variables = [
         ("AWS_ACCESS_KEY_ID", ""),
@@ -54,7 +54,7 @@ async fn a_rejected_web_identity_is_reported_without_the_token() {
 }
 
 /// The errors of all ways to read the object `a/b`.
-async fn read_errors(place: &Place) -> [Error; 3] {
+async fn read_errors(place: &Destination) -> [Error; 3] {
     let download = place.download("a/b", 1).try_collect::<Vec<_>>();
     [place.get("a/b").await.unwrap_err(), place.length("a/b").await.unwrap_err(), download.await.unwrap_err()]
 }

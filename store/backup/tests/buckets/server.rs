@@ -16,7 +16,7 @@ use hyper::body::{Frame, Incoming};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
-use quorate_backup::{Access, Place};
+use quorate_backup::{Access, Destination};
 use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
 
@@ -83,12 +83,12 @@ impl Server {
     }
 
     /// The destination `CLOUD://bucket/prefix` on this server.
-    pub fn place(&self, cloud: &str, retry_timeout: Duration) -> Place {
+    pub fn place(&self, cloud: &str, retry_timeout: Duration) -> Destination {
         self.place_with(cloud, retry_timeout, &[])
     }
 
     /// The same with more variables. An empty value removes a variable.
-    pub fn place_with(&self, cloud: &str, retry_timeout: Duration, more: &[(&str, &str)]) -> Place {
+    pub fn place_with(&self, cloud: &str, retry_timeout: Duration, more: &[(&str, &str)]) -> Destination {
         let google = r#"{"private_key": "", "private_key_id": "", "client_email": "", "disable_oauth": true}"#;
         let variables = [
             ("AWS_ENDPOINT_URL", self.url.as_str()),
@@ -103,7 +103,7 @@ impl Server {
         let owned = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
         let environment = variables.iter().chain(more).map(owned).collect();
         let access = Access { environment, instance_credentials: false, patience: retry_timeout, tell: |_| {} };
-        Place::open(&format!("{cloud}://bucket/prefix"), &access).unwrap()
+        Destination::open(&format!("{cloud}://bucket/prefix"), &access).unwrap()
     }
 }
 

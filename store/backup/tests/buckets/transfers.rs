@@ -9,8 +9,8 @@ use futures::{StreamExt, TryStreamExt, stream};
 use http::Method;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
-use quorate_backup::Place;
-use quorate_backup::place::Error;
+use quorate_backup::Destination;
+use quorate_backup::destination::Error;
 use tokio::time::interval;
 
 use crate::server::{CLOUDS, CONTENT, LONG, Reply, SECOND, Server, error, object, reply, streamed, success};
@@ -36,7 +36,7 @@ async fn stalling_after(bytes: usize, reply: Reply) -> Reply {
     streamed(reply, |body| stream::iter([body.slice(..bytes.min(body.len()))]).chain(stream::pending())).await
 }
 
-async fn upload(place: &Place, content: Vec<u8>) -> Result<(), Error> {
+async fn upload(place: &Destination, content: Vec<u8>) -> Result<(), Error> {
     let mut upload = place.upload("a").await?;
     upload.write(content.into()).await?;
     upload.finish().await

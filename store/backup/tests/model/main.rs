@@ -26,7 +26,7 @@ use quorate_backup::changes::timeline::TimelineId;
 use quorate_backup::create::create;
 use quorate_backup::history::{archive_of, enter};
 use quorate_backup::prune::prune;
-use quorate_backup::{Access, Archive, Error, Place, Retention, Target};
+use quorate_backup::{Access, Archive, Destination, Error, Retention, Target};
 use quorate_core::changes::{ReadError, Reader};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -69,7 +69,7 @@ struct Counts {
 struct World {
     random: ChaCha8Rng,
     directory: TempDir,
-    place: Arc<Place>,
+    place: Arc<Destination>,
     clock_ms: i64,
     cluster: Cluster,
     copy: Cluster,
@@ -100,7 +100,7 @@ impl World {
             patience: Duration::ZERO,
             tell: |_| {},
         };
-        let place = Arc::new(Place::open(&format!("file://{}", directory.path().display()), &access).unwrap());
+        let place = Arc::new(Destination::open(&format!("file://{}", directory.path().display()), &access).unwrap());
         let clock_ms = 1_700_000_000_000;
         let (cluster, random) = (Cluster::new(0, clock_ms), ChaCha8Rng::seed_from_u64(seed));
         let (copy, followers, histories) = (cluster.clone(), Vec::new(), BTreeMap::new());

@@ -74,7 +74,7 @@ impl Turn<'_> {
         if let Some(reason) = newer_in_use(&machine.auth, &machine.membership) {
             return Err(ApiError::Unmapped(reason.to_owned()).into());
         }
-        machine.core.feature_level = feature::FOUNDING;
+        machine.core.feature_level = feature::BASE_LEVEL;
         machine.downgrade = Some(Downgrade { target, unreadable: machine.applied.index });
         #[cfg(feature = "next-minor")]
         self.rows.delete(Family::Members, Bytes::from_static(crate::next_minor::ROW));

@@ -74,7 +74,7 @@ pub fn returned_bytes(view: &dyn View, request: &Request) -> usize {
 ///
 /// # Errors
 /// `NoRoom`, or a store error.
-pub fn admit_answer(view: &dyn View, request: &Request) -> Result<(), Error> {
+pub fn admit_response(view: &dyn View, request: &Request) -> Result<(), Error> {
     match request {
         Request::DeleteRange(delete) if reads(delete) => {
             admit(view, &Interval::new(&delete.key, &delete.range_end), usize::MAX, true)
@@ -166,7 +166,7 @@ mod tests {
     fn only_ranges_on_the_path_that_will_be_taken_are_counted() {
         let mut store = Store::new();
         store.turn(vec![(0..100).map(|number| put(&format!("k{number}"), &"v".repeat(100))).collect()]);
-        let fits = |request: &Request, bytes| admit_answer(&Budgeted(&store.rows, Cell::new(bytes)), request).is_ok();
+        let fits = |request: &Request, bytes| admit_response(&Budgeted(&store.rows, Cell::new(bytes)), request).is_ok();
         let reading = |ops: Vec<pb::RequestOp>, others| Request::Txn(txn(vec![], ops, others));
         let some = |range: pb::RangeRequest| reading(vec![op(Op::RequestRange(range))], vec![]);
         let limited = pb::RangeRequest { limit: 3, ..range("k", "l") };
@@ -209,7 +209,7 @@ mod tests {
             pb::RangeRequest { limit: 10, sort_order: SortOrder::Descend.into(), ..range("k", "l") },
         ] {
             let counted = Budgeted(&store.rows, Cell::new(1 << 20));
-            admit_answer(&counted, &request(&range)).unwrap();
+            admit_response(&counted, &request(&range)).unwrap();
             let read = Budgeted(&store.rows, Cell::new(1 << 20));
             crate::mvcc::range(&read, &store.state(), &range).unwrap();
             let (counted, read) = ((1 << 20) - counted.1.get(), (1 << 20) - read.1.get());

@@ -24,13 +24,14 @@ mod txn;
 mod writer;
 
 pub use crate::alarms::Alarms;
+pub use crate::compat::in_apply::*;
 pub use adopt::{Adopted, Error as AdoptError};
 pub use auth::TokenChange;
 pub use downgrade::{Downgrade, newer_in_use};
-pub use estimate::{admit_answer, each_returned_key, reads_ranges, returned_bytes};
+pub use estimate::{admit_response, each_returned_key, reads_ranges, returned_bytes};
 pub use lease::{Lease, attached_keys, each_attached, each_lease};
 pub use meta::AppliedIndex;
-pub use parts::{Holds, Parts, Unfinished};
+pub use parts::{Parts, TurnMemoryLimits, Unfinished};
 pub use quota::{LEASE_COST_BYTES, NoSpace, put_cost, txn_cost};
 
 use std::collections::BTreeMap;
@@ -341,7 +342,7 @@ pub struct Applied {
     pub outcomes: Vec<Outcome>,
     /// Ascending by revision.
     pub events: Vec<Event>,
-    /// Revisions whose events exceed the turn's memory limit (`Holds`), in order. They are omitted from `events`;
+    /// Revisions whose events exceed the turn's memory limit (`TurnMemoryLimits`), in order. They are omitted from `events`;
     /// watchers read them from the log.
     pub left_out: Vec<LeftOut>,
     /// Total size of the keys and values that were put.
@@ -376,7 +377,7 @@ impl<'a> Turn<'a> {
     /// Bounds the turn's memory, however much a command changes. Rows beyond the limit are written through `parts`, and
     /// the turn's view must then include them.
     #[must_use]
-    pub fn in_parts(mut self, holds: Holds, parts: &'a mut dyn Parts) -> Turn<'a> {
+    pub fn in_parts(mut self, holds: TurnMemoryLimits, parts: &'a mut dyn Parts) -> Turn<'a> {
         self.rows.in_parts(holds.rows_bytes, parts);
         self.event_buffer.bytes_max = holds.events_bytes;
         self

@@ -25,7 +25,7 @@ const EVENT_BYTES: usize = 256;
 
 /// The memory limits of a turn.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Holds {
+pub struct TurnMemoryLimits {
     /// Bytes of written rows.
     pub rows_bytes: usize,
     /// Bytes of events for watchers. The events of a revision that exceeds this are read from the log.

@@ -6,14 +6,15 @@
 //! a turn writes one row of up to 161 bytes.
 
 mod compare;
-mod confession;
+mod corruption_report;
 mod rebuild;
 mod remedy;
 
+pub use crate::compat::in_integrity::*;
 pub use compare::Verdict;
-pub use confession::Confession;
+pub use corruption_report::CorruptionReport;
 pub use rebuild::{Leader, Rebuild, Step};
-pub use remedy::{NOBODY, corrupt, judge};
+pub use remedy::{CLUSTER_WIDE_ALARM_ID, corrupt, judge};
 
 use std::collections::VecDeque;
 

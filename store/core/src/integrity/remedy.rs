@@ -13,7 +13,7 @@ use crate::membership::Membership;
 
 /// The member id of the CORRUPT alarm that is raised when members differ and no hash has a majority. As in etcd, no
 /// member serves data while it is raised.
-pub const NOBODY: MemberId = 0;
+pub const CLUSTER_WIDE_ALARM_ID: MemberId = 0;
 
 /// The request that raises or disarms a member's CORRUPT alarm.
 pub fn corrupt(member_id: MemberId, raised: bool) -> pb::AlarmRequest {
@@ -40,7 +40,7 @@ fn trusted(reports: BTreeMap<MemberId, Report>, alarms: &Alarms) -> BTreeMap<Mem
 /// (`is_removed`) are disarmed, including NOSPACE: that member can never be rebuilt or get a larger disk, so its alarm
 /// would block writes permanently. If the quota is still exceeded, the next write raises another member's alarm.
 fn alarms_of(verdict: &Verdict, alarms: &Alarms, is_removed: impl Fn(MemberId) -> bool) -> Vec<pb::AlarmRequest> {
-    let undecided = alarms.is_corrupt(NOBODY);
+    let undecided = alarms.is_corrupt(CLUSTER_WIDE_ALARM_ID);
     let gone = alarms.iter().filter(|raised| is_removed(raised.member_id)).map(|raised| pb::AlarmRequest {
         action: AlarmAction::Deactivate.into(),
         member_id: raised.member_id,
@@ -49,12 +49,15 @@ fn alarms_of(verdict: &Verdict, alarms: &Alarms, is_removed: impl Fn(MemberId) -
     let (diverged_ids, disarms_cluster_wide): (&[MemberId], bool) = match verdict {
         Verdict::Equal { by_majority } => (&[], *by_majority),
         Verdict::Diverged { members, .. } => (members, true),
-        Verdict::Undecided { .. } => (&[NOBODY], false),
+        Verdict::Undecided { .. } => (&[CLUSTER_WIDE_ALARM_ID], false),
     };
     let fresh = diverged_ids.iter().filter(|id| !alarms.is_corrupt(**id) && !is_removed(**id));
     // Raise the alarms of the diverged members first; only then may the others serve again.
     let raised = fresh.map(|id| corrupt(*id, true));
-    raised.chain((undecided && disarms_cluster_wide).then(|| corrupt(NOBODY, false))).chain(gone).collect()
+    raised
+        .chain((undecided && disarms_cluster_wide).then(|| corrupt(CLUSTER_WIDE_ALARM_ID, false)))
+        .chain(gone)
+        .collect()
 }
 
 #[cfg(test)]
@@ -77,15 +80,21 @@ mod tests {
         let diverged = Verdict::Diverged { revision: 1000, members: vec![2, 3] };
         assert_eq!(changes_for(&diverged, &[]), [(2, true), (3, true)]);
         assert_eq!(changes_for(&diverged, &[2]), [(3, true)]);
-        assert_eq!(changes_for(&diverged, &[NOBODY, 2]), [(3, true), (NOBODY, false)]);
+        assert_eq!(changes_for(&diverged, &[CLUSTER_WIDE_ALARM_ID, 2]), [(3, true), (CLUSTER_WIDE_ALARM_ID, false)]);
     }
 
     #[test]
     fn the_cluster_wide_alarm_is_raised_while_no_hash_has_a_majority() {
         let undecided = Verdict::Undecided { revision: 1000 };
-        assert_eq!((changes_for(&undecided, &[]), changes_for(&undecided, &[NOBODY])), (vec![(NOBODY, true)], vec![]));
+        assert_eq!(
+            (changes_for(&undecided, &[]), changes_for(&undecided, &[CLUSTER_WIDE_ALARM_ID])),
+            (vec![(CLUSTER_WIDE_ALARM_ID, true)], vec![])
+        );
         let (all, few) = (Verdict::Equal { by_majority: true }, Verdict::Equal { by_majority: false });
-        assert_eq!((changes_for(&few, &[NOBODY]), changes_for(&all, &[NOBODY])), (vec![], vec![(NOBODY, false)]));
+        assert_eq!(
+            (changes_for(&few, &[CLUSTER_WIDE_ALARM_ID]), changes_for(&all, &[CLUSTER_WIDE_ALARM_ID])),
+            (vec![], vec![(CLUSTER_WIDE_ALARM_ID, false)])
+        );
         assert_eq!(
             (changes_for(&all, &[]), changes_for(&all, &[2])),
             (vec![], vec![]),

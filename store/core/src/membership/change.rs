@@ -77,7 +77,7 @@ impl Change {
     pub fn feature_level(&self) -> u32 {
         match self {
             Change::Joint(_) | Change::Leave => feature::JOINT_CHANGES,
-            _ => feature::FOUNDING,
+            _ => feature::BASE_LEVEL,
         }
     }
 }
@@ -96,7 +96,7 @@ impl Membership {
             return Err(Refused::Moved { expected, actual: self.index });
         }
         let required = proposed.change.feature_level();
-        if required > feature::FOUNDING && feature_level < required {
+        if required > feature::BASE_LEVEL && feature_level < required {
             return Err(Refused::FeatureLevel { required, actual: feature_level });
         }
         match (&proposed.change, self.is_joint()) {
@@ -240,7 +240,7 @@ mod tests {
             (Change::UpdatePeerUrls { id: 1, peer_urls: member(1).peer_urls }, Ok(())),
         ] {
             let proposed = proposed(change);
-            assert_eq!(membership.check(&proposed, feature::FOUNDING), expected, "{proposed:?}");
+            assert_eq!(membership.check(&proposed, feature::BASE_LEVEL), expected, "{proposed:?}");
         }
     }
 
@@ -249,7 +249,7 @@ mod tests {
         let mut membership = Membership::default();
         membership.apply(1, Change::AddVoter(member(1)));
         membership.apply(2, Change::AddLearner(member(2)));
-        let check = |change| membership.check(&proposed(change), feature::FOUNDING);
+        let check = |change| membership.check(&proposed(change), feature::BASE_LEVEL);
         assert_eq!(check(Change::Remove(1)), Err(ApiError::MemberNotEnoughStarted.into()));
         assert_eq!(check(Change::Remove(2)), Ok(()));
     }
@@ -258,7 +258,7 @@ mod tests {
     fn a_guarded_change_is_rejected_when_the_configuration_has_changed() {
         let membership = three();
         let guarded = |index| Proposed { expected_index: Some(index), ..proposed(Change::Remove(3)) };
-        assert_eq!(membership.check(&guarded(3), feature::FOUNDING), Ok(()));
-        assert_eq!(membership.check(&guarded(2), feature::FOUNDING), Err(Refused::Moved { expected: 2, actual: 3 }));
+        assert_eq!(membership.check(&guarded(3), feature::BASE_LEVEL), Ok(()));
+        assert_eq!(membership.check(&guarded(2), feature::BASE_LEVEL), Err(Refused::Moved { expected: 2, actual: 3 }));
     }
 }

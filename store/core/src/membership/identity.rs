@@ -8,13 +8,13 @@ use crate::log::MemberId;
 
 /// The ids of a newly bootstrapped cluster, and the changes in its first log entries.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Founding {
+pub struct BootstrapIds {
     pub cluster_id: u64,
     /// Ascending by id, which is the order of the entries.
     pub members: Vec<Member>,
 }
 
-impl Founding {
+impl BootstrapIds {
     /// The changes of entries 1..=n (term 1, committed without a vote).
     pub fn changes(&self) -> Vec<Proposed> {
         self.members
@@ -35,7 +35,7 @@ impl Founding {
 
 /// Computes the ids for bootstrapping a cluster of `(name, peer URLs, disk id)` with a token. Member id = first 8 bytes
 /// of sha1(sorted peer URLs joined ∥ token); cluster id = the same hash of the ascending ids as 8-byte big-endian.
-pub fn founding(members: &[(String, Vec<String>, String)], token: &str) -> Founding {
+pub fn founding(members: &[(String, Vec<String>, String)], token: &str) -> BootstrapIds {
     let mut made: Vec<Member> = members
         .iter()
         .map(|(name, peer_urls, disk_id)| {
@@ -47,7 +47,7 @@ pub fn founding(members: &[(String, Vec<String>, String)], token: &str) -> Found
         .collect();
     made.sort_by_key(|member| member.id);
     let ids: Vec<[u8; 8]> = made.iter().map(|member| member.id.to_be_bytes()).collect();
-    Founding { cluster_id: first_8_bytes(&[ids.concat().as_slice()]), members: made }
+    BootstrapIds { cluster_id: first_8_bytes(&[ids.concat().as_slice()]), members: made }
 }
 
 /// The id of a member that joins later: sha1(sorted peer URLs joined ∥ unix seconds in decimal).

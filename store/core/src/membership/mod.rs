@@ -4,18 +4,19 @@
 mod change;
 mod codec;
 mod disks;
+mod free_space;
 mod identity;
 mod joint;
 mod reach;
 mod recovery;
-mod room;
 mod rows;
 mod succession;
 
+pub use crate::compat::in_membership::*;
 pub use change::{Change, Proposed, Refused};
-pub use identity::{Founding, added_member_id, founding, recovered_cluster_id};
-pub use reach::{Lines, Path, Reach, Word};
-pub use room::{Answering, DiskRoom, OthersRoom, RoomAnswers};
+pub use free_space::{DiskSpaceReport, PeerSpacePoll, ResponderState, SpaceResponder};
+pub use identity::{BootstrapIds, added_member_id, founding, recovered_cluster_id};
+pub use reach::{Path, PeerAnnouncement, PeerConnections, Reach};
 pub use rows::RowError;
 pub(crate) use rows::{IN_PARTS, removed_key};
 pub(crate) use succession::best_successor;

@@ -12,7 +12,7 @@
 //!
 //! Both the server's peer transport and the simulator's network use this module. To send to `id`:
 //! 1. `Reach::ids` must contain `id`, or nothing is sent;
-//! 2. `Lines::path` selects the connection; with `None`, the peer is reported as unreachable;
+//! 2. `PeerConnections::path` selects the connection; with `None`, the peer is reported as unreachable;
 //! 3. `Reach::urls` gives the URLs to keep dialling while there is no outbound connection. A change of URLs closes no
 //!    connection.
 
@@ -29,20 +29,20 @@ const URL_BYTES_MAX: usize = 4096;
 
 /// The data that a caller sends about itself after connecting, and again when its configuration has changed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Word {
+pub struct PeerAnnouncement {
     /// Index of the configuration that contains the URLs.
     pub index: Index,
     pub urls: Vec<String>,
 }
 
-impl Word {
+impl PeerAnnouncement {
     /// The announcement that member `this` sends to a peer that last received the configuration with index `last_sent`.
     /// `None` if nothing has changed, or if `this` is not yet in its own configuration, as when a joining member first
     /// connects.
-    pub fn new(this: MemberId, membership: &Membership, last_sent: Option<Index>) -> Option<Word> {
+    pub fn new(this: MemberId, membership: &Membership, last_sent: Option<Index>) -> Option<PeerAnnouncement> {
         let index = membership.index();
         let member = membership.get(this).filter(|_| last_sent != Some(index))?;
-        Some(Word { index, urls: member.peer_urls.clone() })
+        Some(PeerAnnouncement { index, urls: member.peer_urls.clone() })
     }
 }
 
@@ -50,12 +50,12 @@ impl Word {
 struct Caller {
     /// Identifies the connection, so that closing an older connection does not remove this entry.
     visit: u64,
-    word: Word,
+    word: PeerAnnouncement,
 }
 
 /// The open connections between this member and a peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Lines {
+pub struct PeerConnections {
     /// There is an outbound connection.
     pub dialled: bool,
     /// There is an inbound connection on which the peer accepts frames: both sides use peer protocol 4 or later.
@@ -69,13 +69,13 @@ pub enum Path {
     Accepted,
 }
 
-impl Lines {
+impl PeerConnections {
     /// The single connection for all messages to the peer, so that they arrive in order. The outbound connection is
     /// preferred, because then the configuration determines the peer, rather than a caller that claims its id.
     pub fn path(self) -> Option<Path> {
         match self {
-            Lines { dialled: true, .. } => Some(Path::Dialled),
-            Lines { accepted: true, .. } => Some(Path::Accepted),
+            PeerConnections { dialled: true, .. } => Some(Path::Dialled),
+            PeerConnections { accepted: true, .. } => Some(Path::Accepted),
             _ => None,
         }
     }
@@ -91,7 +91,7 @@ pub struct Reach {
 impl Reach {
     /// Records a caller's URLs, replacing earlier ones, and returns an id for this connection. Returns `None` if there
     /// are too many callers or URLs; the caller's messages are then received but get no response.
-    pub fn arrived(&mut self, id: MemberId, word: Word) -> Option<u64> {
+    pub fn arrived(&mut self, id: MemberId, word: PeerAnnouncement) -> Option<u64> {
         let is_one_too_many = self.callers.len() >= CALLERS_MAX && !self.callers.contains_key(&id);
         let bytes: usize = word.urls.iter().map(String::len).sum();
         if is_one_too_many || word.urls.len() > URLS_MAX || bytes > URL_BYTES_MAX {
@@ -140,8 +140,8 @@ mod tests {
         Membership::seeded(members.iter().map(member))
     }
 
-    fn word(index: Index, url: &str) -> Word {
-        Word { index, urls: vec![url.to_owned()] }
+    fn word(index: Index, url: &str) -> PeerAnnouncement {
+        PeerAnnouncement { index, urls: vec![url.to_owned()] }
     }
 
     fn shown(reach: &Reach, membership: &Membership) -> Vec<(MemberId, String)> {
@@ -163,8 +163,8 @@ mod tests {
     #[test]
     fn a_caller_without_urls_is_reached_at_its_configured_urls() {
         let mut reach = Reach::default();
-        reach.arrived(2, Word { index: 9, urls: Vec::new() }).unwrap();
-        reach.arrived(3, Word { index: 9, urls: Vec::new() }).unwrap();
+        reach.arrived(2, PeerAnnouncement { index: 9, urls: Vec::new() }).unwrap();
+        reach.arrived(3, PeerAnnouncement { index: 9, urls: Vec::new() }).unwrap();
         assert_eq!(shown(&reach, &membership(&[(1, "a"), (2, "b")])), [(2, "b".into())]);
     }
 
@@ -181,7 +181,7 @@ mod tests {
 
     #[test]
     fn the_inbound_connection_is_used_while_there_is_no_outbound_one() {
-        let path = |dialled, accepted| Lines { dialled, accepted }.path();
+        let path = |dialled, accepted| PeerConnections { dialled, accepted }.path();
         assert_eq!([path(true, true), path(true, false)], [Some(Path::Dialled); 2]);
         assert_eq!([path(false, true), path(false, false)], [Some(Path::Accepted), None]);
     }
@@ -189,16 +189,16 @@ mod tests {
     #[test]
     fn a_member_announces_its_urls_once_per_configuration_that_contains_it() {
         let both = membership(&[(1, "a"), (2, "b")]);
-        assert_eq!(Word::new(2, &both, None), Some(word(2, "b")));
-        assert_eq!(Word::new(2, &both, Some(1)), Some(word(2, "b")));
-        assert_eq!(Word::new(2, &both, Some(2)), None);
-        assert_eq!(Word::new(3, &both, None), None);
+        assert_eq!(PeerAnnouncement::new(2, &both, None), Some(word(2, "b")));
+        assert_eq!(PeerAnnouncement::new(2, &both, Some(1)), Some(word(2, "b")));
+        assert_eq!(PeerAnnouncement::new(2, &both, Some(2)), None);
+        assert_eq!(PeerAnnouncement::new(3, &both, None), None);
     }
 
     #[test]
     fn the_number_of_remembered_callers_and_urls_is_limited() {
         let mut reach = Reach::default();
-        let urls = |count| Word { index: 3, urls: vec![String::new(); count] };
+        let urls = |count| PeerAnnouncement { index: 3, urls: vec![String::new(); count] };
         for id in 0..CALLERS_MAX as u64 {
             assert!(reach.arrived(id, urls(0)).is_some());
         }

@@ -4,6 +4,7 @@
 //! The semantics follow etcd's mvcc store; the layout is specific to Quorate (`keys`, `rows`). The watermark is the
 //! compact revision.
 
+mod compaction_hashes;
 mod count_index;
 mod crc;
 mod events;
@@ -25,8 +26,9 @@ mod sweep;
 pub(crate) mod txn;
 mod versions;
 pub(crate) mod walk;
-mod witness;
 
+pub use crate::compat::in_mvcc::*;
+pub use compaction_hashes::CompactionHashes;
 pub use count_index::{Count, CountIndex, CountLimits};
 pub use events::{
     Change, Event, EventKind, EventLimits, Events, Interest, LeftOut, events, events_where, value_before,
@@ -48,7 +50,6 @@ pub use size::{BASE_BYTES, logical_bytes};
 pub use sweep::{Position, Sweep, sweep};
 pub use txn::{is_read_only, is_serializable, txn_read};
 pub use versions::{Version, Wanted, versions};
-pub use witness::Witness;
 
 use quorate_api::Error as ApiError;
 

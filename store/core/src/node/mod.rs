@@ -16,7 +16,6 @@
 
 mod alone;
 mod apply;
-mod cut;
 mod fence;
 mod flush;
 mod persist;
@@ -26,6 +25,7 @@ mod snapshot;
 mod space;
 #[cfg(test)]
 mod tests;
+mod truncate;
 
 pub use flush::FlushPolicy;
 pub use propose::{Payload, Proposal};

@@ -2,24 +2,25 @@
 //!
 //! Follows the Raft thesis (pre-vote 9.6, leadership transfer 3.10, ReadIndex 6.4, writing to the leader's disk in parallel 10.2.1).
 
-mod asked;
+mod bootstrap;
 mod clock;
 mod commits;
 mod convert;
 mod departure;
 mod fetch;
-mod founding;
 mod loss;
 mod message;
+mod snapshot_request;
 mod store;
 #[cfg(test)]
 mod tests;
 
+pub use crate::compat::in_replica::*;
 pub use crate::log::Progress;
+pub use bootstrap::{bootstrap_entry_data, first_group};
 pub use clock::ELECTION_TICKS_MAX;
 pub use departure::Departure;
 pub use fetch::{LOG_READS_MAX, LogRange};
-pub use founding::{first_group, founding_entry_data};
 pub use loss::Loss;
 pub use message::{DecodeError, Message};
 pub use store::{LogReadError, LogReader};
@@ -157,7 +158,7 @@ pub struct Replica {
     heard_commit: Index,
     /// The commit index has not yet been broadcast to the followers (`commits`).
     commit_deferred: bool,
-    asked: asked::Asked,
+    asked: snapshot_request::Asked,
     /// See `set_installing`.
     installing: bool,
     log_reports: loss::LogReports,
@@ -203,7 +204,7 @@ impl Replica {
             announced: 0,
             heard_commit: 0,
             commit_deferred: false,
-            asked: asked::Asked::default(),
+            asked: snapshot_request::Asked::default(),
             installing: false,
             log_reports: loss::LogReports::default(),
         };

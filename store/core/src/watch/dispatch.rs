@@ -42,17 +42,21 @@ pub enum Woken {
 
 /// The revisions of one step. They are copied from the ring, so that the ring is not locked during the search for streams.
 #[derive(Debug)]
-pub struct Look {
+pub struct DispatchBatch {
     from: i64,
     blocks: Option<Vec<Arc<Block>>>,
     tail: i64,
 }
 
-impl Look {
+impl DispatchBatch {
     /// The revisions after `dispatched`, the revision up to which streams have been woken.
-    pub fn after(dispatched: i64, ring: &Ring) -> Look {
+    pub fn after(dispatched: i64, ring: &Ring) -> DispatchBatch {
         let from = dispatched + 1;
-        Look { from, blocks: ring.range(from, i64::MAX, DISPATCH_REVISIONS_MAX, usize::MAX), tail: ring.tail() }
+        DispatchBatch {
+            from,
+            blocks: ring.range(from, i64::MAX, DISPATCH_REVISIONS_MAX, usize::MAX),
+            tail: ring.tail(),
+        }
     }
 
     /// Calls `wake` for every stream that needs new revisions, with the first and the last of them. Returns the revision that was reached;
@@ -91,7 +95,7 @@ mod tests {
         let mut ring = Ring::new(1, Limits::DEFAULT);
         ring.leave_out(&LeftOut { revision: 2, first: "c".into(), last: "d".into() });
         let mut woken = Vec::new();
-        let through = Look::after(1, &ring).wake(&ranges, |who, first, last| woken.push((who, first, last)));
+        let through = DispatchBatch::after(1, &ring).wake(&ranges, |who, first, last| woken.push((who, first, last)));
         woken.sort_by_key(|(who, ..)| *who == Woken::Stream(2));
         assert_eq!(woken, [(Woken::Stream(1), 2, 2), (Woken::Stream(2), 2, 2)]);
         assert_eq!(through, Some(2));

@@ -12,6 +12,7 @@
 
 mod dispatch;
 mod event;
+mod event_chunk;
 mod feed;
 mod index;
 mod message;
@@ -21,10 +22,11 @@ mod recent;
 mod ring;
 mod session;
 mod stream;
-mod stretch;
 
-pub use dispatch::{Look, Wanted, Woken};
+pub use crate::compat::in_watch::*;
+pub use dispatch::{DispatchBatch, Wanted, Woken};
 pub use event::{Block, Encoded};
+pub use event_chunk::{EventChunk, EventChunkCache};
 pub use feed::{Feed, Published, encode};
 pub use index::IntervalIndex;
 pub use message::{CONTROL_BYTES, Message, Picked, fragments, take_back_parts};
@@ -37,4 +39,3 @@ pub use stream::{
     Admitted, Created, Delivery, MESSAGE_REVISIONS_MAX, NO_WATCH_ID, Now, Progress, Progressed, Rejection, Removed,
     Stream,
 };
-pub use stretch::{Stretch, Stretches};

@@ -1,5 +1,7 @@
 //! Opens connections for the channel, trying the endpoints one at a time until one responds.
 
+pub use crate::compat::in_client_connector::*;
+
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -14,8 +16,8 @@ use tokio::net::{TcpStream, UnixStream};
 use tokio_rustls::TlsConnector;
 use tonic::transport::Endpoint;
 
-use super::secured::Secured;
-use super::{Error, Options, greeting, tls};
+use super::tls_stream::Secured;
+use super::{Error, Options, preface, tls};
 
 /// A connection over TCP or a Unix socket, with or without TLS.
 pub trait Duplex: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -54,12 +56,12 @@ pub struct Connector {
 
 /// A handle that reports which endpoint a channel is connected to.
 #[derive(Debug, Clone)]
-pub struct Answering {
+pub struct CurrentEndpoint {
     targets: Arc<[Target]>,
     last: Arc<AtomicUsize>,
 }
 
-impl Answering {
+impl CurrentEndpoint {
     /// The index and the name of the endpoint that responded last.
     pub fn endpoint(&self) -> (usize, &str) {
         let last = self.last.load(Ordering::Relaxed);
@@ -105,8 +107,8 @@ impl Connector {
     }
 
     /// A handle to the current endpoint that stays valid after the connector is moved into a channel.
-    pub fn answering(&self) -> Answering {
-        Answering { targets: self.targets.clone(), last: self.last.clone() }
+    pub fn answering(&self) -> CurrentEndpoint {
+        CurrentEndpoint { targets: self.targets.clone(), last: self.last.clone() }
     }
 
     /// The connector as the service that tonic requires.
@@ -140,7 +142,7 @@ impl Connector {
 
     async fn dial(&self, target: &Target) -> io::Result<Stream> {
         let stream = self.open(target).await?;
-        if self.awaits_preface { greeting::exchange(stream).await } else { Ok(stream) }
+        if self.awaits_preface { preface::exchange(stream).await } else { Ok(stream) }
     }
 
     async fn open(&self, target: &Target) -> io::Result<Stream> {

@@ -10,7 +10,7 @@ use tokio_stream::StreamExt;
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Request, Status, Streaming};
 
-use super::{Client, Options, may_pass, reconnect};
+use super::{Client, Options, is_transient, reconnect};
 
 /// Delay before a broken stream is reopened. Retries continue until the user interrupts them: a watch outlives any
 /// outage.
@@ -69,7 +69,7 @@ impl Events {
                         return Ok(response);
                     }
                 }
-                Err(status) if may_pass(&status) => {
+                Err(status) if is_transient(&status) => {
                     self.stream = None;
                     tokio::time::sleep(REOPEN_PAUSE).await;
                     reconnect(&mut self.client, &mut self.options).await;

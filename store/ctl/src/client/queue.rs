@@ -2,6 +2,8 @@
 //! leads. Keys and order match the `concurrency` package of etcd's Go client, so that the two clients exclude each
 //! other.
 
+pub use crate::compat::in_client_queue::*;
+
 use bytes::Bytes;
 use quorate_api::etcdserverpb::range_request::{SortOrder, SortTarget};
 use quorate_api::etcdserverpb::{PutRequest, RangeRequest, RangeResponse};
@@ -22,20 +24,20 @@ pub async fn first(client: &Client, prefix: &Bytes) -> Result<RangeResponse, Sta
 }
 
 /// A session's entry in a queue.
-pub struct Place {
+pub struct QueueEntry {
     prefix: Bytes,
     key: Bytes,
     created: i64,
 }
 
-impl Place {
+impl QueueEntry {
     /// Joins the end of the queue with a session's lease, which must not be in this queue yet.
-    pub async fn take(client: &Client, lease: i64, name: &[u8], value: Bytes) -> Result<Place, Status> {
+    pub async fn take(client: &Client, lease: i64, name: &[u8], value: Bytes) -> Result<QueueEntry, Status> {
         let prefix = prefix(name);
         let key = Bytes::from([&prefix[..], format!("{lease:x}").as_bytes()].concat());
         let request = PutRequest { key: key.clone(), value, lease, ..PutRequest::default() };
         let header = client.kv().put(request).await?.into_inner().header;
-        Ok(Place { prefix, key, created: header.unwrap_or_default().revision })
+        Ok(QueueEntry { prefix, key, created: header.unwrap_or_default().revision })
     }
 
     /// Waits until every older key is deleted, and returns this entry's key, which is missing if the session expired

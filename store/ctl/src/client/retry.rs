@@ -74,7 +74,7 @@ async fn repeat<T>(mut read: impl AsyncFnMut() -> Result<T, Status>, pause: Dura
 }
 
 /// Whether the error is transient: the connection broke, or the member cannot serve at the moment.
-pub fn may_pass(status: &Status) -> bool {
+pub fn is_transient(status: &Status) -> bool {
     let broke_here = std::error::Error::source(status).is_some();
     broke_here || matches!(status.code(), Code::Unavailable | Code::Internal)
 }

@@ -7,7 +7,7 @@ use tokio::time::{Instant, timeout};
 use super::signals::Signals;
 use super::{Context, connect};
 use crate::Error;
-use crate::client::queue::Place;
+use crate::client::queue::QueueEntry;
 use crate::client::session::Session;
 use crate::client::{Client, call_any};
 
@@ -35,7 +35,7 @@ impl Turn<'_> {
     pub async fn reach(&mut self, name: &[u8], value: Bytes, expired: &'static str) -> Result<RangeResponse, Error> {
         let Turn { context, client, session, signals } = self;
         let (lease, options) = (session.lease(), &context.settings.client);
-        let reached = async { Place::take(client, lease, name, value).await?.reached(client, options).await };
+        let reached = async { QueueEntry::take(client, lease, name, value).await?.reached(client, options).await };
         let response = tokio::select! {
             response = reached => response?,
             () = session.expired() => return Err(Error::SessionExpired(expired)),

@@ -6,12 +6,12 @@ use std::process::{Command, Output};
 use std::time::Instant;
 
 use nix::sys::signal::Signal;
+use quorate_testkit::SmallDisk;
 use serde_json::Value;
 
 use super::place::{PATIENCE, Place, assert_same, revision};
 use super::s3::S3;
 use super::side::{Side, new_folder, quoratectl};
-use super::small_disk::SmallDisk;
 
 /// Text that cannot be compressed much.
 fn noise(seed: u64, bytes: usize) -> String {

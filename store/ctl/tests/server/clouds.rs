@@ -4,19 +4,20 @@
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::path::Path;
-use std::process::{Child, ChildStdout, Command, Stdio};
+use std::process::{ChildStdout, Command, Stdio};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use nix::sys::signal::Signal;
 use object_store::azure::{AzureAccessKey, AzureAuthorizer, AzureCredential};
 use object_store::client::{HttpRequest, HttpRequestBody};
+use quorate_testkit::{Process, free_address, tool_path};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use super::place::{Place, assert_same, revision};
 use super::s3::{BUCKET, S3};
-use super::side::{Side, azurite, free_address, quoratectl, tool};
+use super::side::{Side, azurite, quoratectl};
 
 /// A bucket, with two misconfigured variants.
 struct Cloud {
@@ -63,7 +64,7 @@ fn holds_backups(cloud: &Cloud) {
 
 /// A server that is killed at the end of the test.
 struct Server {
-    process: Child,
+    _process: Process,
     /// Kept open but not read after startup; the server prints little.
     _said: BufReader<ChildStdout>,
     folder: TempDir,
@@ -75,21 +76,14 @@ impl Server {
         let folder = tempfile::tempdir().unwrap();
         let address = free_address();
         let mut command = command(&address, folder.path());
-        let mut process = command.current_dir(folder.path()).stdout(Stdio::piped()).spawn().unwrap();
+        let mut process = Process::spawn(command.current_dir(folder.path()).stdout(Stdio::piped()));
         let mut said = BufReader::new(process.stdout.take().unwrap());
         let mut line = String::new();
         while !line.contains("listens on") {
             line.clear();
             assert!(said.read_line(&mut line).unwrap() > 0, "{command:?} has ended");
         }
-        (Server { process, _said: said, folder }, address)
-    }
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
+        (Server { _process: process, _said: said, folder }, address)
     }
 }
 
@@ -106,7 +100,7 @@ fn a_bucket_of_amazon_holds_backups() {
 #[test]
 fn a_bucket_of_google_holds_backups_and_machines_of_its_cloud_need_no_key() {
     let (server, address) = Server::start(|address, folder| {
-        let mut command = Command::new(tool("fake-gcs-server"));
+        let mut command = Command::new(tool_path("fake-gcs-server"));
         command.args(["-address", address, "-bucket", BUCKET, "-keys"]).arg(folder);
         command
     });

@@ -1,9 +1,10 @@
 //! A backup that takes longer than the command timeout and than its JWT is valid.
 
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use quorate_api::etcdserverpb::RangeRequest;
+use quorate_testkit::{PEER, Process, free_address, quorate_path};
 use quoratectl::client::{Client, Credentials, Options};
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
@@ -12,16 +13,7 @@ use tonic::Code;
 
 use super::place::PATIENCE;
 use super::s3::{BUCKET, S3};
-use super::side::{PEER, free_address, quoratectl};
-
-struct Member(Child);
-
-impl Drop for Member {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
+use super::side::quoratectl;
 
 /// Returns when a token that is issued now has expired, and with it all earlier ones.
 async fn await_expiry(address: &str) {
@@ -40,12 +32,12 @@ async fn an_etcd_snapshot_is_stored_after_the_token_has_expired_during_the_backu
     let (s3, directory, address) = (S3::start(), tempfile::tempdir().unwrap(), free_address());
     std::fs::write(directory.path().join("key"), "the secret that signs tokens").unwrap();
     let url = format!("http://{address}");
-    let mut member = Command::new(quoratectl().with_file_name("quorate"));
+    let mut member = Command::new(quorate_path());
     member.env_clear().current_dir(directory.path()).stdout(Stdio::null()).stderr(Stdio::null());
     member.args(["--name=a", "--listen-client-urls", &url, "--advertise-client-urls", &url]);
     member.args(["--listen-peer-urls=http://127.0.0.1:0", "--initial-advertise-peer-urls", PEER]);
     member.args([&format!("--initial-cluster=a={PEER}"), "--bcrypt-cost=4"]);
-    let _member = Member(member.arg("--auth-token=jwt,sign-method=HS256,priv-key=key,ttl=5s").spawn().unwrap());
+    let _member = Process::spawn(member.arg("--auth-token=jwt,sign-method=HS256,priv-key=key,ttl=5s"));
     let command = |arguments: &[&str]| {
         let mut command = tokio::process::Command::new(quoratectl());
         command.env_clear().kill_on_drop(true).args(["--endpoints", &address]).args(arguments);

@@ -8,11 +8,12 @@ use std::process::{Command, Output};
 use std::time::Instant;
 
 use nix::sys::signal::Signal;
+use quorate_testkit::free_address;
 use serde_json::Value;
 
 use super::place::{PATIENCE, Place, revision};
 use super::s3::S3;
-use super::side::{Running, Side, free_address, quoratectl};
+use super::side::{Running, Side, quoratectl};
 
 /// The status line and the JSON body of a response; `None` while the endpoint is not listening.
 fn fetch(address: &str, path: &str) -> Option<(String, Value)> {

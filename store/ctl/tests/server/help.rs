@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::process::Command;
 
-use super::side::{etcdctl, quoratectl, tool};
+use quorate_testkit::tool_path;
+
+use super::side::{etcdctl, quoratectl};
 
 /// The known differences, with their reasons.
 const EXCEPTIONS: &[(&str, &str)] = &[
@@ -90,7 +92,7 @@ fn every_command_and_flag_of_etcds_tools_is_known() {
     let mut different = BTreeSet::new();
     let (commands, flags) = compare("etcdctl", &etcdctl(), &mut different);
     assert!(commands > 50 && flags > 100, "only {commands} commands and {flags} flags were found");
-    let (commands, flags) = compare("etcdutl", &tool("etcdutl"), &mut different);
+    let (commands, flags) = compare("etcdutl", &tool_path("etcdutl"), &mut different);
     assert!(commands > 8 && flags > 30, "only {commands} commands and {flags} flags were found");
     let expected: BTreeSet<String> = EXCEPTIONS.iter().map(|(place, _)| (*place).to_owned()).collect();
     assert_eq!(different, expected, "left: the actual differences; right: the known ones");

@@ -11,14 +11,10 @@ mod follow;
 mod help;
 mod mirror;
 mod place;
-#[path = "../../../server/tests/common/ports.rs"]
-mod ports;
 mod queue;
 mod reader;
 mod s3;
 mod side;
-#[path = "../../../server/tests/cluster/small_disk.rs"]
-mod small_disk;
 mod snapshot;
 mod timelines;
 

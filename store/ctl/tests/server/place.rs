@@ -7,11 +7,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quorate_backup::{Access, Archive};
+use quorate_testkit::PEER;
 use serde_json::Value;
 use tempfile::TempDir;
 
 use super::s3::{BUCKET, S3};
-use super::side::{PEER, Side, new_folder};
+use super::side::{Side, new_folder};
 
 /// Timeout for events that should happen soon, even on a busy machine.
 pub const PATIENCE: Duration = Duration::from_secs(180);
@@ -111,7 +112,7 @@ impl Place {
     pub fn first_keys(&self, name: &str) -> PathBuf {
         let access =
             Access { environment: BTreeMap::new(), instance_credentials: false, patience: PATIENCE, tell: |_| {} };
-        let place = Arc::new(quorate_backup::Place::open(&self.url, &access).unwrap());
+        let place = Arc::new(quorate_backup::Destination::open(&self.url, &access).unwrap());
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         let manifest = runtime.block_on(async {
             let archive = Archive::all(&place, None).await.unwrap().remove(0);

@@ -2,20 +2,17 @@
 
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::process::{Command, Stdio};
+use std::time::Instant;
 
 use nix::sys::signal::Signal;
-use nix::unistd::Pid;
+use quorate_testkit::{PATIENCE, Process, free_address, tool_path};
 use tempfile::TempDir;
 
-use super::side::{free_address, tool};
-
-const READY_TIMEOUT: Duration = Duration::from_secs(180);
 pub const BUCKET: &str = "backups";
 
 pub struct S3 {
-    server: Child,
+    server: Process,
     pub address: String,
     folder: TempDir,
 }
@@ -33,23 +30,19 @@ impl S3 {
 
     /// Starts it again, at the same address and with the same objects, but with another secret.
     pub fn restart(&mut self, secret: &str) {
-        self.server.kill().unwrap();
-        self.server.wait().unwrap();
+        self.server.kill();
         self.server = S3::serve(&self.address, self.folder.path(), secret);
     }
 
-    fn serve(address: &str, folder: &Path, secret: &str) -> Child {
-        let server = Command::new(tool("versitygw"))
+    fn serve(address: &str, folder: &Path, secret: &str) -> Process {
+        let mut command = Command::new(tool_path("versitygw"));
+        command
             .args(["--access=somebody", &format!("--secret={secret}"), "--quiet", "--port", address, "posix"])
             .arg("--sidecar")
             .arg(folder.join("attributes"))
-            .arg(folder.join("buckets"))
-            .env_clear()
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .spawn()
-            .unwrap();
-        let deadline = Instant::now() + READY_TIMEOUT;
+            .arg(folder.join("buckets"));
+        let server = Process::spawn(command.env_clear().stdout(Stdio::null()).stderr(Stdio::null()));
+        let deadline = Instant::now() + PATIENCE;
         while TcpStream::connect(address).is_err() {
             assert!(Instant::now() < deadline, "the server of S3 does not listen at {address}");
         }
@@ -72,13 +65,6 @@ impl S3 {
 
     /// Sends a signal, for example SIGSTOP and SIGCONT to make it slow.
     pub fn signal(&self, signal: Signal) {
-        quorate_harness::signal(Pid::from_raw(self.server.id().cast_signed()), signal).unwrap();
-    }
-}
-
-impl Drop for S3 {
-    fn drop(&mut self) {
-        let _ = self.server.kill();
-        let _ = self.server.wait();
+        self.server.signal(signal);
     }
 }

@@ -2,26 +2,15 @@
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::path::{Path, PathBuf};
-use std::process::{Child, ChildStdout, Command, Output, Stdio};
+use std::process::{ChildStdout, Command, Output, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-
-use crate::ports::free_port;
-
-/// A start takes well under a second; a machine that is busy with other tests may need longer.
-const READY_TIMEOUT: Duration = Duration::from_secs(180);
-
-/// The same peer URL gives both sides the same ids. No other member joins.
-pub const PEER: &str = "http://127.0.0.1:1";
-
-/// An address for a server that starts listening later. With port 0, the OS could give the same port to several of
-/// them.
-pub fn free_address() -> String {
-    format!("127.0.0.1:{}", free_port())
-}
+use quorate_testkit::{
+    PATIENCE, Process, cached, etcd_path, free_address, quorate_path, single_member_flags, tool_path,
+};
 
 /// The path of a directory that does not exist yet.
 pub fn new_folder(name: &str) -> PathBuf {
@@ -32,27 +21,9 @@ pub fn new_folder(name: &str) -> PathBuf {
     folder
 }
 
-/// A file that `make setup` has built, by its path in the cache.
-fn built(path: &str) -> PathBuf {
-    let cache = std::env::var_os("QUORATE_CACHE").map(PathBuf::from).unwrap_or_else(|| {
-        let home = PathBuf::from(std::env::var_os("HOME").unwrap());
-        std::env::var_os("XDG_CACHE_HOME").map_or_else(|| home.join(".cache"), PathBuf::from).join("quorate")
-    });
-    found(cache.join(path), "run `make setup`")
-}
-
-pub fn tool(name: &str) -> PathBuf {
-    built(&format!("tools/bin/{name}"))
-}
-
 /// The script of Azurite's blob service, which Node.js runs.
 pub fn azurite() -> PathBuf {
-    built("clients/azurite/node_modules/azurite/dist/src/blob/main.js")
-}
-
-fn found(path: PathBuf, remedy: &str) -> PathBuf {
-    assert!(path.exists(), "{} is missing: {remedy}", path.display());
-    path
+    cached("clients/azurite/node_modules/azurite/dist/src/blob/main.js")
 }
 
 pub fn quoratectl() -> PathBuf {
@@ -60,13 +31,13 @@ pub fn quoratectl() -> PathBuf {
 }
 
 pub fn etcdctl() -> PathBuf {
-    tool("etcdctl")
+    tool_path("etcdctl")
 }
 
 /// A server and the client that goes with it.
 pub struct Side {
     program: PathBuf,
-    server: Child,
+    server: Process,
     folder: PathBuf,
     client: PathBuf,
     pub address: String,
@@ -76,24 +47,21 @@ pub struct Side {
 
 impl Side {
     pub fn quorate() -> Side {
-        let client = quoratectl();
-        let server = found(client.with_file_name("quorate"), "build it first: `scripts/cargo build -p quorate`");
-        Side::start("quorate", &server, &client)
+        Side::start("quorate", &quorate_path(), &quoratectl())
     }
 
     pub fn etcd() -> Side {
-        Side::start("etcd", &tool("etcd"), &etcdctl())
+        Side::start("etcd", &etcd_path(), &etcdctl())
     }
 
     /// An etcd server with `quoratectl` as its client.
     pub fn etcd_with_quoratectl() -> Side {
-        Side::start("etcd", &tool("etcd"), &quoratectl())
+        Side::start("etcd", &etcd_path(), &quoratectl())
     }
 
-    /// Starts Quorate on the data directory of a restore for a member `a` at [`PEER`].
+    /// Starts Quorate on the data directory of a restore for a member `a` at [`quorate_testkit::PEER`].
     pub fn quorate_on(folder: PathBuf) -> Side {
-        let client = quoratectl();
-        Side::start_on("quorate", &client.with_file_name("quorate"), &client, folder)
+        Side::start_on("quorate", &quorate_path(), &quoratectl(), folder)
     }
 
     fn start(name: &str, program: &Path, client: &Path) -> Side {
@@ -105,27 +73,17 @@ impl Side {
         let server = Side::spawn(program, &folder, &address, &[]);
         let (program, client) = (program.to_owned(), client.to_owned());
         let side = Side { program, server, folder, client, address, lease: String::new() };
-        let deadline = Instant::now() + READY_TIMEOUT;
+        let deadline = Instant::now() + PATIENCE;
         while !side.command(&["endpoint", "health"]).output().unwrap().status.success() {
             assert!(Instant::now() < deadline, "{name} is not ready");
         }
         side
     }
 
-    fn spawn(program: &Path, folder: &Path, address: &str, flags: &[&str]) -> Child {
-        let url = format!("http://{address}");
-        Command::new(program)
-            .args(["--name=a", "--data-dir"])
-            .arg(folder)
-            .args(["--listen-client-urls", &url, "--advertise-client-urls", &url])
-            .args(["--listen-peer-urls", "http://127.0.0.1:0", "--initial-advertise-peer-urls", PEER])
-            .args(["--initial-cluster", &format!("a={PEER}")])
-            .args(flags)
-            .env_clear()
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .spawn()
-            .unwrap()
+    fn spawn(program: &Path, folder: &Path, address: &str, flags: &[&str]) -> Process {
+        let mut command = Command::new(program);
+        command.args(single_member_flags(folder, &format!("http://{address}"))).args(flags);
+        Process::spawn(command.env_clear().stdout(Stdio::null()).stderr(Stdio::null()))
     }
 
     /// Kills the server and starts it again, at the same address and on the same data.
@@ -140,8 +98,7 @@ impl Side {
 
     /// The same with more flags.
     pub fn restart_with(&mut self, flags: &[&str], change: impl FnOnce(&Path)) {
-        self.server.kill().unwrap();
-        self.server.wait().unwrap();
+        self.server.kill();
         change(&self.folder);
         self.server = Side::spawn(&self.program, &self.folder, &self.address, flags);
     }
@@ -197,7 +154,7 @@ impl Side {
         variables: &[(&'static str, String)],
     ) -> Running {
         let mut command = self.command_of(client, arguments);
-        let mut child = command.envs(variables.iter().cloned()).stderr(Stdio::inherit()).spawn().unwrap();
+        let mut child = Process::spawn(command.envs(variables.iter().cloned()).stderr(Stdio::inherit()));
         let out = BufReader::new(child.stdout.take().unwrap());
         Running { child, out }
     }
@@ -254,15 +211,14 @@ fn blank_word(word: &str) -> &str {
 
 impl Drop for Side {
     fn drop(&mut self) {
-        let _ = self.server.kill();
-        let _ = self.server.wait();
+        self.server.kill();
         let _ = std::fs::remove_dir_all(&self.folder);
     }
 }
 
 /// A command that runs until it is interrupted.
 pub struct Running {
-    child: Child,
+    child: Process,
     out: BufReader<ChildStdout>,
 }
 
@@ -279,13 +235,6 @@ impl Running {
         kill(Pid::from_raw(self.child.id().cast_signed()), signal).unwrap();
         let mut rest = String::new();
         self.out.read_to_string(&mut rest).unwrap();
-        (self.child.wait().unwrap().code(), rest)
-    }
-}
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        (self.child.exit_code(), rest)
     }
 }

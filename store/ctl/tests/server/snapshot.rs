@@ -6,8 +6,9 @@ use std::path::Path;
 use std::process::{Command, Output};
 
 use nix::pty::openpty;
+use quorate_testkit::tool_path;
 
-use super::side::{Side, etcdctl, quoratectl, tool};
+use super::side::{Side, etcdctl, quoratectl};
 
 /// The exit code, standard output and standard error of a command.
 fn said(program: &Path, arguments: &[&str]) -> (Option<i32>, String, String) {
@@ -40,7 +41,7 @@ fn snapshots_are_saved_and_described_as_etcds_tools_do_it() {
     theirs.run(&["snapshot", "save", &theirs_file], "");
     let (damaged, missing) = (file("damaged"), file("missing"));
     std::fs::write(&damaged, "no database").unwrap();
-    let etcdutl = tool("etcdutl");
+    let etcdutl = tool_path("etcdutl");
     for file in [&ours_file, &theirs_file, &damaged, &missing] {
         for format in ["simple", "table", "json", "fields", "protobuf"] {
             let arguments = ["snapshot", "status", file, "-w", format];

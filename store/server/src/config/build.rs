@@ -15,7 +15,7 @@ use super::table::{ALL_BETA, SET_MEMBER_LOCAL_ADDRESS};
 use super::url::{self, Url};
 use super::value;
 use super::{
-    Access, Config, Founding, Gate, InitialMember, Keepalive, Log, LogFormat, LogOutput, Rotation, Traces, Warning,
+    Access, BootstrapMode, Config, Gate, InitialMember, Keepalive, Log, LogFormat, LogOutput, Rotation, Traces, Warning,
 };
 use crate::config::{Hosts, Origins};
 
@@ -130,15 +130,15 @@ impl Config {
     /// # Errors
     /// [`Error::NameNotInCluster`], [`Error::AdvertisedDiffers`] or [`Error::DuplicateUrl`].
     pub fn check_founding(&self) -> Result<(), Error> {
-        let (Founding::New { members, .. } | Founding::Existing { members, .. }) = &self.founding else {
+        let (BootstrapMode::New { members, .. } | BootstrapMode::Existing { members, .. }) = &self.founding else {
             return Ok(());
         };
         let Some(own) = members.iter().find(|member| member.name == self.name) else {
             return Err(Error::NameNotInCluster(self.name.clone()));
         };
-        refuse_duplicate_urls(members)?;
+        reject_duplicate_urls(members)?;
         // As in etcd, a joining member need not advertise the URLs that it was added with.
-        if matches!(self.founding, Founding::New { .. }) && own.peer_urls != self.advertise_peer_urls {
+        if matches!(self.founding, BootstrapMode::New { .. }) && own.peer_urls != self.advertise_peer_urls {
             return Err(Error::AdvertisedDiffers {
                 name: self.name.clone(),
                 cluster: join(&own.peer_urls),
@@ -153,7 +153,7 @@ impl Config {
 ///
 /// # Errors
 /// [`Error::DuplicateUrl`].
-pub fn refuse_duplicate_urls(members: &[InitialMember]) -> Result<(), Error> {
+pub fn reject_duplicate_urls(members: &[InitialMember]) -> Result<(), Error> {
     let mut owners = BTreeMap::new();
     for member in members {
         for url in &member.peer_urls {
@@ -296,7 +296,7 @@ fn keepalive(values: &Values) -> Keepalive {
     Keepalive { interval: interval.filter(|interval| !interval.is_zero() && !timeout.is_zero()), timeout }
 }
 
-fn founding(values: &Values, name: &str) -> Result<Founding, Error> {
+fn founding(values: &Values, name: &str) -> Result<BootstrapMode, Error> {
     let state = values.text("initial-cluster-state");
     let discovered = discovery::founding(values)?;
     if state == "await" {
@@ -306,7 +306,7 @@ fn founding(values: &Values, name: &str) -> Result<Founding, Error> {
         if values.urls("listen-admin-urls").is_empty() {
             return Err(Error::AwaitWithoutAdmin);
         }
-        return Ok(Founding::Await);
+        return Ok(BootstrapMode::Await);
     }
     if let Some(founding) = discovered {
         return Ok(founding);
@@ -317,8 +317,8 @@ fn founding(values: &Values, name: &str) -> Result<Founding, Error> {
     };
     let token = values.text("initial-cluster-token");
     Ok(match state.as_str() {
-        "new" => Founding::New { members, token },
-        _ => Founding::Existing { members, token },
+        "new" => BootstrapMode::New { members, token },
+        _ => BootstrapMode::Existing { members, token },
     })
 }
 

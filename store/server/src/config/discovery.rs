@@ -4,7 +4,7 @@ use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use super::Founding;
+use super::BootstrapMode;
 use super::error::Error;
 use super::parse::Values;
 use super::tls::Pair;
@@ -61,7 +61,7 @@ pub struct DnsCluster {
 }
 
 /// The discovery method that the flags select, if any.
-pub(super) fn founding(values: &Values) -> Result<Option<Founding>, Error> {
+pub(super) fn founding(values: &Values) -> Result<Option<BootstrapMode>, Error> {
     if values.text("discovery-fallback") != "exit" {
         return Err(Error::DiscoveryFallback);
     }
@@ -77,13 +77,13 @@ pub(super) fn founding(values: &Values) -> Result<Option<Founding>, Error> {
     let exists = values.text("initial-cluster-state") == "existing";
     if !domain.is_empty() {
         let (service_suffix, token) = (values.text("discovery-srv-name"), values.text("initial-cluster-token"));
-        return Ok(Some(Founding::Dns(DnsCluster { domain, service_suffix, token, exists })));
+        return Ok(Some(BootstrapMode::Dns(DnsCluster { domain, service_suffix, token, exists })));
     }
     // As in etcd, a member that joins an existing cluster does not use the discovery cluster.
     if endpoints.is_empty() || exists {
         return Ok(None);
     }
-    registry(values, token, &endpoints).map(|registry| Some(Founding::Register(Box::new(registry))))
+    registry(values, token, &endpoints).map(|registry| Some(BootstrapMode::Register(Box::new(registry))))
 }
 
 fn registry(values: &Values, token: String, endpoints: &[String]) -> Result<Registry, Error> {

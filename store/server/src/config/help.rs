@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use super::table::{Flag, GROUPS, Standing};
+use super::table::{Flag, GROUPS, Support};
 
 /// Width of a help line.
 const WIDTH: usize = 120;
@@ -42,7 +42,7 @@ pub fn help() -> String {
 }
 
 fn is_ignored(flag: &Flag) -> bool {
-    matches!(flag.standing, Standing::Inert(_))
+    matches!(flag.standing, Support::Inert(_))
 }
 
 fn head(flag: &Flag) -> String {
@@ -99,9 +99,9 @@ pub fn flags_doc() -> String {
             let variables: Vec<String> = flag.variables().iter().map(|name| format!("`{name}`")).collect();
             let default = if flag.default.is_empty() { String::new() } else { format!("`{}`", flag.default) };
             let (standing, meaning) = match flag.standing {
-                Standing::Etcd => ("etcd", flag.help.to_owned()),
-                Standing::Ours => ("Quorate only", flag.help.to_owned()),
-                Standing::Inert(reason) | Standing::Replaced(reason) => {
+                Support::Etcd => ("etcd", flag.help.to_owned()),
+                Support::Ours => ("Quorate only", flag.help.to_owned()),
+                Support::Inert(reason) | Support::Replaced(reason) => {
                     ("ignored", format!("{} In Quorate, {reason}.", flag.help))
                 }
             };

@@ -28,8 +28,9 @@ use std::time::Duration;
 
 use quorate_core::compactor::Keep;
 
+pub use crate::compat::in_config::*;
 pub use auth::{Jwt, SignMethod, Tokens};
-pub use build::{check_timers, initial_cluster, refuse_duplicate_urls};
+pub use build::{check_timers, initial_cluster, reject_duplicate_urls};
 pub use discovery::{DnsCluster, Registry, RegistryEndpoint, RegistryUser};
 pub use error::Error;
 pub use help::{USAGE, flags_doc, help};
@@ -39,7 +40,7 @@ pub use parse::environment;
 pub use timers::Timers;
 pub use url::Url;
 
-use parse::Asked;
+use parse::ParsedCommand;
 
 /// What the process is asked to do.
 #[derive(Debug)]
@@ -64,7 +65,7 @@ pub struct Config {
     pub listen_metrics_urls: Vec<Url>,
     pub advertise_peer_urls: Vec<Url>,
     pub advertise_client_urls: Vec<Url>,
-    pub founding: Founding,
+    pub founding: BootstrapMode,
     pub heartbeat: Duration,
     /// At least five heartbeats, below 50 s.
     pub election: Duration,
@@ -144,7 +145,7 @@ impl Config {
     /// Whether this process is managed by an operator, which bootstraps the cluster, admits and removes members, and
     /// queries their state.
     pub fn is_for_operator(&self) -> bool {
-        matches!(self.founding, Founding::Await) && self.admin.is_some()
+        matches!(self.founding, BootstrapMode::Await) && self.admin.is_some()
     }
 }
 
@@ -169,7 +170,7 @@ pub struct Access {
 
 /// How a server with an empty data directory enters a cluster. Ignored on later starts.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Founding {
+pub enum BootstrapMode {
     /// Bootstrap a cluster of these members.
     New { members: Vec<InitialMember>, token: String },
     /// Join the cluster of these members, to which this one was added.
@@ -430,10 +431,10 @@ pub fn read(
     environment: impl IntoIterator<Item = (String, String)>,
 ) -> Result<Request, Error> {
     Ok(match parse::parse(arguments, environment)? {
-        Asked::Serve(values) => Request::Serve(Box::new(Config::build(values)?)),
-        Asked::Help => Request::Print(help()),
-        Asked::Version => Request::Print(crate::version::text()),
-        Asked::FlagsDoc => Request::Print(flags_doc()),
+        ParsedCommand::Serve(values) => Request::Serve(Box::new(Config::build(values)?)),
+        ParsedCommand::Help => Request::Print(help()),
+        ParsedCommand::Version => Request::Print(crate::version::text()),
+        ParsedCommand::FlagsDoc => Request::Print(flags_doc()),
     })
 }
 

@@ -8,13 +8,13 @@ use std::time::Duration;
 use super::Warning;
 use super::error::Error;
 use super::file;
-use super::table::{self, ALL_ALPHA, ALL_BETA, Flag, GATES, LEGACY, Standing};
+use super::table::{self, ALL_ALPHA, ALL_BETA, Flag, GATES, LEGACY, Support};
 use super::url::Url;
 use super::value::{Effect, Gate, Kind, Value};
 
 /// What the command line asks for.
 #[derive(Debug)]
-pub enum Asked {
+pub enum ParsedCommand {
     Serve(Values),
     Help,
     Version,
@@ -63,7 +63,7 @@ pub fn environment(variables: impl IntoIterator<Item = (OsString, OsString)>) ->
 pub fn parse(
     arguments: impl IntoIterator<Item = String>,
     environment: impl IntoIterator<Item = (String, String)>,
-) -> Result<Asked, Error> {
+) -> Result<ParsedCommand, Error> {
     let mut values = Values { set: BTreeMap::new(), warnings: Vec::new(), from_file: false };
     if let Some(asked) = values.read_arguments(arguments)? {
         return Ok(asked);
@@ -78,11 +78,11 @@ pub fn parse(
         None => values.read_environment(environment)?,
     }
     values.check_standing()?;
-    Ok(Asked::Serve(values))
+    Ok(ParsedCommand::Serve(values))
 }
 
 impl Values {
-    fn read_arguments(&mut self, arguments: impl IntoIterator<Item = String>) -> Result<Option<Asked>, Error> {
+    fn read_arguments(&mut self, arguments: impl IntoIterator<Item = String>) -> Result<Option<ParsedCommand>, Error> {
         let mut arguments = arguments.into_iter().peekable();
         // etcd's image has no entrypoint, so commands written for it start with the binary's name. Quorate's image has
         // one.
@@ -102,8 +102,8 @@ impl Values {
                 None => (name, None),
             };
             match name {
-                "h" | "help" => return Ok(Some(Asked::Help)),
-                "print-flags-doc" => return Ok(Some(Asked::FlagsDoc)),
+                "h" | "help" => return Ok(Some(ParsedCommand::Help)),
+                "print-flags-doc" => return Ok(Some(ParsedCommand::FlagsDoc)),
                 "version" => version = given.as_deref() != Some("false"),
                 _ if LEGACY.contains(&name) => {
                     self.warnings.push(Warning::Inert { name: name.to_owned(), reason: "etcd ignores it, too" });
@@ -119,7 +119,7 @@ impl Values {
                 }
             }
         }
-        Ok(version.then_some(Asked::Version))
+        Ok(version.then_some(ParsedCommand::Version))
     }
 
     /// The path of the configuration file. The flag takes precedence over its variables.
@@ -185,14 +185,14 @@ impl Values {
                 self.warnings.extend(check_gates(gates)?);
             }
             match flag.standing {
-                Standing::Etcd | Standing::Ours => {}
-                Standing::Replaced(by) => {
+                Support::Etcd | Support::Ours => {}
+                Support::Replaced(by) => {
                     self.warnings.push(Warning::Replaced { name: flag.name.to_owned(), by });
                 }
-                Standing::Inert(reason) if set.value != default(flag) => {
+                Support::Inert(reason) if set.value != default(flag) => {
                     self.warnings.push(Warning::Inert { name: flag.name.to_owned(), reason });
                 }
-                Standing::Inert(_) => {}
+                Support::Inert(_) => {}
             }
         }
         Ok(())

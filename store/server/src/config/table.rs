@@ -13,14 +13,14 @@ pub struct Flag {
     /// As it would be written on the command line; empty for none.
     pub default: &'static str,
     pub help: &'static str,
-    pub standing: Standing,
+    pub standing: Support,
     /// The version that introduced the flag.
     pub since: &'static str,
 }
 
 /// How a flag is supported.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Standing {
+pub enum Support {
     /// An etcd flag that works as in etcd.
     Etcd,
     /// A Quorate-only flag. Its variable has only the `QUORATE_` prefix.
@@ -39,15 +39,15 @@ pub struct Group {
 const SINCE: &str = "0.1.0";
 
 const fn etcd(name: &'static str, kind: Kind, default: &'static str, help: &'static str) -> Flag {
-    Flag { name, kind, default, help, standing: Standing::Etcd, since: SINCE }
+    Flag { name, kind, default, help, standing: Support::Etcd, since: SINCE }
 }
 
 const fn ours(name: &'static str, kind: Kind, default: &'static str, help: &'static str) -> Flag {
-    Flag { name, kind, default, help, standing: Standing::Ours, since: SINCE }
+    Flag { name, kind, default, help, standing: Support::Ours, since: SINCE }
 }
 
 const fn inert(name: &'static str, kind: Kind, default: &'static str, reason: &'static str) -> Flag {
-    Flag { name, kind, default, help: "Accepted for compatibility.", standing: Standing::Inert(reason), since: SINCE }
+    Flag { name, kind, default, help: "Accepted for compatibility.", standing: Support::Inert(reason), since: SINCE }
 }
 
 const TLS_VERSIONS: &[&str] = &["", "TLS1.2", "TLS1.3"];
@@ -137,7 +137,7 @@ pub const GROUPS: &[Group] = &[
                 "URLs to listen on for HTTP only. If set, --listen-client-urls serve only gRPC.",
             ),
             Flag {
-                standing: Standing::Replaced(
+                standing: Support::Replaced(
                     "the database is flushed after 32 MiB or 5 minutes, and --snapshot-catchup-entries and --wal-keep-bytes control log retention",
                 ),
                 ..inert("snapshot-count", Uint(u64::MAX), "10000", "")
@@ -574,7 +574,7 @@ impl Flag {
     pub fn variables(&self) -> Vec<String> {
         let suffix = self.variable_suffix();
         match self.standing {
-            Standing::Ours => vec![format!("QUORATE_{suffix}")],
+            Support::Ours => vec![format!("QUORATE_{suffix}")],
             _ => vec![format!("QUORATE_{suffix}"), format!("ETCD_{suffix}")],
         }
     }

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use futures::future::join_all;
 use quorate_api::etcdserverpb::alarm_request::AlarmAction;
 use quorate_core::command::Request;
-use quorate_core::integrity::{Confession, Report, Verdict, judge};
+use quorate_core::integrity::{CorruptionReport, Report, Verdict, judge};
 use quorate_core::log::MemberId;
 
 use crate::peer::{Call, Reply};
@@ -37,10 +37,10 @@ pub async fn watch(store: Store) {
     }
 }
 
-/// Raises this member's own CORRUPT alarm after it found corruption (`state/store/damage`), retrying until the alarm is
+/// Raises this member's own CORRUPT alarm after it found corruption (`state/store/corruption`), retrying until the alarm is
 /// applied. Runs until the server stops.
-pub async fn confess(store: Store) {
-    let (began, mut confession, mut changes) = (Instant::now(), Confession::default(), store.changes());
+pub async fn report_own_corruption(store: Store) {
+    let (began, mut confession, mut changes) = (Instant::now(), CorruptionReport::default(), store.changes());
     while !store.is_stopping() {
         let now_ms = millis(began.elapsed());
         if confession.is_due(now_ms, store.is_damaged(), store.is_corrupt(store.identity().member_id))

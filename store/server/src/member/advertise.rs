@@ -6,7 +6,7 @@ use std::net::Ipv4Addr;
 
 use nix::ifaddrs::getifaddrs;
 
-use crate::config::{Config, Founding, Url};
+use crate::config::{BootstrapMode, Config, Url};
 
 /// The flags' default values.
 const DEFAULT_CLIENT_URL: &str = "http://localhost:2379";
@@ -33,7 +33,7 @@ fn advertise(config: &mut Config, host: Ipv4Addr) {
 }
 
 fn advertise_to_peers(config: &mut Config, urls: Vec<Url>) {
-    if let Founding::New { members, .. } = &mut config.founding {
+    if let BootstrapMode::New { members, .. } = &mut config.founding {
         let has_others = members.len() > 1;
         let own = members.iter_mut().find(|member| member.name == config.name);
         match own.filter(|own| own.peer_urls == config.advertise_peer_urls) {

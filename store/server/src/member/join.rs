@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use quorate_api::admin;
 
-use super::{Error, ask, comma_separated};
+use super::{Error, comma_separated, query_peers};
 use crate::config::{Config, InitialMember, Url, url::Scheme};
 use crate::net::tls::Plane;
 use crate::storage::datadir::{Admission, Directory, Identity, Origin, Seed};
@@ -28,7 +28,7 @@ pub async fn join(
     tls: Option<&Plane>,
     directory: &Directory,
 ) -> Result<(), Error> {
-    let answers = ask::ask(config, members, tls, QUERY_TIMEOUT).await;
+    let answers = query_peers::ask(config, members, tls, QUERY_TIMEOUT).await;
     let Some(newest) = answers.configurations.first() else {
         let failures = match &answers.failures[..] {
             [] => "it lists only this member".to_owned(),
@@ -41,7 +41,7 @@ pub async fn join(
     let urls = own.map_or(&config.advertise_peer_urls, |own| &own.peer_urls);
     let own = find(&newest.members, urls).await;
     let own = own.ok_or_else(|| Error::NotAdded { urls: comma_separated(urls), cluster: newest.cluster_id })?;
-    ask::refuse_second_start(config, directory, &answers, own.id)?;
+    query_peers::refuse_second_start(config, directory, &answers, own.id)?;
     check_list(members, newest).await?;
     let identity = Identity { cluster_id: newest.cluster_id, member_id: own.id, name: config.name.clone() };
     let seeds = newest.members.iter().cloned().map(Seed::from).collect();

@@ -303,7 +303,7 @@ impl Lifecycle {
         if founding.cluster_id != expected_cluster_id {
             return Err(Refused::ClusterId { expected: expected_cluster_id, actual: founding.cluster_id });
         }
-        let identity = bind_founded(self.directory()?, &members, &token, name, Some(owner))?;
+        let identity = bind_bootstrapped(self.directory()?, &members, &token, name, Some(owner))?;
         self.changed();
         Ok(identity)
     }
@@ -409,7 +409,7 @@ impl Lifecycle {
 ///
 /// # Errors
 /// The directory belongs to another cluster or member.
-pub fn bind_founded(
+pub fn bind_bootstrapped(
     directory: &Directory,
     members: &[(String, Vec<String>, String)],
     token: &str,

@@ -3,15 +3,15 @@
 
 pub mod admin;
 mod advertise;
-mod ask;
+mod bootstrap;
 mod discovery;
-mod found;
-mod hurry;
+mod forced_exit;
 mod join;
 mod level;
 mod lifecycle;
 mod open;
 mod publish;
+mod query_peers;
 mod ready;
 mod recovery;
 mod refusal;
@@ -19,6 +19,7 @@ mod serve;
 mod upkeep;
 mod wait;
 
+pub use crate::compat::in_member::*;
 pub use level::{NotRaised, raise as raise_feature_level};
 pub use lifecycle::{Lifecycle, Phase, Planes, Refused};
 pub use open::{Opened, open};
@@ -32,7 +33,7 @@ use quorate_dns::Resolver;
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::api::listen;
-use crate::config::{self, Config, Founding, Url};
+use crate::config::{self, BootstrapMode, Config, Url};
 use crate::net::tls;
 use crate::raft::driver::Ended;
 use crate::raft::fatal::Fatal;
@@ -168,7 +169,7 @@ pub async fn run(mut config: Config, log: logging::Handle) -> Result<(), Error> 
             _ = terminate.recv() => "terminated",
             _ = interrupt.recv() => "interrupt",
         };
-        hurry::end_in_time();
+        forced_exit::arm_forced_exit();
         tracing::info!(signal, "received signal; shutting down");
         systemd::stops();
     };
@@ -275,27 +276,27 @@ async fn bind_by_flags(config: &Config, lifecycle: &Lifecycle, directory: &Direc
         return Ok(());
     }
     match config.check_founding() {
-        Err(config::Error::AdvertisedDiffers { .. }) if found::is_at_its_place(config).await => {}
+        Err(config::Error::AdvertisedDiffers { .. }) if bootstrap::resolves_to_advertised(config).await => {}
         checked => checked?,
     }
     let tls = lifecycle.planes().peer.as_ref();
     match &config.founding {
-        Founding::New { members, token } => found::found(config, members, token, tls, directory).await,
-        Founding::Existing { members, .. } => join::join(config, members, tls, directory).await,
-        Founding::Register(registry) => {
+        BootstrapMode::New { members, token } => bootstrap::found(config, members, token, tls, directory).await,
+        BootstrapMode::Existing { members, .. } => join::join(config, members, tls, directory).await,
+        BootstrapMode::Register(registry) => {
             let members = discovery::registered(config, registry).await?;
-            found::found(config, &members, &registry.token, tls, directory).await
+            bootstrap::found(config, &members, &registry.token, tls, directory).await
         }
-        Founding::Dns(cluster) => {
+        BootstrapMode::Dns(cluster) => {
             let found = discovery::named(&Resolver::of_this_machine(), cluster, config).await?;
             // The member publishes its own name when it runs.
             let config = Config { name: found.own, ..config.clone() };
             match cluster.exists {
                 true => join::join(&config, &found.members, tls, directory).await,
-                false => found::found(&config, &found.members, &cluster.token, tls, directory).await,
+                false => bootstrap::found(&config, &found.members, &cluster.token, tls, directory).await,
             }
         }
-        Founding::Await => Ok(()),
+        BootstrapMode::Await => Ok(()),
     }
 }
 

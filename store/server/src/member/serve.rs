@@ -19,23 +19,23 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::open::Opened;
-use super::{Error, Lifecycle, found, publish, ready};
+use super::{Error, Lifecycle, bootstrap, publish, ready};
 use crate::api::gateway::Gateway;
 use crate::api::grpc::{self, Router};
 use crate::api::http::{Facts, Pages, Probe, Surface};
-use crate::api::listen::{self, ClientThreads, HEADER_TIMEOUT, Listener, REST_TIMEOUT, Server, Service, Settings};
+use crate::api::listen::{ClientThreads, HEADER_TIMEOUT, HTTP1_IDLE_TIMEOUT, Listener, Server, Service, Settings};
 use crate::config::{Config, Url};
 use crate::member::admin::{AdminService, parse_limits};
 use crate::net::socket;
 use crate::net::socket::SocketFile;
-use crate::net::tls::Lives;
+use crate::net::tls::CertificateExpiry;
 use crate::peer::inbox::{Inbox, Input};
-use crate::peer::{self, Door, Local, Peers, Requests, Schedule, Snapshots, Stall, StallDetector, handshake};
+use crate::peer::{self, Local, PeerListener, Peers, Requests, Schedule, Snapshots, Stall, StallDetector, handshake};
 use crate::raft::apply::{Storage, StorageThread};
 use crate::raft::driver::{Driver, DriverRuntime, Ended, Flusher, LogReads, LogThread};
 use crate::raft::fatal::Fatal;
 use crate::state::auth::Access;
-use crate::state::compaction_hashes::Witness;
+use crate::state::compaction_hashes::CompactionHashes;
 use crate::state::lease::Lessor;
 use crate::state::store::{Inner, Limits, NoSpaceAlarm, Status, Store};
 use crate::state::watch::{Settings as WatchSettings, WatchHub};
@@ -121,7 +121,7 @@ fn settings(config: &Config) -> Settings {
         keepalive: config.keepalive,
         streams_max: config.max_concurrent_streams,
         header_timeout: HEADER_TIMEOUT,
-        rest_timeout: REST_TIMEOUT,
+        rest_timeout: HTTP1_IDLE_TIMEOUT,
     }
 }
 
@@ -132,7 +132,7 @@ impl Early {
         let metrics = Arc::new(Metrics::new(config.metrics_extensive));
         metrics.server.show_gates(config.gates.iter().map(|gate| (gate.name, gate.stage, gate.is_on)));
         metrics.add(Disks::new(&datadir::volume_of(&config.data_dir), config.wal_dir.as_deref()));
-        metrics.add(Lives::new(lifecycle.planes().all()));
+        metrics.add(CertificateExpiry::new(lifecycle.planes().all()));
         let server = Server::new(settings(config), metrics.clone());
         let pages = Arc::new(Pages::new(Arc::new(LifecycleProbe(lifecycle.clone())), metrics.clone()));
         let client = lifecycle.planes().client.as_ref();
@@ -198,7 +198,7 @@ impl Serving {
         });
         tokio::spawn(store.lessor().clone().run(store.clone()));
         tokio::spawn(crate::maintenance::corruption_check::watch(store.clone()));
-        tokio::spawn(crate::maintenance::corruption_check::confess(store.clone()));
+        tokio::spawn(crate::maintenance::corruption_check::report_own_corruption(store.clone()));
         if let Some(keep) = config.auto_compaction {
             tokio::spawn(crate::maintenance::compactor::run(store.clone(), keep));
         }
@@ -273,7 +273,7 @@ impl Serving {
             // Returns immediately if the member has already joined.
             ready::joined(&store, serve_from, &advertised).await;
             tracing::info!(cluster = format!("{:x}", store.identity().cluster_id), "ready to serve client requests");
-            found::warn_if_alone(&founding, &store.membership());
+            bootstrap::warn_if_alone(&founding, &store.membership());
             publish::follow_up(&store, &advertised, levels).await;
         };
         // A member that stops before it has joined the cluster must stop trying.
@@ -425,7 +425,7 @@ fn build(
             budget.clone(),
             metrics.watch.send_loop.clone(),
         ),
-        witness: Witness::new(serve_from),
+        witness: CompactionHashes::new(serve_from),
         compacted_views: tokio::sync::broadcast::Sender::new(crate::state::store::COMPACTED_VIEWS_MAX),
         lessor: Lessor::new(leases, timers.election),
         access: Access::new(&config.access, machine.auth().clone(), serve_from)?,
@@ -471,8 +471,8 @@ async fn listen_for_peers(
     for url in socket::in_order(&config.listen_peer_urls) {
         let failed = |source| Error::PeerListen { url: url.to_string(), source };
         let door = match url.socket_file() {
-            Some(path) => Door::File(SocketFile::bind(path).map_err(failed)?),
-            None => Door::Port(socket::bind_port(url, false).await.map_err(failed)?),
+            Some(path) => PeerListener::File(SocketFile::bind(path).map_err(failed)?),
+            None => PeerListener::Port(socket::bind_port(url, false).await.map_err(failed)?),
         };
         tracing::info!(%url, "listening for peers");
         tasks.push(tokio::spawn(peer::serve(door, url.is_tls(), store.peers().clone())));
@@ -510,7 +510,7 @@ impl Status {
 pub fn metric_descriptors() -> Vec<prometheus::core::Desc> {
     let metrics = Metrics::new(true);
     metrics.add(Disks::new(".".as_ref(), None));
-    metrics.add(Lives::new(Vec::new()));
+    metrics.add(CertificateExpiry::new(Vec::new()));
     metrics.server.identify(0, 0);
     metrics.server.show_gates([]);
     metrics.descriptors()

@@ -18,7 +18,7 @@ use super::handshake::{
     self, Acceptance, Channel, FEATURE_LEVEL, Hello, PROTOCOL_BOTH_WAYS, PROTOCOL_MAX, PROTOCOL_MIN, Refusal,
 };
 use super::socket::Socket;
-use super::{Local, lifeline};
+use super::{Local, tcp_keepalive};
 use crate::config;
 use crate::net::tls::Plane;
 
@@ -222,7 +222,7 @@ async fn dial(url: &str, from: Option<IpAddr>, channel: Channel) -> Result<Diall
     let port = parsed.port_or_known_default().ok_or_else(|| Error::Url(url.to_owned()))?;
     let tcp = connect_to(host, port, from).await?;
     tcp.set_nodelay(true)?;
-    lifeline::guard(&tcp, channel)?;
+    tcp_keepalive::guard(&tcp, channel)?;
     let stream: Stream = Box::new(Socket::new(tcp));
     Ok(Dialled { stream, name: host.to_owned(), is_secure: parsed.scheme() == "https" })
 }

@@ -6,8 +6,8 @@ use quorate_api::Error as ApiError;
 use quorate_core::command::CommandId;
 use quorate_core::integrity::{Point, Report};
 use quorate_core::log::Term;
-pub use quorate_core::membership::DiskRoom;
-use quorate_core::membership::{Proposed, Word};
+pub use quorate_core::membership::DiskSpaceReport;
+use quorate_core::membership::{PeerAnnouncement, Proposed};
 use quorate_core::node::{Payload, Proposal};
 use quorate_core::replica::Message;
 
@@ -16,7 +16,7 @@ use quorate_core::replica::Message;
 pub const FRAME_BYTES_MAX: usize = 256 << 20;
 /// Maximum length of a list in a frame.
 const ITEMS_MAX: u32 = 1 << 20;
-/// The bit for `DiskRoom::goes_on`, in the byte of `has_room`.
+/// The bit for `DiskSpaceReport::goes_on`, in the byte of `has_room`.
 const GOES_ON: u8 = 2;
 
 /// An RPC to the leader or another member. The reply is an ordinary frame.
@@ -54,7 +54,7 @@ pub enum Reply {
     /// Since protocol 2.
     Integrity(Report),
     /// Since protocol 5.
-    DiskRoom(DiskRoom),
+    DiskRoom(DiskSpaceReport),
     Failed(ApiError),
 }
 
@@ -83,7 +83,7 @@ pub enum Frame {
         sent: u64,
     },
     /// The sender's peer URLs. Since protocol 3.
-    Reachable(Word),
+    Reachable(PeerAnnouncement),
     /// Confirms that everything received on this connection before the ping has been handled. Since protocol 4.
     Pong {
         sent: u64,
@@ -188,7 +188,7 @@ impl Frame {
                 out.put_u8(PING);
                 out.put_u64(*sent);
             }
-            Frame::Reachable(Word { index, urls }) => {
+            Frame::Reachable(PeerAnnouncement { index, urls }) => {
                 out.put_u8(REACHABLE);
                 out.put_u64(*index);
                 out.put_u32(length(urls.len()));
@@ -224,7 +224,7 @@ impl Frame {
             CALL => Frame::Call { number: u64(data)?, call: take_call(data)? },
             REPLY => Frame::Reply { number: u64(data)?, reply: take_reply(data)? },
             PING => Frame::Ping { sent: u64(data)? },
-            REACHABLE => Frame::Reachable(Word {
+            REACHABLE => Frame::Reachable(PeerAnnouncement {
                 index: u64(data)?,
                 urls: (0..count(data)?).map(|_| text(data)).collect::<Result<_, _>>()?,
             }),
@@ -324,7 +324,7 @@ fn put_reply(out: &mut BytesMut, reply: &Reply) {
                 out.put_u64(point.hash);
             }
         }
-        Reply::DiskRoom(DiskRoom { has_room, alarm_raised, goes_on }) => {
+        Reply::DiskRoom(DiskSpaceReport { has_room, alarm_raised, goes_on }) => {
             out.put_u8(6);
             // Versions without `goes_on` read any nonzero value as `has_room`, and `goes_on` implies `has_room`.
             out.put_u8(u8::from(*has_room) | if *goes_on { GOES_ON } else { 0 });
@@ -418,7 +418,7 @@ fn take_reply(data: &mut Bytes) -> Result<Reply, DecodeError> {
         }
         6 => {
             let room = u8(data)?;
-            Reply::DiskRoom(DiskRoom {
+            Reply::DiskRoom(DiskSpaceReport {
                 has_room: room != 0,
                 alarm_raised: u8(data)? != 0,
                 goes_on: room & GOES_ON != 0,
@@ -433,7 +433,7 @@ mod tests {
     use super::*;
     use quorate_core::membership::Change;
 
-    const ROOM: DiskRoom = DiskRoom { has_room: true, alarm_raised: false, goes_on: false };
+    const ROOM: DiskSpaceReport = DiskSpaceReport { has_room: true, alarm_raised: false, goes_on: false };
 
     fn frames() -> Vec<Frame> {
         let id = CommandId { member: 1, boot: 2, counter: 3 };
@@ -460,13 +460,16 @@ mod tests {
             },
             Frame::Call { number: 6, call: Call::DiskRoom },
             Frame::Reply { number: 6, reply: Reply::DiskRoom(ROOM) },
-            Frame::Reply { number: 7, reply: Reply::DiskRoom(DiskRoom { goes_on: true, ..ROOM }) },
+            Frame::Reply { number: 7, reply: Reply::DiskRoom(DiskSpaceReport { goes_on: true, ..ROOM }) },
             Frame::Reply {
                 number: 8,
-                reply: Reply::DiskRoom(DiskRoom { has_room: false, alarm_raised: true, goes_on: false }),
+                reply: Reply::DiskRoom(DiskSpaceReport { has_room: false, alarm_raised: true, goes_on: false }),
             },
             Frame::Ping { sent: 8 },
-            Frame::Reachable(Word { index: 9, urls: vec!["https://a:2380".into(), "https://b:2380".into()] }),
+            Frame::Reachable(PeerAnnouncement {
+                index: 9,
+                urls: vec!["https://a:2380".into(), "https://b:2380".into()],
+            }),
             Frame::Pong { sent: 8 },
             Frame::FetchSnapshot,
             Frame::Patience { sent: 8, for_ms: vec![0, 5_000, u32::MAX] },
@@ -497,7 +500,7 @@ mod tests {
 
     #[test]
     fn the_frames_of_protocols_4_and_5_have_these_bytes() {
-        let goes_on = DiskRoom { goes_on: true, ..ROOM };
+        let goes_on = DiskSpaceReport { goes_on: true, ..ROOM };
         for (frame, expected) in [
             (Frame::Call { number: 0x102, call: Call::DiskRoom }, "04000000000000010205"),
             (Frame::Reply { number: 0x102, reply: Reply::DiskRoom(ROOM) }, "050000000000000102060100"),

@@ -26,7 +26,7 @@ use quorate_core::replica::Progress;
 use tokio::sync::oneshot;
 
 use crate::config::Timers;
-use crate::storage::rocksdb::Troubles;
+use crate::storage::rocksdb::BackgroundErrors;
 
 /// An external producer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -66,7 +66,7 @@ pub enum Input {
     /// database.
     Installed {
         number: u64,
-        troubles: Troubles,
+        troubles: BackgroundErrors,
     },
     /// The database is durable up to this index.
     Flushed {

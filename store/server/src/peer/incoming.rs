@@ -19,7 +19,7 @@ use super::handshake::{self, Acceptance, Channel, FEATURE_LEVEL, Hello};
 use super::line::Line;
 use super::receive::{self, Sender};
 use super::socket::Socket;
-use super::{Hangup, IncomingSnapshot, Local, Peers, Stream, lifeline};
+use super::{Hangup, IncomingSnapshot, Local, Peers, Stream, tcp_keepalive};
 use crate::net::socket;
 use crate::net::socket::SocketFile;
 use crate::sys::rate_limit::RateLimit;
@@ -28,7 +28,7 @@ use crate::sys::rate_limit::RateLimit;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A listener for peer connections.
-pub enum Door {
+pub enum PeerListener {
     Port(TcpListener),
     File(SocketFile),
 }
@@ -38,21 +38,21 @@ enum Caller {
     File(UnixStream),
 }
 
-impl Door {
+impl PeerListener {
     /// Accepts a connection, and returns it with the remote address.
     async fn accept(&self) -> io::Result<(Caller, String)> {
         Ok(match self {
-            Door::Port(listener) => {
+            PeerListener::Port(listener) => {
                 let (tcp, remote) = listener.accept().await?;
                 (Caller::Tcp(tcp), socket::canonical(remote).to_string())
             }
-            Door::File(file) => (Caller::File(file.accept().await?), "unix".to_owned()),
+            PeerListener::File(file) => (Caller::File(file.accept().await?), "unix".to_owned()),
         })
     }
 }
 
 /// Accepts peers on one listener until it is dropped. `tls` says whether the listener's URL is https.
-pub async fn serve(door: Door, tls: bool, peers: Peers) {
+pub async fn serve(door: PeerListener, tls: bool, peers: Peers) {
     // Rate-limit the log, because a rejected peer keeps reconnecting.
     let failing = Arc::new(Mutex::new(RateLimit::default()));
     loop {
@@ -80,7 +80,7 @@ async fn connection(caller: Caller, tls: bool, peers: &Peers) -> Result<(), hand
     let (stream, socket) = match caller {
         Caller::Tcp(tcp) => {
             tcp.set_nodelay(true)?;
-            lifeline::guard(&tcp, Channel::Frames)?;
+            tcp_keepalive::guard(&tcp, Channel::Frames)?;
             let socket = tcp.as_fd().try_clone_to_owned()?;
             (Box::new(Socket::new(tcp)) as Stream, Some(socket))
         }
@@ -89,7 +89,7 @@ async fn connection(caller: Caller, tls: bool, peers: &Peers) -> Result<(), hand
     let greeted = tokio::time::timeout(HANDSHAKE_TIMEOUT, accept_handshake(stream, tls, peers.local())).await;
     let (stream, hello) = greeted.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
     if let Some(socket) = socket {
-        lifeline::guard(&socket, hello.channel)?;
+        tcp_keepalive::guard(&socket, hello.channel)?;
     }
     match hello.channel {
         Channel::Discover => send_configuration(stream, peers.local()).await,

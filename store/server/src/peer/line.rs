@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use bytes::{BufMut, BytesMut};
 use quorate_core::log::Index;
-use quorate_core::membership::Word;
+use quorate_core::membership::PeerAnnouncement;
 use tokio::io::{AsyncWriteExt, WriteHalf};
 use tokio::sync::{Mutex, Notify, watch};
 use tokio::time::MissedTickBehavior;
@@ -200,7 +200,9 @@ impl Line {
 /// index of the latest announcement.
 fn put_reachable(buffer: &mut BytesMut, peers: &Peers, announced: Option<Index>) -> Option<Index> {
     let local = peers.local();
-    let Some(word) = Word::new(local.member_id, &local.membership.load(), announced) else { return announced };
+    let Some(word) = PeerAnnouncement::new(local.member_id, &local.membership.load(), announced) else {
+        return announced;
+    };
     let index = word.index;
     put(buffer, &Frame::Reachable(word));
     Some(index)

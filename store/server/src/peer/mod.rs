@@ -14,7 +14,6 @@ mod frame;
 pub mod handshake;
 pub mod inbox;
 mod incoming;
-mod lifeline;
 mod line;
 mod local;
 mod outgoing;
@@ -25,14 +24,16 @@ mod schedule;
 mod snapshots;
 mod socket;
 mod stall;
+mod tcp_keepalive;
 #[cfg(test)]
 mod tests;
 mod transit;
 
+pub use crate::compat::in_peer::*;
 pub use crate::telemetry::link::Link;
 pub use connection::{Error as ConnectError, Stream, connect, discover};
-pub use frame::{Call, DecodeError, DiskRoom, Frame, Reply};
-pub use incoming::{Door, serve};
+pub use frame::{Call, DecodeError, DiskSpaceReport, Frame, Reply};
+pub use incoming::{PeerListener, serve};
 pub use local::{Answered, Local, Removal};
 pub use schedule::{Schedule, due};
 pub use snapshots::Snapshots;
@@ -41,12 +42,12 @@ pub use stall::{Stall, StallDetector};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use quorate_api::Error as ApiError;
 use quorate_core::command::CommandId;
 use quorate_core::log::{MemberId, Term};
-use quorate_core::membership::{Membership, Reach, Word};
+use quorate_core::membership::{Membership, PeerAnnouncement, Reach};
 use quorate_core::node::{Event, Proposal};
 use quorate_core::replica::Message;
 use quorate_trace::TraceContext;
@@ -211,7 +212,7 @@ impl Peers {
     }
 
     /// Records a caller's URLs until the returned guard is dropped. Returns `None` if there are too many callers.
-    fn visit(&self, id: MemberId, word: Word) -> Option<Visit> {
+    fn visit(&self, id: MemberId, word: PeerAnnouncement) -> Option<Visit> {
         let visit = self.reach().arrived(id, word)?;
         self.sync_peers();
         Some(Visit { peers: self.clone(), id, visit })

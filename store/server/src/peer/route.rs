@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use quorate_core::log::MemberId;
-use quorate_core::membership::{Lines, Path};
+use quorate_core::membership::{Path, PeerConnections};
 use quorate_core::node::Event;
 use tokio::sync::{Mutex, MutexGuard, mpsc, watch};
 
@@ -35,7 +35,7 @@ struct Connections {
 
 impl Connections {
     fn path(&self) -> Option<Path> {
-        Lines { dialled: self.dialled.is_some(), accepted: !self.accepted.is_empty() }.path()
+        PeerConnections { dialled: self.dialled.is_some(), accepted: !self.accepted.is_empty() }.path()
     }
 
     fn in_use(&self) -> Option<u64> {

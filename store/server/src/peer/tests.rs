@@ -74,7 +74,7 @@ fn nowhere() -> (TcpSocket, String) {
 
 /// Accepts peers on this listener.
 fn accept(listener: TcpListener, peers: Peers) {
-    tokio::spawn(serve(Door::Port(listener), false, peers));
+    tokio::spawn(serve(PeerListener::Port(listener), false, peers));
 }
 
 fn frame() -> Frame {
@@ -284,7 +284,8 @@ async fn a_trace_is_announced_only_to_members_of_protocol_6() {
     let received_bytes = async |protocol| {
         let ((_reserved, own_url), (listener, url)) = (nowhere(), listen());
         let membership = membership(&[own_url, url]);
-        let (new, other) = (peers(1, &membership, Inbox::default()), speaking(protocol, 2, &membership, Inbox::default()));
+        let (new, other) =
+            (peers(1, &membership, Inbox::default()), speaking(protocol, 2, &membership, Inbox::default()));
         accept(listener, other.clone());
         [&new, &other].iter().for_each(|peers| peers.update(&membership));
         until("it is dialled", || path(&new, 2) == Some(Path::Dialled)).await;

@@ -4,12 +4,12 @@ use quorate_core::apply::Compaction;
 use quorate_core::log::Index;
 use quorate_core::mvcc;
 
-use super::compaction_hashes::Witness;
+use super::compaction_hashes::CompactionHashes;
 use super::store::Store;
-use super::throttle::Paced;
+use super::throttle::Throttled;
 use crate::storage::rocksdb::Backend;
 
-impl Witness {
+impl CompactionHashes {
     /// Queues compactions that the entry at `index` has just written. Call it before any of their rows are swept.
     pub fn compacted(&self, store: &Store, index: Index, compactions: &[Compaction], backend: &Backend) {
         if self.enqueue(index, compactions, backend) {
@@ -22,7 +22,7 @@ impl Witness {
 fn run(store: &Store) {
     while let Some((compaction, view)) = store.witness().next(store.is_stopping()) {
         let Compaction { previous, revision } = compaction;
-        let throttled = Paced::new(&view, store, |store| store.witness().sleep_factor());
+        let throttled = Throttled::new(&view, store, |store| store.witness().sleep_factor());
         let hash = mvcc::hash_compaction(&throttled, previous, revision);
         let is_over = throttled.is_over();
         drop(view);

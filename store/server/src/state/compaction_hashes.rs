@@ -23,7 +23,7 @@ const SLEEP_FACTOR: u32 = 15;
 const SLEEP_FACTOR_AWAITED: u32 = 4;
 
 /// The hashes of recent compactions, and the queue of those still to be hashed.
-pub struct Witness {
+pub struct CompactionHashes {
     /// Entries up to this index are replayed: their compactions happened before this start.
     replayed: Index,
     state: Mutex<State>,
@@ -33,7 +33,7 @@ pub struct Witness {
 
 #[derive(Default)]
 struct State {
-    kept: mvcc::Witness,
+    kept: mvcc::CompactionHashes,
     /// In order; the first is being hashed while `runs`.
     waiting: VecDeque<Waiting>,
     runs: bool,
@@ -45,9 +45,9 @@ struct Waiting {
     view: Arc<Snapshot>,
 }
 
-impl Witness {
-    pub fn new(replayed: Index) -> Witness {
-        Witness { replayed, state: Mutex::default(), hashed: watch::Sender::new(()) }
+impl CompactionHashes {
+    pub fn new(replayed: Index) -> CompactionHashes {
+        CompactionHashes { replayed, state: Mutex::default(), hashed: watch::Sender::new(()) }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -121,7 +121,7 @@ impl Witness {
     /// Discards all hashes after a snapshot has replaced this member's state, which may have been corrupt.
     pub fn reset(&self) {
         let mut state = self.state();
-        state.kept = mvcc::Witness::default();
+        state.kept = mvcc::CompactionHashes::default();
         state.waiting.clear();
         drop(state);
         self.hashed.send_replace(());
@@ -137,7 +137,7 @@ mod tests {
     async fn a_hash_is_computed_faster_while_a_client_waits_for_it() {
         let dir = tempfile::tempdir().unwrap();
         let backend = Backend::open(&dir.path().join("db"), Options::default()).unwrap();
-        let witness = Witness::new(0);
+        let witness = CompactionHashes::new(0);
         let compaction = Compaction { previous: -1, revision: 7 };
         witness.state().waiting.push_back(Waiting { compaction, view: Arc::new(backend.snapshot()) });
         assert_eq!(witness.sleep_factor(), SLEEP_FACTOR);

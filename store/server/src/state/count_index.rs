@@ -10,7 +10,7 @@ use quorate_core::apply::Compaction;
 use quorate_core::mvcc::{CountIndex, CountLimits};
 
 use crate::state::store::Store;
-use crate::state::throttle::Paced;
+use crate::state::throttle::Throttled;
 use crate::storage::rocksdb::{Backend, Counts, Snapshot};
 use crate::sys::memory::Budget;
 
@@ -106,7 +106,7 @@ fn run(store: &Store, backend: &Backend, rows: &Snapshot) {
 
 /// `None` if the index must be abandoned.
 fn renew(store: &Store, backend: &Backend, rows: &Snapshot) -> Option<CountIndex> {
-    let (view, known) = (Paced::new(rows, store, |_| SLEEP_FACTOR), backend.counts().index());
+    let (view, known) = (Throttled::new(rows, store, |_| SLEEP_FACTOR), backend.counts().index());
     let limits = limits(store.budget());
     let renewed = CountIndex::renew(known.as_deref(), &view, limits).and_then(|index| {
         let Some(index) = index else { return Ok(None) };

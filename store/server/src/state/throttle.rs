@@ -15,16 +15,16 @@ const ROWS: u32 = 2_048;
 const SLEEP_MAX: Duration = Duration::from_secs(1);
 
 /// A snapshot whose cursors are throttled.
-pub struct Paced<'a> {
+pub struct Throttled<'a> {
     view: &'a Snapshot,
     store: &'a Store,
     rest: fn(&Store) -> u32,
 }
 
-impl<'a> Paced<'a> {
+impl<'a> Throttled<'a> {
     /// `rest` is called before each sleep, and returns its length as a multiple of the preceding work.
-    pub fn new(view: &'a Snapshot, store: &'a Store, rest: fn(&Store) -> u32) -> Paced<'a> {
-        Paced { view, store, rest }
+    pub fn new(view: &'a Snapshot, store: &'a Store, rest: fn(&Store) -> u32) -> Throttled<'a> {
+        Throttled { view, store, rest }
     }
 
     /// Whether the result is no longer needed, because the member is stopping or the database was replaced.
@@ -33,7 +33,7 @@ impl<'a> Paced<'a> {
     }
 }
 
-impl View for Paced<'_> {
+impl View for Throttled<'_> {
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, Error> {
         self.view.get(family, key)
     }

@@ -4,31 +4,31 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// The number of slots. If there are more threads, some share a slot.
-pub(crate) const PLACES: usize = 8;
+pub(crate) const THREAD_SLOTS: usize = 8;
 
 static THREADS: AtomicUsize = AtomicUsize::new(0);
 
 thread_local! {
-    static PLACE: usize = THREADS.fetch_add(1, Ordering::Relaxed) % PLACES;
+    static PLACE: usize = THREADS.fetch_add(1, Ordering::Relaxed) % THREAD_SLOTS;
 }
 
-/// The calling thread's slot, below [`PLACES`]. Slots are assigned round-robin on first use.
+/// The calling thread's slot, below [`THREAD_SLOTS`]. Slots are assigned round-robin on first use.
 pub(crate) fn place() -> usize {
     PLACE.with(|place| *place)
 }
 
 /// One `T` per slot.
 #[derive(Debug, Default)]
-pub(crate) struct Places<T>([Apart<T>; PLACES]);
+pub(crate) struct PerThread<T>([CachePadded<T>; THREAD_SLOTS]);
 
 /// Pads a value so that it shares no cache line with anything else.
 #[derive(Debug, Default)]
 #[repr(align(64))]
-pub(crate) struct Apart<T>(pub T);
+pub(crate) struct CachePadded<T>(pub T);
 
-impl<T> Places<T> {
-    pub fn new(mut make: impl FnMut() -> T) -> Places<T> {
-        Places(std::array::from_fn(|_| Apart(make())))
+impl<T> PerThread<T> {
+    pub fn new(mut make: impl FnMut() -> T) -> PerThread<T> {
+        PerThread(std::array::from_fn(|_| CachePadded(make())))
     }
 
     /// The calling thread's value.

@@ -1,18 +1,17 @@
-//! Members that the others cannot dial: at a new address, behind a wrong URL, with TLS that the others do not have yet. One direction is
-//! enough.
+//! Tests of members that the others cannot dial: at a new address, with a wrong URL, or with TLS that the others do not
+//! have yet. A connection in one direction is enough.
 
 use quorate_api::admin::Phase;
 use quorate_api::etcdserverpb as pb;
+use quorate_testkit::{Member, free_port};
 use tonic::Status;
 
 use super::disks::until_disks_are_known;
 use super::faults::{all_at, comes_back_by_a_snapshot};
 use super::reload_tls::{Files, ca, leaf, plane};
 use crate::lead::{lead, lose_last};
-use crate::member::Member;
-use crate::ports;
 
-/// A cluster of three that serves and is led by the first one, and its members' ids.
+/// A serving cluster of three with the first member as leader, and the member ids.
 async fn three(folder: &std::path::Path) -> (Vec<Member>, Vec<u64>) {
     let mut members = Member::static_cluster(folder, 3);
     members.iter_mut().for_each(Member::start);
@@ -29,7 +28,7 @@ async fn update(through: &Member, id: u64, url: &str) -> Result<(), Status> {
 }
 
 #[tokio::test]
-async fn a_member_at_a_new_address_and_with_a_new_name_serves_before_anybody_is_told() {
+async fn a_member_with_a_new_address_and_name_serves_before_its_url_is_updated() {
     let folder = tempfile::tempdir().unwrap();
     let (mut members, ids) = three(folder.path()).await;
     members[2].kill();
@@ -38,12 +37,13 @@ async fn a_member_at_a_new_address_and_with_a_new_name_serves_before_anybody_is_
     members[2].start();
     let revision = members[2].put("moved", "v").await.header.unwrap().revision;
     all_at(&members, revision).await;
-    // It also counts: without the second one it is half of the quorum.
+    // It also counts towards the quorum: without the second member, the quorum needs it.
     members[1].kill();
     members[0].put("by two", "v").await;
     members[2].put("by two", "w").await;
     let help = format!("quoratectl member update {:x} --peer-urls=", ids[2]);
-    // It says so when it tries the old address again, which is less urgent now that the member can be reached.
+    // The advice is logged at the next attempt on the old address, which is retried less often while the member is
+    // reachable.
     members[0].until(|_| members[0].log().contains(&help)).await;
 
     update(&members[0], ids[2], &members[2].peer_url()).await.unwrap();
@@ -53,11 +53,11 @@ async fn a_member_at_a_new_address_and_with_a_new_name_serves_before_anybody_is_
 }
 
 #[tokio::test]
-async fn a_wrong_url_of_a_running_member_costs_no_quorum_and_can_be_taken_back() {
+async fn a_wrong_url_of_a_running_member_keeps_the_quorum_and_can_be_reverted() {
     let folder = tempfile::tempdir().unwrap();
     let (mut members, ids) = three(folder.path()).await;
     lose_last(&mut members).await;
-    let wrong = format!("http://127.0.0.1:{}", ports::free_port());
+    let wrong = format!("http://127.0.0.1:{}", free_port());
     update(&members[0], ids[1], &wrong).await.unwrap();
     members[0].put("after the slip", "v").await;
     members[1].put("after the slip", "w").await;
@@ -76,7 +76,7 @@ async fn a_wrong_url_of_a_running_member_costs_no_quorum_and_can_be_taken_back()
 }
 
 #[tokio::test]
-async fn peer_tls_is_turned_on_member_by_member_with_a_quorum_all_the_time() {
+async fn peer_tls_is_enabled_member_by_member_without_losing_quorum() {
     let folder = tempfile::tempdir().unwrap();
     let (mut members, ids) = three(folder.path()).await;
     let (issuer, bundle) = (ca(), folder.path().join("ca.crt"));
@@ -101,9 +101,9 @@ async fn a_follower_that_cannot_be_dialled_fetches_the_snapshot_that_it_needs() 
     comes_back_by_a_snapshot(Member::move_elsewhere).await;
 }
 
-/// Its disk was lost, and when it was started on an empty one nobody was there to tell it that it had been in the cluster.
+/// The member lost its data, and no other member was running to reject it when it started with an empty data directory.
 #[tokio::test]
-async fn a_member_with_another_disk_than_it_was_added_with_ends_and_says_what_to_do() {
+async fn a_member_with_another_disk_id_exits_with_instructions() {
     let folder = tempfile::tempdir().unwrap();
     let mut members = Member::static_cluster(folder.path(), 2);
     members.iter_mut().for_each(Member::start);
@@ -119,15 +119,15 @@ async fn a_member_with_another_disk_than_it_was_added_with_ends_and_says_what_to
     for _ in 0..2 {
         let b = &mut members[1];
         assert_eq!(b.until_exit().await, Some(1), "{}", b.log());
-        for text in [&format!("member {id:x} comes with disk "), &added, &remedy, "--initial-cluster-state=existing"] {
+        for text in [&format!("member {id:x} has disk "), &added, &remedy, "--initial-cluster-state=existing"] {
             assert!(b.log().contains(text), "{text:?} is missing in\n{}", b.log());
         }
-        // A start after that one ends in the same way.
+        // The next start exits in the same way.
         b.start();
     }
     members[1].until_exit().await;
 
-    // One that an operator looks after stays, and tells it.
+    // An operator-managed member keeps running and reports the reason.
     let cluster = format!("--initial-cluster=m1={},m2={}", members[0].peer_url(), members[1].peer_url());
     let b = members.remove(1).without_flag(&cluster);
     let mut b = b.with_flag("--initial-cluster-state=await");

@@ -6,9 +6,8 @@ use std::path::Path;
 use quorate_api::admin::change_membership_request::Change;
 use quorate_api::admin::{self, Phase, Role};
 use quorate_core::{feature, membership};
+use quorate_testkit::{Member, authorized};
 use tonic::Code;
-
-use crate::member::{Member, authorized};
 
 const OWNER: &str = "0f9b7c1e-uid";
 

@@ -1,17 +1,18 @@
-//! `etcd_debugging_server_alarms`: every member shows every member's alarms. Also for other tests: which alarms are raised.
+//! Tests that every member shows all alarms in `etcd_debugging_server_alarms`. Also has helpers for other tests to
+//! query alarms.
 
 use std::time::{Duration, Instant};
 
 use quorate_api::etcdserverpb::alarm_request::AlarmAction;
 use quorate_api::etcdserverpb::{self as pb, AlarmType};
+use quorate_testkit::Member;
 
 use crate::lead::lead;
-use crate::member::Member;
 
 const PATIENCE: Duration = Duration::from_secs(180);
 const LOOK_AGAIN: Duration = Duration::from_millis(20);
 
-/// Labels and values.
+/// The labels and values of the metric's series.
 fn shown(member: &Member) -> Vec<String> {
     let (_, page) = member.get("/metrics");
     page.lines().filter_map(|line| line.strip_prefix("etcd_debugging_server_alarms")).map(str::to_owned).collect()
@@ -28,7 +29,7 @@ async fn until_shown(members: &[Member], wanted: &[String]) {
     }
 }
 
-/// Whose alarm of this kind is raised; `None` when the member does not answer.
+/// The members that have an alarm of this kind raised; `None` if the member does not respond.
 pub async fn raised(member: &Member, kind: AlarmType) -> Option<Vec<u64>> {
     let alarms = member.maintenance().alarm(pb::AlarmRequest::default()).await.ok()?.into_inner().alarms;
     Some(alarms.into_iter().filter(|one| one.alarm == i32::from(kind)).map(|one| one.member_id).collect())
@@ -47,8 +48,8 @@ async fn alarm(member: &Member, action: AlarmAction, member_id: u64) {
     assert_eq!(member.maintenance().alarm(request).await.unwrap().into_inner().alarms.len(), 1);
 }
 
-/// A real etcd counts what it applies since its start: 2 when an alarm is raised twice, nothing after a restart, and -1 when the alarm
-/// is disarmed then.
+/// etcd instead counts the alarm commands applied since its start: 2 when an alarm is raised twice, nothing after a
+/// restart, and -1 when the alarm is then disarmed.
 #[tokio::test]
 async fn an_alarm_is_1_on_every_member_while_it_is_raised_also_after_a_restart_and_0_when_it_is_disarmed() {
     let folder = tempfile::tempdir().unwrap();

@@ -1,11 +1,11 @@
-//! The history is compacted by itself: by the leader, whoever that is.
+//! Tests that the current leader compacts the history automatically.
 
 use std::time::{Duration, Instant};
 
 use quorate_api::etcdserverpb as pb;
+use quorate_testkit::Member;
 
 use crate::lead::lead;
-use crate::member::Member;
 
 const PATIENCE: Duration = Duration::from_secs(180);
 const LOOK_AGAIN: Duration = Duration::from_millis(20);
@@ -20,7 +20,7 @@ async fn until_compacted(member: &Member, revision: i64) {
 }
 
 #[tokio::test]
-async fn old_revisions_go_by_themselves_also_after_the_lead_was_handed_over() {
+async fn old_revisions_are_compacted_automatically_also_after_a_leadership_transfer() {
     let folder = tempfile::tempdir().unwrap();
     let members = Member::static_cluster(folder.path(), 3).into_iter();
     let mut members: Vec<Member> = members.map(|member| member.with_flag("--auto-compaction-retention=1s")).collect();

@@ -1,11 +1,12 @@
-//! Members that encrypt what they say to each other by certificates that they make themselves.
+//! Tests of peer TLS with self-signed certificates (`--peer-auto-tls`).
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 
+use quorate_testkit::Member;
+
 use crate::handshake;
-use crate::member::Member;
 
 fn file(member: &Member, name: &str) -> PathBuf {
     member.data_dir().join("fixtures/peer").join(name)
@@ -37,7 +38,7 @@ async fn three_members_with_peer_auto_tls_replicate_over_tls_and_keep_their_cert
         assert_eq!(member.log().matches("automatically generate certificates").count(), 1, "{}", member.log());
     }
 
-    // A pair that is there is used again; half of one is made anew.
+    // An existing certificate and key are reused. If one of the two is missing, both are regenerated.
     members.iter_mut().for_each(|member| assert_eq!(member.terminate(), Some(0)));
     fs::remove_file(file(&members[2], "key.pem")).unwrap();
     members.iter_mut().for_each(Member::start);
@@ -60,5 +61,5 @@ async fn a_member_without_tls_cannot_talk_to_those_with_it() {
     let mut plain = Member::existing(folder.path(), "plain", &[&members[0]]);
     plain.start();
     assert_eq!(plain.until_exit().await, Some(1));
-    assert!(plain.log().contains("wants TLS"), "{}", plain.log());
+    assert!(plain.log().contains("requires TLS"), "{}", plain.log());
 }

@@ -1,5 +1,5 @@
-//! A member whose data became others than the cluster's: found by the comparison of hashes, named, kept from serving, and rebuilt from
-//! the others by one call.
+//! Tests of a member whose data diverges from the cluster's: it is detected by comparing hashes, identified,
+//! quarantined, and rebuilt from the other members with one call.
 
 use std::os::unix::fs::FileExt;
 use std::path::Path;
@@ -7,27 +7,28 @@ use std::time::{Duration, Instant};
 
 use futures::StreamExt;
 use prost::Message;
-use quorate::backend::{Backend, Options};
+use quorate::storage::rocksdb::{Backend, Options};
 use quorate_api::admin::recovery_client::RecoveryClient;
 use quorate_api::admin::{RebuildRequest, RebuildResponse};
 use quorate_api::etcdserverpb::watch_client::WatchClient;
 use quorate_api::etcdserverpb::{self as pb, AlarmType};
 use quorate_api::mvccpb::KeyValue;
 use quorate_core::backend::{Family, View, WriteBatch};
-use quorate_core::integrity::{INTERVAL, NOBODY};
+use quorate_core::integrity::{CLUSTER_WIDE_ALARM_ID, INTERVAL};
+use quorate_testkit::Member;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
 use tonic::Code;
 
 use crate::alarms::until_raised;
-use crate::member::Member;
 use crate::users;
 
 const PATIENCE: Duration = Duration::from_secs(180);
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
-/// etcd's text while nobody may write, or knows whose data are right.
+/// etcd's error while writes are blocked, or it is unknown whose data is correct.
 const CORRUPT: &str = "etcdserver: corrupt cluster";
-/// What a member says whose own data are wrong. After this, and not after etcd's text, clients in Go read from another member.
+/// The error from a member whose own data is corrupt. Unlike etcd's error, it makes Go clients read from another
+/// member.
 const WRONG: &str = "etcdserver: this member's data is corrupt and is not served; use another endpoint";
 
 /// Three members that run with this flag.
@@ -52,15 +53,16 @@ async fn rebuild(member: &Member) -> Result<RebuildResponse, tonic::Status> {
     rebuild_with("", member).await
 }
 
-/// As `rebuild`, with the token of somebody.
+/// Like `rebuild`, with an auth token.
 async fn rebuild_with(token: &str, member: &Member) -> Result<RebuildResponse, tonic::Status> {
     let address = format!("http://127.0.0.1:{}", member.client);
     let mut recovery = RecoveryClient::connect(address).await.unwrap();
     Ok(recovery.rebuild(users::with(token, RebuildRequest {})).await?.into_inner())
 }
 
-/// Gives one key another value, so that every checksum of RocksDB's holds, and the rolling hash what applying that would have given.
-fn damage(member: &Member, key: &str) {
+/// Changes one key's value while keeping RocksDB's checksums valid, and changes the rolling hash as applying that value
+/// would have.
+fn corrupt_value(member: &Member, key: &str) {
     let backend = Backend::open(&member.member_dir().join("db/0000000000000001"), Options::default()).unwrap();
     let view = backend.live();
     let mut batch = WriteBatch::default();
@@ -83,7 +85,7 @@ fn damage(member: &Member, key: &str) {
     backend.flush().unwrap();
 }
 
-/// One key "key" and what it takes to have a hash kept; returns the last revision.
+/// Writes the key "key" and enough other keys for a hash to be kept. Returns the last revision.
 async fn put_an_interval(member: &Member) -> i64 {
     let mut revision = member.put("key", "sound").await.header.unwrap().revision;
     let kv = member.kv();
@@ -100,7 +102,7 @@ async fn put_an_interval(member: &Member) -> i64 {
 }
 
 #[tokio::test]
-async fn a_member_with_other_data_is_named_serves_nobody_and_is_rebuilt_by_one_call() {
+async fn a_diverged_member_is_identified_quarantined_and_rebuilt_by_one_call() {
     let folder = tempfile::tempdir().unwrap();
     // The scrub would find it too.
     let mut members = three(folder.path(), "--scrub-interval=0");
@@ -108,7 +110,7 @@ async fn a_member_with_other_data_is_named_serves_nobody_and_is_rebuilt_by_one_c
     let mut kv = members[0].kv();
     let id = members[2].until(|state| state.revision >= revision).await.member_id;
     assert_eq!(members[2].terminate(), Some(0), "{}", members[2].log());
-    damage(&members[2], "key");
+    corrupt_value(&members[2], "key");
     members[2].start();
 
     until_corrupt(&members[0], &[id]).await;
@@ -143,7 +145,7 @@ async fn a_member_with_other_data_is_named_serves_nobody_and_is_rebuilt_by_one_c
 }
 
 #[tokio::test]
-async fn while_nobody_knows_who_is_right_nobody_serves_and_the_third_member_decides() {
+async fn two_diverged_members_serve_nothing_until_the_third_decides() {
     let folder = tempfile::tempdir().unwrap();
     let mut members = three(folder.path(), "--scrub-interval=0");
     let revision = put_an_interval(&members[0]).await;
@@ -153,11 +155,11 @@ async fn while_nobody_knows_who_is_right_nobody_serves_and_the_third_member_deci
     for stopped in [2, 1] {
         assert_eq!(members[stopped].terminate(), Some(0), "{}", members[stopped].log());
     }
-    damage(&members[1], "key");
+    corrupt_value(&members[1], "key");
     members[1].start();
 
     for member in &members[..2] {
-        until_corrupt(member, &[NOBODY]).await;
+        until_corrupt(member, &[CLUSTER_WIDE_ALARM_ID]).await;
         let refused = value(member, "key").await.unwrap_err();
         assert_eq!((refused.code(), refused.message()), (Code::DataLoss, CORRUPT), "either may be the wrong one");
     }
@@ -173,7 +175,7 @@ async fn while_nobody_knows_who_is_right_nobody_serves_and_the_third_member_deci
     members[1].put("after", "v").await;
 }
 
-/// Flips one bit in the middle of the largest file of the database, as a disk that forgets.
+/// Flips one bit in the middle of the database's largest file, to simulate bit rot.
 fn rot(member: &Member) {
     let files =
         std::fs::read_dir(member.member_dir().join("db/0000000000000001")).unwrap().map(|entry| entry.unwrap().path());
@@ -213,7 +215,7 @@ async fn a_bit_that_flips_in_a_file_is_found_by_the_scrub_and_nothing_is_served_
     let mut responses = watch.watch(requests()).await.unwrap().into_inner();
     assert!(responses.message().await.unwrap().is_some_and(|response| response.created));
 
-    // It is asked below, and may be behind: the others are a quorum.
+    // It is queried below and may lag, because the other two form a quorum.
     members[1].until(|state| state.revision >= revision).await;
     rot(&members[2]);
     let ended = responses.message().await.unwrap_err();
@@ -238,7 +240,7 @@ async fn a_bit_that_flips_in_a_file_is_found_by_the_scrub_and_nothing_is_served_
     members[2].put("after", "v").await;
 }
 
-/// Reads all noise at the member that is asked, when it applies this.
+/// A transaction that reads all noise keys when the member that received it applies it, and then puts a key.
 fn read_all_and_put() -> pb::TxnRequest {
     let range = pb::RangeRequest { key: "k".into(), range_end: "l".into(), ..Default::default() };
     let put = pb::PutRequest { key: "after".into(), value: "v".into(), ..Default::default() };
@@ -247,7 +249,7 @@ fn read_all_and_put() -> pb::TxnRequest {
     pb::TxnRequest { success, ..Default::default() }
 }
 
-/// Waits until a member has met damage while it applied something.
+/// Waits until a member has hit corruption while applying an entry.
 async fn until_halted(member: &Member) {
     let deadline = Instant::now() + PATIENCE;
     while !member.log().contains("no further entries are applied until this member is rebuilt") {
@@ -257,7 +259,7 @@ async fn until_halted(member: &Member) {
 }
 
 #[tokio::test]
-async fn a_member_whose_damage_is_met_by_a_committed_command_stays_and_is_rebuilt_even_after_a_restart() {
+async fn a_member_that_hits_corruption_while_applying_keeps_running_and_is_rebuilt_even_after_a_restart() {
     let folder = tempfile::tempdir().unwrap();
     let mut members = three(folder.path(), "--scrub-interval=0");
     let revision = put_noise(&members[0]).await;
@@ -283,7 +285,7 @@ async fn a_member_whose_damage_is_met_by_a_committed_command_stays_and_is_rebuil
             assert!(Instant::now() < deadline, "{}", members[2].log());
             tokio::time::sleep(LOOK_AGAIN).await;
         }
-        // It refuses before it logs.
+        // The member rejects requests before it logs.
         until_halted(&members[2]).await;
     }
     asked.abort();
@@ -297,9 +299,9 @@ async fn a_member_whose_damage_is_met_by_a_committed_command_stays_and_is_rebuil
     members[2].put("more", "v").await;
 }
 
-/// It hears of no token any more.
+/// Such a member no longer applies token assignments.
 #[tokio::test]
-async fn a_member_that_applies_nothing_more_lets_a_root_in_to_have_it_rebuilt() {
+async fn a_halted_member_lets_root_log_in_to_rebuild_it() {
     let folder = tempfile::tempdir().unwrap();
     let with_flags = |member: Member| member.with_flag("--scrub-interval=0").with_flag("--bcrypt-cost=4");
     let mut members: Vec<Member> = Member::static_cluster(folder.path(), 3).into_iter().map(with_flags).collect();
@@ -338,8 +340,8 @@ async fn a_member_that_applies_nothing_more_lets_a_root_in_to_have_it_rebuilt() 
 }
 
 #[tokio::test]
-async fn a_snapshot_of_data_that_are_replaced_meanwhile_is_refused_before_its_end() {
-    /// A MiB each: more than what waits on the way to a client that does not read.
+async fn a_snapshot_stream_fails_if_the_data_is_replaced_during_it() {
+    /// 1 MiB each: more than is buffered for a client that does not read.
     const VALUES: usize = 8;
     let folder = tempfile::tempdir().unwrap();
     let members = three(folder.path(), "--scrub-interval=0");
@@ -350,7 +352,7 @@ async fn a_snapshot_of_data_that_are_replaced_meanwhile_is_refused_before_its_en
     members[2].until(|state| state.revision >= revision).await;
     let mut pieces = members[2].maintenance().snapshot(pb::SnapshotRequest {}).await.unwrap().into_inner();
     assert!(pieces.message().await.unwrap().is_some());
-    // As if its data had turned out to be wrong: afterwards it is in order again.
+    // Rebuild as if its data had been found corrupt. Afterwards the member is healthy again.
     rebuild(&members[2]).await.unwrap();
     let refused = loop {
         match pieces.message().await {
@@ -364,12 +366,12 @@ async fn a_snapshot_of_data_that_are_replaced_meanwhile_is_refused_before_its_en
 
 #[tokio::test]
 async fn a_rebuild_takes_one_snapshot_sends_clients_to_others_and_ends_when_the_member_serves() {
-    /// After this, etcd's clients repeat a write on the next member, too.
+    /// This error makes etcd's clients retry even a write on the next member.
     const ASK_ANOTHER: &str = "there is no connection available";
-    /// The answer to a write that was under way when the rebuild began.
+    /// The error for a write that was in flight when the rebuild started.
     const UNKNOWN: &str = "etcdserver: request timed out, possibly due to connection lost";
     let folder = tempfile::tempdir().unwrap();
-    // The snapshot takes six seconds, in which it is asked for something.
+    // The snapshot takes six seconds, during which the member receives requests.
     let members = three(folder.path(), "--catch-up-bytes-per-second=524288");
     members[0].put("first", "v").await;
     let mut noise = ChaCha8Rng::seed_from_u64(1);
@@ -396,7 +398,7 @@ async fn a_rebuild_takes_one_snapshot_sends_clients_to_others_and_ends_when_the_
             }
         }
         let refused = kv.range(read()).await.unwrap_err();
-        // What is found out about the old data now is not in the snapshot any more.
+        // An alarm raised from now on about the old data is not in the snapshot.
         while !members.iter().any(|member| member.log().contains("built a snapshot")) {
             assert!(Instant::now() < deadline, "{}", members[2].log());
             tokio::time::sleep(LOOK_AGAIN).await;
@@ -425,7 +427,7 @@ async fn the_only_voter_cannot_be_rebuilt_and_says_so() {
 }
 
 #[tokio::test]
-async fn the_only_member_shows_its_damage_although_nobody_can_apply_the_alarm() {
+async fn a_single_member_reports_its_corruption_although_it_cannot_apply_the_alarm() {
     let folder = tempfile::tempdir().unwrap();
     let mut member = Member::static_cluster(folder.path(), 1).remove(0).with_flag("--scrub-interval=0");
     member.start();

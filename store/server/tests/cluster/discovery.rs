@@ -1,40 +1,25 @@
-//! Members that find each other at another cluster, one of etcd or of Quorate (`--discovery-endpoints`).
+//! Tests of bootstrap through a discovery cluster of etcd or Quorate (`--discovery-endpoints`).
 
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use quorate_api::etcdserverpb as pb;
 use quorate_api::etcdserverpb::kv_client::KvClient;
+use quorate_testkit::{Member, PATIENCE, Process, etcd_path, free_port, member_flags};
 use tonic::transport::Endpoint;
 
-use crate::member::Member;
 use crate::users::make_users;
-use crate::{ports, tools};
 
-const PATIENCE: Duration = Duration::from_secs(180);
 const SIZE_KEY: &str = "/_etcd/registry/blue/_config/size";
 
-/// An etcd that ends with the test.
-struct Etcd(Child);
-
-impl Drop for Etcd {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
-impl Etcd {
-    fn start(folder: &Path, port: u16) -> Etcd {
-        let (client, peer) = (format!("http://127.0.0.1:{port}"), format!("http://127.0.0.1:{}", ports::free_port()));
-        let mut command = Command::new(tools::tool_path("etcd"));
-        command.args(["--name=r", "--data-dir"]).arg(folder.join("registry"));
-        command.args(["--listen-client-urls", &client, "--advertise-client-urls", &client]);
-        command.args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer]);
-        command.arg(format!("--initial-cluster=r={peer}")).env_clear().stdout(Stdio::null()).stderr(Stdio::null());
-        Etcd(command.spawn().unwrap())
-    }
+/// Starts an etcd that is killed when the test ends.
+fn start_etcd(folder: &Path, port: u16) -> Process {
+    let (client, peer) = (format!("http://127.0.0.1:{port}"), format!("http://127.0.0.1:{}", free_port()));
+    let mut command = Command::new(etcd_path());
+    command.args(member_flags("r", &folder.join("registry"), &client, &peer, &peer));
+    command.arg(format!("--initial-cluster=r={peer}")).env_clear().stdout(Stdio::null()).stderr(Stdio::null());
+    Process::spawn(&mut command)
 }
 
 async fn put_size(port: u16, size: &str) {
@@ -47,8 +32,8 @@ async fn put_size(port: u16, size: &str) {
     }
 }
 
-/// Three members found a cluster through the one that serves clients on this port, and a fourth comes too late.
-async fn found_through(folder: &Path, port: u16) {
+/// Three members bootstrap through the discovery cluster on this port, and a fourth registers too late.
+async fn bootstrap_through(folder: &Path, port: u16) {
     put_size(port, "3").await;
     let flags = [format!("--discovery-endpoints=http://127.0.0.1:{port}"), "--discovery-token=blue".to_owned()];
     let mut members: Vec<Member> =
@@ -66,7 +51,7 @@ async fn found_through(folder: &Path, port: u16) {
     late.start();
     assert_eq!(late.until_exit().await, Some(1));
     assert!(late.log().contains("discovery: cluster is full"), "{}", late.log());
-    // What they founded is theirs: nobody is asked again.
+    // After bootstrap, the discovery cluster is not used again.
     members[1].kill();
     put_size(port, "9").await;
     members[1].start();
@@ -74,11 +59,11 @@ async fn found_through(folder: &Path, port: u16) {
 }
 
 #[tokio::test]
-async fn members_register_at_an_etcd_and_found_a_cluster_when_all_are_there() {
+async fn members_register_at_an_etcd_and_bootstrap_when_all_have_registered() {
     let folder = tempfile::tempdir().unwrap();
-    let port = ports::free_port();
-    let _etcd = Etcd::start(folder.path(), port);
-    found_through(folder.path(), port).await;
+    let port = free_port();
+    let _etcd = start_etcd(folder.path(), port);
+    bootstrap_through(folder.path(), port).await;
 }
 
 #[tokio::test]
@@ -86,11 +71,11 @@ async fn members_register_at_another_quorate() {
     let folder = tempfile::tempdir().unwrap();
     let mut registry = Member::static_cluster(folder.path(), 1).remove(0);
     registry.start();
-    found_through(folder.path(), registry.client).await;
+    bootstrap_through(folder.path(), registry.client).await;
 }
 
 #[tokio::test]
-async fn a_member_that_may_not_register_says_so_and_ends() {
+async fn a_member_that_may_not_register_exits_with_the_reason() {
     let folder = tempfile::tempdir().unwrap();
     let mut registry = Member::static_cluster(folder.path(), 1).remove(0).with_flag("--bcrypt-cost=4");
     registry.start();
@@ -99,7 +84,7 @@ async fn a_member_that_may_not_register_says_so_and_ends() {
         let endpoint = format!("--discovery-endpoints=http://127.0.0.1:{}", registry.client);
         [endpoint, "--discovery-token=blue".to_owned(), format!("--discovery-user={user}")]
     };
-    // Nobody is asked for yet.
+    // Authentication is not enabled yet.
     let mut early = Member::with_flags(folder.path(), "early", &flags("somebody:else"));
     early.start();
     early.until(|state| state.leader_id != 0).await;
@@ -109,6 +94,6 @@ async fn a_member_that_may_not_register_says_so_and_ends() {
         member.start();
         assert_eq!(member.until_exit().await, Some(1));
         let log = member.log();
-        assert!(log.contains("refuses this member") && log.contains("--discovery-user"), "{log}");
+        assert!(log.contains("rejects this member") && log.contains("--discovery-user"), "{log}");
     }
 }

@@ -1,5 +1,5 @@
-//! Members whose disk fills up under load: what they refuse, what they still serve, and that they go on by themselves when there is
-//! room again, with everything that they acknowledged.
+//! Tests of members whose disk fills up under load: what they reject, what they still serve, and that they resume
+//! automatically, with all acknowledged writes, once there is free space.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -8,16 +8,15 @@ use nix::mount::{MsFlags, mount};
 use quorate_api::admin::Phase;
 use quorate_api::etcdserverpb::kv_client::KvClient;
 use quorate_api::etcdserverpb::{self as pb, AlarmType};
+use quorate_testkit::{Member, SmallDisk};
 use tonic::Code;
 use tonic::transport::Channel;
 
 use crate::alarms::{raised, until_raised};
 use crate::doors::{ends_clients, watch};
 use crate::lead::lead;
-use crate::member::Member;
-use crate::small_disk::SmallDisk;
 
-/// Room for the segments that a log has on such a disk (of 4 and 8 MiB), and for the database.
+/// Enough for the WAL segments on such a disk (4 and 8 MiB), and for the database.
 const DISK_MEBIBYTES: u64 = 224;
 const PATIENCE: Duration = Duration::from_secs(180);
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
@@ -76,7 +75,7 @@ async fn count(member: &Member, prefix: &str, serializable: bool) -> Result<usiz
 }
 
 #[tokio::test]
-async fn a_single_member_refuses_writes_while_its_disk_is_full_and_goes_on_by_itself() {
+async fn a_single_member_rejects_writes_while_its_disk_is_full_and_resumes_automatically() {
     let folder = tempfile::tempdir().unwrap();
     let mut member = Member::static_cluster(folder.path(), 1).remove(0);
     let disk = SmallDisk::mount(&member.data_dir(), DISK_MEBIBYTES);
@@ -95,7 +94,7 @@ async fn a_single_member_refuses_writes_while_its_disk_is_full_and_goes_on_by_it
     assert!(body.contains("[-]disk_space failed: no space for another WAL segment"), "{body}");
     assert!(member.get("/metrics").1.contains("\nquorate_disk_full 1"), "no metric says it");
     assert!(member.log().contains("the disk is full"), "{}", member.log());
-    // Reads and what frees space go on.
+    // Reads and requests that free space still work.
     assert_eq!(count(&member, "full-", true).await.unwrap(), acknowledged);
     assert_eq!(count(&member, "full-", false).await.unwrap(), acknowledged);
     let delete = pb::DeleteRangeRequest { key: "first".into(), ..Default::default() };
@@ -114,12 +113,12 @@ async fn a_single_member_refuses_writes_while_its_disk_is_full_and_goes_on_by_it
 }
 
 #[tokio::test]
-async fn a_member_that_can_open_no_file_refuses_writes_as_on_a_full_disk_and_goes_on_by_itself() {
+async fn a_member_out_of_file_descriptors_rejects_writes_as_on_a_full_disk_and_resumes_automatically() {
     let folder = tempfile::tempdir().unwrap();
     let mut member = Member::static_cluster(folder.path(), 1).remove(0);
     member.start();
     member.put("first", "v").await;
-    // It can take no new connection either.
+    // The member cannot accept new connections either.
     let (mut kv, first) = (member.kv(), pb::RangeRequest { key: "first".into(), ..Default::default() });
     kv.range(first.clone()).await.unwrap();
     member.limit_open_files(3);
@@ -137,7 +136,7 @@ async fn a_member_that_can_open_no_file_refuses_writes_as_on_a_full_disk_and_goe
 }
 
 #[tokio::test]
-async fn a_log_on_a_small_volume_leaves_the_database_its_room() {
+async fn a_log_on_a_small_volume_leaves_space_for_the_database() {
     const PUTS: usize = 88;
     let folder = tempfile::tempdir().unwrap();
     let mut member = Member::static_cluster(folder.path(), 1).remove(0);
@@ -154,7 +153,7 @@ async fn a_log_on_a_small_volume_leaves_the_database_its_room() {
 }
 
 #[tokio::test]
-async fn a_member_starts_on_a_full_disk_with_what_its_log_kept_ready_and_takes_what_frees_space() {
+async fn a_member_starts_on_a_full_disk_with_its_spare_segments_and_accepts_deletes() {
     let folder = tempfile::tempdir().unwrap();
     let mut member = Member::static_cluster(folder.path(), 1).remove(0);
     let disk = SmallDisk::mount(&member.data_dir(), DISK_MEBIBYTES);
@@ -178,7 +177,7 @@ async fn a_member_starts_on_a_full_disk_with_what_its_log_kept_ready_and_takes_w
     member.put("after", "v").await;
 }
 
-/// Waits until the log has its two spare files. A member makes them while it already serves, and takes space for them.
+/// Waits until the WAL has its two spare files. A member creates them while it is already serving, and they take space.
 async fn until_spares(member: &Member) {
     let deadline = Instant::now() + PATIENCE;
     while spares(member).iter().filter(|path| path.extension().is_some_and(|end| end == "tmp")).count() < 2 {
@@ -195,7 +194,7 @@ fn spares(member: &Member) -> Vec<PathBuf> {
 }
 
 #[tokio::test]
-async fn a_member_ends_although_its_directory_is_gone() {
+async fn a_member_exits_even_if_its_directory_is_gone() {
     let folder = tempfile::tempdir().unwrap();
     let mut member = Member::static_cluster(folder.path(), 1).remove(0);
     member.start();
@@ -203,27 +202,27 @@ async fn a_member_ends_although_its_directory_is_gone() {
     std::fs::rename(member.data_dir(), folder.path().join("elsewhere")).unwrap();
     member.tell_to_stop();
     assert!(member.until_exit().await.is_some(), "{}", member.log());
-    assert!(!member.log().contains("stopping takes too long"), "{}", member.log());
+    assert!(!member.log().contains("shutdown timed out"), "{}", member.log());
 }
 
 #[tokio::test]
-async fn a_second_signal_ends_a_member_at_once() {
+async fn a_second_signal_makes_a_member_exit_immediately() {
     let folder = tempfile::tempdir().unwrap();
     let mut members = Member::static_cluster(folder.path(), 3);
     members.iter_mut().for_each(Member::start);
     members[0].put("first", "v").await;
     lead(&members, 0).await;
-    // So the stop waits for a member that takes the leadership over.
+    // This makes the shutdown wait for the leadership transfer.
     members[1..].iter().for_each(Member::pause);
     members[0].tell_to_stop();
     until_log(&members[0], 0, "received signal").await;
     members[0].tell_to_stop();
     assert_eq!(members[0].until_exit().await, Some(0), "{}", members[0].log());
-    assert!(members[0].log().contains("told to stop again"), "{}", members[0].log());
+    assert!(members[0].log().contains("received a second signal"), "{}", members[0].log());
 }
 
 #[tokio::test]
-async fn a_member_is_stopped_although_its_database_finds_no_room() {
+async fn a_member_stops_even_if_its_database_has_no_space() {
     let folder = tempfile::tempdir().unwrap();
     let mut member = Member::static_cluster(folder.path(), 1).remove(0);
     let disk = SmallDisk::mount(&member.data_dir(), DISK_MEBIBYTES);
@@ -231,7 +230,7 @@ async fn a_member_is_stopped_although_its_database_finds_no_room() {
     member.put("first", "v").await;
     until_spares(&member).await;
     disk.fill(0);
-    // The segments that are there take it.
+    // The preallocated segments hold this write.
     member.put("last", &"v".repeat(1 << 20)).await;
     assert_eq!(member.terminate(), Some(0), "{}", member.log());
     disk.free();
@@ -241,7 +240,7 @@ async fn a_member_is_stopped_although_its_database_finds_no_room() {
 }
 
 #[tokio::test]
-async fn an_alarm_for_a_full_disk_goes_although_the_member_was_killed_before_there_was_room() {
+async fn a_full_disk_alarm_is_disarmed_even_if_the_member_was_killed_before_space_was_freed() {
     let folder = tempfile::tempdir().unwrap();
     let mut member = Member::static_cluster(folder.path(), 1).remove(0);
     let disk = SmallDisk::mount(&member.data_dir(), DISK_MEBIBYTES);
@@ -259,7 +258,7 @@ async fn an_alarm_for_a_full_disk_goes_although_the_member_was_killed_before_the
 }
 
 #[tokio::test]
-async fn an_alarm_for_a_full_disk_goes_when_there_is_room_although_the_member_was_restarted_before() {
+async fn a_full_disk_alarm_is_disarmed_when_space_is_freed_after_a_restart() {
     let folder = tempfile::tempdir().unwrap();
     let mut member = Member::static_cluster(folder.path(), 1).remove(0);
     let disk = SmallDisk::mount(&member.data_dir(), DISK_MEBIBYTES);
@@ -278,7 +277,7 @@ async fn an_alarm_for_a_full_disk_goes_when_there_is_room_although_the_member_wa
 }
 
 #[tokio::test]
-async fn a_member_that_is_started_while_its_disk_is_full_waits_for_room() {
+async fn a_member_that_is_started_on_a_full_disk_waits_for_space() {
     let folder = tempfile::tempdir().unwrap();
     let mut member = Member::static_cluster(folder.path(), 1).remove(0);
     let disk = SmallDisk::mount(&member.data_dir(), DISK_MEBIBYTES);
@@ -297,7 +296,7 @@ async fn a_member_that_is_started_while_its_disk_is_full_waits_for_room() {
         until_log(&member, before, "so this member cannot start").await;
         let log = member.log();
         let line = log[before..].lines().find(|line| line.contains("cannot start")).unwrap_or_default();
-        assert!(line.contains(what) && line.contains("free space or grow the volume"), "{line}");
+        assert!(line.contains(what) && line.contains("free up space or grow the volume"), "{line}");
         assert!(!line.contains("rebuild"), "{line}");
         if left > 0 {
             let state = member.until(|state| !state.disk_full.is_empty()).await;
@@ -308,7 +307,7 @@ async fn a_member_that_is_started_while_its_disk_is_full_waits_for_room() {
         member.put("after", "v").await;
         assert_eq!(count(&member, "first", false).await.unwrap(), 1);
     }
-    // Told to end while it waits, it ends as told.
+    // A member that is waiting for space exits cleanly on SIGTERM.
     member.kill();
     spares(&member).iter().for_each(|path| std::fs::remove_file(path).unwrap());
     disk.fill(0);
@@ -326,11 +325,11 @@ async fn until_log(member: &Member, from: usize, wanted: &str) {
     }
 }
 
-/// Far more than a log takes on a small disk that is full.
+/// Far more puts than the WAL accepts on a small, full disk.
 const PUTS_MAX: usize = 400;
 
-/// Puts more numbered values until it is enough, and returns how many there are. None may be refused, although the disk of the member `full` is
-/// full.
+/// Puts numbered values until `is_enough`, and returns the total count. No put may be rejected, although the disk of
+/// member `full` is full.
 async fn put_until(member: &Member, full: &Member, mut count: usize, is_enough: impl Fn() -> bool) -> usize {
     while !is_enough() {
         assert!(count < PUTS_MAX, "{count} puts change nothing\n{}", member.log());
@@ -343,7 +342,7 @@ async fn put_until(member: &Member, full: &Member, mut count: usize, is_enough: 
     count
 }
 
-/// Waits until all have this revision, and compares what they hold.
+/// Waits until all members have this revision, and compares their hashes.
 async fn all_agree(members: &[Member], revision: i64) {
     let mut hashes = Vec::new();
     for member in members {
@@ -353,8 +352,8 @@ async fn all_agree(members: &[Member], revision: i64) {
     assert!(hashes.iter().all(|hash| *hash == hashes[0]), "{hashes:?}");
 }
 
-/// The first of three members has a full disk, and clients write on through the others.
-async fn the_others_go_on_without_a_member(leads: bool) {
+/// The first of three members has a full disk, and clients keep writing through the others.
+async fn the_others_continue_without_a_member(leads: bool) {
     let folder = tempfile::tempdir().unwrap();
     let mut members = Member::static_cluster(folder.path(), 3);
     let disk = SmallDisk::mount(&members[0].data_dir(), DISK_MEBIBYTES);
@@ -407,20 +406,20 @@ async fn the_others_go_on_without_a_member(leads: bool) {
 }
 
 #[tokio::test]
-async fn two_of_three_members_go_on_without_a_follower_whose_disk_is_full() {
-    the_others_go_on_without_a_member(false).await;
+async fn two_of_three_members_continue_without_a_follower_whose_disk_is_full() {
+    the_others_continue_without_a_member(false).await;
 }
 
 #[tokio::test]
-async fn two_of_three_members_go_on_without_a_leader_whose_disk_is_full() {
-    the_others_go_on_without_a_member(true).await;
+async fn two_of_three_members_continue_without_a_leader_whose_disk_is_full() {
+    the_others_continue_without_a_member(true).await;
 }
 
 #[tokio::test]
-async fn with_two_of_three_disks_full_writes_are_refused_until_one_has_room() {
+async fn with_two_of_three_disks_full_writes_are_rejected_until_one_has_space() {
     let folder = tempfile::tempdir().unwrap();
     let mut members = Member::static_cluster(folder.path(), 3);
-    let disks = [0, 1].map(|place: usize| SmallDisk::mount(&members[place].data_dir(), DISK_MEBIBYTES));
+    let disks = [0, 1].map(|index: usize| SmallDisk::mount(&members[index].data_dir(), DISK_MEBIBYTES));
     members.iter_mut().for_each(Member::start);
     members[0].put("first", "v").await;
     let mut full = lead(&members, 2).await;
@@ -460,15 +459,15 @@ async fn three_members_that_large_writes_have_filled_stay_ready_and_serve_reads(
         match members[number % 3].kv().put(put).await {
             Ok(_) => acknowledged += 1,
             Err(status) if status.message() == NO_SPACE => break,
-            // The first one that is full hands leadership over, and sends clients to the others.
+            // The first member to fill up transfers leadership, and sends clients to the others.
             Err(status) => assert_eq!(status.code(), Code::Unavailable, "{status}"),
         }
     }
     assert!(acknowledged > 50, "{acknowledged}");
-    // Flushes take room for a while, so one disk may be full so much earlier that the others have gone on without it.
+    // Flushes use space temporarily, so one disk may fill up so much earlier that the others have continued without it.
     let mut left_behind = 0;
     for member in &members {
-        // The second as Kubernetes asks.
+        // The second request is the readiness probe that Kubernetes uses.
         let (served, ready) = (count(member, "full-", false).await, member.get("/readyz?exclude=linearizable_read"));
         if member.log().contains(LEFT_BEHIND) {
             left_behind += 1;
@@ -485,7 +484,7 @@ async fn three_members_that_large_writes_have_filled_stay_ready_and_serve_reads(
 async fn a_member_that_was_left_behind_still_sends_clients_away_when_another_disk_is_full_too() {
     let folder = tempfile::tempdir().unwrap();
     let mut members = Member::static_cluster(folder.path(), 3);
-    let disks = [0, 1].map(|place: usize| SmallDisk::mount(&members[place].data_dir(), DISK_MEBIBYTES));
+    let disks = [0, 1].map(|index: usize| SmallDisk::mount(&members[index].data_dir(), DISK_MEBIBYTES));
     members.iter_mut().for_each(Member::start);
     members[0].put("first", "v").await;
     lead(&members, 2).await;
@@ -519,7 +518,7 @@ async fn a_member_that_was_left_behind_sends_clients_away_until_it_has_caught_up
     until_spares(&members[0]).await;
     disk.fill(1 << 20);
     put_until(&members[2], &members[0], 0, || members[0].log().contains(LEFT_BEHIND)).await;
-    // Nobody can send it what it has missed.
+    // No member can send it the entries that it missed.
     members[1..].iter_mut().for_each(Member::kill);
     disk.free();
     assert!(members[0].until(|state| state.disk_full.is_empty()).await.left_behind);
@@ -533,7 +532,7 @@ async fn a_member_that_was_left_behind_sends_clients_away_until_it_has_caught_up
 }
 
 #[tokio::test]
-async fn a_member_on_a_disk_that_became_read_only_ends_and_says_why() {
+async fn a_member_on_a_disk_that_became_read_only_exits_with_the_reason() {
     let folder = tempfile::tempdir().unwrap();
     let mut member = Member::static_cluster(folder.path(), 1).remove(0);
     let _disk = SmallDisk::mount(&member.data_dir(), DISK_MEBIBYTES);

@@ -1,5 +1,5 @@
-//! A member whose disk was lost is never taken for the one that it was: neither it nor the others may forget what it had acknowledged,
-//! in whatever order they come back.
+//! Tests that a member that lost its data is never accepted under its old identity, so that no acknowledged write is
+//! lost, in whatever order the members come back.
 
 use std::fs;
 use std::path::Path;
@@ -8,16 +8,16 @@ use std::time::Duration;
 use quorate_api::admin;
 use quorate_api::etcdserverpb as pb;
 use quorate_core::feature;
+use quorate_testkit::{Member, STEADY};
 
-use crate::lead::{STEADY, follow_another, lead};
-use crate::member::Member;
+use crate::lead::{follow_another, lead};
 
-/// Where members elect one of them again and again.
+/// A short election timeout, for tests with repeated elections.
 const QUICK: &str = "--election-timeout=500";
-/// Several of these: two members that may elect one of them have done so by then.
+/// Several such election timeouts: two members that can elect a leader have done so by then.
 const ELECTIONS: Duration = Duration::from_secs(3);
 
-/// How members come back after the write.
+/// The order in which members come back after the write.
 #[derive(Debug, Clone, Copy)]
 enum Order {
     LaggingFirst,
@@ -25,7 +25,7 @@ enum Order {
     AllAtOnce,
 }
 
-/// Three members with this election timeout that know each other's disks.
+/// Three members with this election timeout that know each other's disk ids.
 async fn three(folder: &Path, election_timeout: &str) -> Vec<Member> {
     let flags = [election_timeout, "--strict-reconfig-check=false"];
     let configured = |member| flags.iter().fold(member, |member: Member, flag| member.with_flag(flag));
@@ -37,7 +37,7 @@ async fn three(folder: &Path, election_timeout: &str) -> Vec<Member> {
     members
 }
 
-/// Ids and disks of so many members, once this one knows them all.
+/// The member ids and disk ids of `count` members, once this member knows them all.
 pub async fn until_disks_are_known(member: &Member, count: usize) -> Vec<(u64, String)> {
     let all_known = |configuration: &admin::Configuration| {
         configuration.members.len() == count && configuration.members.iter().all(|member| !member.disk_id.is_empty())
@@ -57,7 +57,7 @@ async fn value(member: &Member, key: &str) -> Option<String> {
     kvs.first().map(|kv| String::from_utf8(kv.value.to_vec()).unwrap())
 }
 
-/// A write that one member missed was acknowledged by two; one of these is away then, and the other loses its disk.
+/// Two members acknowledge a write that the third misses. Then one of the two is down, and the other loses its data.
 async fn the_write_is_kept(leads: usize, order: Order) {
     const AWAY: usize = 0;
     const LOST: usize = 1;
@@ -84,7 +84,7 @@ async fn the_write_is_kept(leads: usize, order: Order) {
         }
         Order::LostFirst => {
             members[LOST].start();
-            // Nobody told it that it had been there before: it has founded the cluster once more.
+            // No member was running to reject it, so it has bootstrapped the cluster again.
             members[LOST].until(|state| state.leaderless).await;
             members[LAGGING].start();
             members[LAGGING].until(|state| state.leaderless).await;
@@ -102,7 +102,7 @@ async fn the_write_is_kept(leads: usize, order: Order) {
     if !matches!(order, Order::LaggingFirst) {
         assert_eq!(members[LOST].until_exit().await, Some(1), "{context}");
     }
-    // Two of three hold what was acknowledged, or learn it.
+    // The two remaining members hold or receive the acknowledged write.
     for member in [&members[LAGGING], &members[AWAY]] {
         member.put("after", "v").await;
         assert_eq!(value(member, "k").await.as_deref(), Some("acknowledged"), "{context}");
@@ -129,7 +129,7 @@ async fn a_write_survives_when_all_members_come_back_at_once_and_one_of_them_emp
 }
 
 #[tokio::test]
-async fn a_lost_member_gets_a_new_place_as_the_refusal_says() {
+async fn a_lost_member_is_replaced_as_the_error_advises() {
     let folder = tempfile::tempdir().unwrap();
     let mut members = three(folder.path(), STEADY).await;
     members[0].put("k", "v").await;
@@ -148,7 +148,7 @@ async fn a_lost_member_gets_a_new_place_as_the_refusal_says() {
     ] {
         assert!(log.contains(&text), "{text:?} is missing in\n{log}");
     }
-    // As long as it stands in the configuration, joining is refused for the same reason.
+    // While it is in the configuration, joining is rejected for the same reason.
     let list = format!("--initial-cluster={other_urls},m3={url}");
     let mut again = members.pop().unwrap().with_flag("--initial-cluster-state=existing").with_flag(&list);
     again.start();
@@ -185,23 +185,23 @@ async fn disks_outlive_a_recovery_and_restarts() {
 }
 
 #[tokio::test]
-async fn a_directory_from_before_the_cluster_was_founded_anew_ends_none_of_its_members() {
+async fn a_directory_from_before_a_new_bootstrap_stops_none_of_the_new_members() {
     let folder = tempfile::tempdir().unwrap();
     let mut members = three(folder.path(), QUICK).await;
     members.iter_mut().for_each(Member::kill);
-    let (anew, old) = members.split_at_mut(2);
-    for member in &mut *anew {
+    let (fresh, old) = members.split_at_mut(2);
+    for member in &mut *fresh {
         fs::remove_dir_all(member.data_dir()).unwrap();
         member.start();
     }
-    anew[0].put("k", "new").await;
+    fresh[0].put("k", "new").await;
     old[0].start();
-    // It takes no other's disk, and they are told so.
+    // The old member rejects the disk ids of the others, and tells them so.
     old[0].until(|state| state.leaderless).await;
-    for member in anew {
+    for member in fresh {
         member.put("after", "v").await;
         assert_eq!(value(member, "k").await.as_deref(), Some("new"));
         assert!(member.is_running());
     }
-    old[0].until(|_| old[0].log().contains("from before the cluster was founded anew")).await;
+    old[0].until(|_| old[0].log().contains("from before the cluster was bootstrapped again")).await;
 }

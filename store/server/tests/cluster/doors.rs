@@ -1,21 +1,22 @@
-//! When a member that was started serves clients, what it tells them when it stops, and how long their requests live.
+//! Tests of readiness and shutdown: when a started member serves clients, which errors they get when it stops, and how
+//! long their requests live.
 
 use std::time::{Duration, Instant};
 
 use quorate_api::etcdserverpb as pb;
 use quorate_api::etcdserverpb::watch_client::WatchClient;
 use quorate_api::etcdserverpb::watch_request::RequestUnion;
+use quorate_testkit::{Member, STEADY};
 use tokio_stream::StreamExt;
 use tonic::{Code, Request, Status, Streaming};
 
-use crate::lead::{STEADY, lead};
+use crate::lead::lead;
 use crate::live::set_timers;
-use crate::member::Member;
 
-/// What is awaited longer will not come.
+/// Anything that takes longer has failed.
 const PATIENCE: Duration = Duration::from_secs(180);
 
-/// Three members that run with this flag and take connections.
+/// Three members that run with this flag and accept connections.
 async fn three(folder: &std::path::Path, flag: &str) -> Vec<Member> {
     let members = Member::static_cluster(folder, 3).into_iter();
     let mut members: Vec<Member> = members.map(|member| member.with_flag(flag)).collect();
@@ -26,14 +27,14 @@ async fn three(folder: &std::path::Path, flag: &str) -> Vec<Member> {
     members
 }
 
-/// Others elect a new leader soon.
+/// A short election timeout, so that a new leader is elected soon.
 const QUICK: &str = "--election-timeout=1000";
 
 fn serializable(key: &str) -> pb::RangeRequest {
     pb::RangeRequest { key: key.as_bytes().to_vec().into(), serializable: true, ..Default::default() }
 }
 
-/// What a member answers without asking the others.
+/// A serializable read, which does not involve the other members.
 async fn read_locally(member: &Member, key: &str) -> String {
     let response = member.kv().range(serializable(key)).await.unwrap().into_inner();
     response.kvs.first().map(|kv| String::from_utf8(kv.value.to_vec()).unwrap()).unwrap_or_default()
@@ -48,13 +49,14 @@ pub async fn watch(member: &Member, key: &str, start_revision: i64) -> Result<St
     Ok(WatchClient::new(member.channel()).watch(request).await?.into_inner())
 }
 
-/// Whether etcd's Go client ends a watch, or the keep-alives of who requires a leader, after this instead of going on elsewhere.
+/// Whether this status makes etcd's Go client end a watch, or keep-alives that require a leader, instead of resuming on
+/// another member.
 pub fn ends_clients(status: &Status) -> bool {
     !matches!(status.code(), Code::Unavailable | Code::Internal | Code::Unknown)
         || status.message() == "etcdserver: no leader"
 }
 
-/// Resumes a watch at a member until it has an event, as the Go client does; panics where that one would give up.
+/// Resumes a watch on a member until it gets an event, as the Go client does. Panics where that client would give up.
 async fn resume(member: &Member, key: &str, start_revision: i64) -> pb::WatchResponse {
     let deadline = Instant::now() + PATIENCE;
     while Instant::now() < deadline {
@@ -92,7 +94,7 @@ async fn a_watch_survives_the_restart_of_its_member() {
 }
 
 #[tokio::test]
-async fn keep_alives_are_told_to_go_on_elsewhere_and_leases_are_served_after_a_restart() {
+async fn keep_alives_can_resume_elsewhere_and_leases_are_served_after_a_restart() {
     let folder = tempfile::tempdir().unwrap();
     let mut members = three(folder.path(), STEADY).await;
     members[0].put("k", "v").await;
@@ -105,7 +107,7 @@ async fn keep_alives_are_told_to_go_on_elsewhere_and_leases_are_served_after_a_r
         assert!(!ends_clients(&status), "{status}");
     }
     members[1].start();
-    // The first calls that are answered are answered well.
+    // The very first responses after the restart must be correct.
     members[1].listens().await;
     let renewed = Instant::now();
     let mut stream = members[1].lease().lease_keep_alive(keep_alive()).await.unwrap().into_inner();
@@ -113,7 +115,7 @@ async fn keep_alives_are_told_to_go_on_elsewhere_and_leases_are_served_after_a_r
     let asked = pb::LeaseTimeToLiveRequest { id: granted.id, keys: false };
     let left = members[1].lease().lease_time_to_live(asked).await.unwrap().into_inner().ttl;
     let passed = i64::try_from(renewed.elapsed().as_secs()).unwrap();
-    // Of the second that has begun nothing is told.
+    // The TTL is rounded down to whole seconds.
     assert!(left >= 59 - passed, "{left} s are left after {passed} s");
 }
 
@@ -131,23 +133,23 @@ async fn leases_outlive_a_leader_that_is_killed_while_it_is_asked_for_them() {
     let follower = (leader + 1) % 3;
     let mut lease = members[follower].lease();
     let id = lease.lease_grant(pb::LeaseGrantRequest { ttl: 60, id: 0 }).await.unwrap().into_inner().id;
-    // The next leader has to come before the request's time is over.
+    // The next leader must be elected before the request times out.
     for member in &members {
         set_timers(member, 1, 100, 1_000).await.unwrap();
     }
     members[leader].kill();
-    // Asked before the others know that it is dead, and answered by the next leader.
+    // Sent before the others notice that the leader is dead, and served by the next leader.
     let requests = tokio_stream::once(pb::LeaseKeepAliveRequest { id }).chain(tokio_stream::pending());
     let mut renewals = lease.lease_keep_alive(requests).await.unwrap().into_inner();
     assert_eq!(renewals.message().await.unwrap().unwrap().ttl, 60);
 }
 
 #[tokio::test]
-async fn a_member_that_comes_back_answers_nothing_older_than_what_was_there_when_it_came() {
+async fn a_restarted_member_serves_no_data_older_than_its_restart() {
     let folder = tempfile::tempdir().unwrap();
     let mut members = three(folder.path(), STEADY).await;
     members[0].put("k", "old").await;
-    // So nobody has to be elected when the third one is killed.
+    // This avoids an election when the third member is killed.
     lead(&members, 0).await;
     for round in 0..3 {
         members[2].kill();
@@ -162,7 +164,7 @@ async fn a_member_that_comes_back_answers_nothing_older_than_what_was_there_when
 }
 
 #[tokio::test]
-async fn without_a_quorum_clients_are_served_what_needs_none_after_a_while() {
+async fn without_a_quorum_local_requests_are_served_after_the_timeout() {
     let folder = tempfile::tempdir().unwrap();
     let mut members: Vec<Member> = Member::static_cluster(folder.path(), 3)
         .into_iter()
@@ -171,7 +173,7 @@ async fn without_a_quorum_clients_are_served_what_needs_none_after_a_while() {
     members.iter_mut().for_each(Member::start);
     members[0].put("k", "v").await;
     members[1].until(|state| state.revision >= 2).await;
-    // In order, so that it knows on its own that this was committed.
+    // Stop it gracefully, so that it knows locally that the write was committed.
     assert_eq!(members[1].terminate(), Some(0));
     members.iter_mut().for_each(Member::kill);
     let began = Instant::now();
@@ -184,12 +186,12 @@ async fn without_a_quorum_clients_are_served_what_needs_none_after_a_while() {
 }
 
 #[tokio::test]
-async fn a_put_that_its_client_gave_up_for_want_of_a_leader_never_happens() {
+async fn a_put_that_timed_out_without_a_leader_is_never_applied() {
     let folder = tempfile::tempdir().unwrap();
     let members = three(folder.path(), QUICK).await;
     members[0].put("other", "v").await;
     members[2].until(|state| state.leader_id != 0).await;
-    // The third one is alone with its client.
+    // Only the third member and its client keep running.
     members[..2].iter().for_each(Member::pause);
     members[2].until(|state| state.leader_id == 0).await;
     let mut put = Request::new(pb::PutRequest { key: "k".into(), value: "old".into(), ..Default::default() });

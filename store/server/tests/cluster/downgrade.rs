@@ -1,18 +1,19 @@
-//! A downgrade lets members of the version before take over: they are accepted, and nothing is left that they cannot read.
+//! Tests that a downgrade lets members of the previous version take over: they are accepted, and no data remains that
+//! they cannot read.
 
 use std::time::{Duration, Instant};
 
 use quorate_api::etcdserverpb::{self as pb, downgrade_request::DowngradeAction};
 use quorate_core::feature;
+use quorate_testkit::Member;
 
 use crate::disks::until_disks_are_known;
 use crate::lead::lose_last;
-use crate::member::Member;
 use crate::users::{auth, call_as_released, log_in, make_users, with};
 
 const PATIENCE: Duration = Duration::from_secs(180);
 
-async fn until_told(member: &Member, version: &str) {
+async fn until_storage_version(member: &Member, version: &str) {
     let deadline = Instant::now() + PATIENCE;
     loop {
         let status = member.maintenance().status(pb::StatusRequest {}).await.unwrap().into_inner();
@@ -30,12 +31,12 @@ async fn downgrade(member: &Member, action: DowngradeAction) -> Result<String, t
 }
 
 #[tokio::test]
-async fn the_version_before_is_let_in_from_a_downgrade_to_its_end() {
+async fn the_previous_version_is_accepted_only_while_a_downgrade_is_enabled() {
     let folder = tempfile::tempdir().unwrap();
     let mut members = Member::static_cluster(folder.path(), 3);
     members.iter_mut().for_each(Member::start);
     members[0].put("k", "v").await;
-    // Each of them wrote its disk to the log, which the version before cannot read.
+    // Each member wrote its disk id to the log, in a command that the previous version cannot read.
     let ids = until_disks_are_known(&members[0], 3).await;
     for member in &members {
         member.until(|state| state.feature_level == feature::KNOWN).await;
@@ -47,28 +48,28 @@ async fn the_version_before_is_let_in_from_a_downgrade_to_its_end() {
 
     downgrade(&members[1], DowngradeAction::Enable).await.unwrap();
     for member in &members {
-        until_told(member, "3.6.0").await;
+        until_storage_version(member, "3.6.0").await;
         // The previous version looks for these in the data directory itself.
         for name in ["FORMAT", "member.json", "database.json", "db", "wal"] {
             assert!(member.data_dir().join(name).exists(), "{name}");
         }
     }
     assert!(call_as_released(&members[0], cluster, older, this));
-    // A log without entries is gone on with, and one that is away longer comes back.
+    // The cluster continues from a log without entries, and a member that was down for longer rejoins.
     lose_last(&mut members).await;
     members[0].put("k", "w").await;
     members.iter_mut().for_each(Member::kill);
     members.iter_mut().for_each(Member::start);
     for member in &members {
         member.put("k", "x").await;
-        until_told(member, "3.6.0").await;
-        let lowest = (feature::FOUNDING, feature::FOUNDING);
+        until_storage_version(member, "3.6.0").await;
+        let lowest = (feature::BASE_LEVEL, feature::BASE_LEVEL);
         member.until(|state| (state.feature_level, state.known_feature_level) == lowest).await;
     }
 
     downgrade(&members[2], DowngradeAction::Cancel).await.unwrap();
     for member in &members {
-        until_told(member, "3.7.0").await;
+        until_storage_version(member, "3.7.0").await;
         member.until(|state| state.feature_level == feature::KNOWN).await;
     }
     assert!(!call_as_released(&members[0], cluster, older, this));
@@ -77,7 +78,7 @@ async fn the_version_before_is_let_in_from_a_downgrade_to_its_end() {
 }
 
 #[tokio::test]
-async fn users_keep_a_cluster_from_going_back() {
+async fn authentication_prevents_a_downgrade() {
     let folder = tempfile::tempdir().unwrap();
     let mut member = Member::static_cluster(folder.path(), 1).remove(0).with_flag("--bcrypt-cost=4");
     member.start();

@@ -1,14 +1,15 @@
-//! Kills and restarts of a static cluster of three, and a member that was away for longer than the log reaches back.
+//! Tests of kills and restarts in a static cluster of three, and of a member that was down for longer than the log
+//! reaches back.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use quorate_api::admin::Role;
 use quorate_api::etcdserverpb as pb;
+use quorate_testkit::Member;
 
 use crate::disk_full::noise;
 use crate::lead::{lead, lose_last};
-use crate::member::Member;
 use crate::peer_metrics::snapshots;
 
 const PATIENCE: Duration = Duration::from_secs(180);
@@ -26,7 +27,7 @@ pub async fn all_at(members: &[Member], revision: i64) {
 }
 
 #[tokio::test]
-async fn acknowledged_writes_survive_the_kill_of_everybody() {
+async fn acknowledged_writes_survive_killing_all_members() {
     let folder = tempfile::tempdir().unwrap();
     let mut members = Member::static_cluster(folder.path(), 3);
     members.iter_mut().for_each(Member::start);
@@ -43,7 +44,7 @@ async fn acknowledged_writes_survive_the_kill_of_everybody() {
 }
 
 #[tokio::test]
-async fn a_leader_that_is_told_to_stop_hands_over_and_exits_cleanly() {
+async fn a_leader_transfers_leadership_on_shutdown_and_exits_cleanly() {
     let folder = tempfile::tempdir().unwrap();
     let mut members = Member::static_cluster(folder.path(), 3);
     members.iter_mut().for_each(Member::start);
@@ -57,25 +58,25 @@ async fn a_leader_that_is_told_to_stop_hands_over_and_exits_cleanly() {
     }
     let mut stopped = members.remove(leading.unwrap());
     assert_eq!(stopped.terminate(), Some(0), "{}", stopped.log());
-    assert!(stopped.log().contains("handing leadership over before stopping"), "{}", stopped.log());
+    assert!(stopped.log().contains("transferring leadership before shutdown"), "{}", stopped.log());
     members[0].put("k", "2").await;
     members[0].until(|state| state.leader_id != 0 && state.leader_id != leader).await;
 }
 
 #[tokio::test]
-async fn a_follower_that_lost_everything_it_missed_in_the_log_gets_a_snapshot() {
+async fn a_follower_behind_the_truncated_log_gets_a_snapshot() {
     comes_back_by_a_snapshot(|_| {}).await;
 }
 
-/// Three members with these flags, of which the last one is stopped, and misses more than the log of the others keeps. Returns the newest revision,
-/// too.
+/// Three members with these flags. The last is stopped and misses more than the others' logs retain. Also returns the
+/// newest revision.
 async fn one_left_behind(folder: &Path, flags: &[&str]) -> (Vec<Member>, i64) {
     let with_flags = |member: Member| flags.iter().fold(member, |member, flag| member.with_flag(flag));
     let mut members: Vec<Member> = Member::static_cluster(folder, 3).into_iter().map(with_flags).collect();
     members.iter_mut().for_each(Member::start);
     members[0].put("first", "v").await;
     lose_last(&mut members).await;
-    // Enough to fill segments of the log, so that what the third one needs is cut.
+    // Enough to fill WAL segments, so that the entries that the third member needs are truncated.
     let value = "x".repeat(1 << 20);
     let mut revision = 0;
     for i in 0..150 {
@@ -84,7 +85,7 @@ async fn one_left_behind(folder: &Path, flags: &[&str]) -> (Vec<Member>, i64) {
     (members, revision)
 }
 
-/// Of three members one is away for longer than the log reaches back, and changed before it is started again.
+/// One of three members is down for longer than the log reaches back, and `change` is applied to it before its restart.
 pub async fn comes_back_by_a_snapshot(change: impl FnOnce(&mut Member)) {
     let folder = tempfile::tempdir().unwrap();
     let flags = ["--snapshot-catchup-entries=1", "--wal-keep-bytes=1"];
@@ -93,14 +94,14 @@ pub async fn comes_back_by_a_snapshot(change: impl FnOnce(&mut Member)) {
     members[2].start();
     all_at(&members, revision).await;
     assert!(members[2].log().contains("applied snapshot"), "it caught up by the log:\n{}", members[2].log());
-    // The metrics say so, too. The sender may count it only when the receiver serves already.
+    // The metrics show it too. The sender may count the snapshot only after the receiver is already serving.
     let sent = || snapshots(&members[0], "send") + snapshots(&members[1], "send");
     members[2].until(|_| snapshots(&members[2], "receive") >= 1.0 && sent() >= 1.0).await;
     let after = members[2].put("after", "v").await.header.unwrap().revision;
     all_at(&members, after).await;
 }
 
-/// At the rate of the flag either would take longer than the test waits.
+/// At the configured rate, either way of catching up would take longer than the test waits.
 #[tokio::test]
 async fn a_follower_that_the_majority_needs_catches_up_without_a_limit_by_the_log_and_by_a_snapshot() {
     let rate = "--catch-up-bytes-per-second=4096";
@@ -129,9 +130,10 @@ async fn a_follower_that_the_majority_needs_catches_up_without_a_limit_by_the_lo
     tokio::join!(by(&log), by(&snapshot));
 }
 
-/// The follower gets it to its end, and cannot use it: it follows the next leader by then, which sends its own.
+/// The follower receives the whole snapshot but cannot use it, because by then it follows the next leader, which sends
+/// its own.
 #[tokio::test]
-async fn the_snapshot_of_a_leader_that_leads_no_more_does_not_stay_on_the_disk() {
+async fn the_snapshot_of_a_former_leader_does_not_stay_on_the_disk() {
     let folder = tempfile::tempdir().unwrap();
     let flags = ["--snapshot-catchup-entries=1", "--wal-keep-bytes=1048576", "--catch-up-bytes-per-second=1048576"];
     let (mut members, mut revision) = one_left_behind(folder.path(), &flags).await;
@@ -142,10 +144,10 @@ async fn the_snapshot_of_a_leader_that_leads_no_more_does_not_stay_on_the_disk()
         revision = members[0].kv().put(request).await.unwrap().into_inner().header.unwrap().revision;
     }
     members[2].start();
-    let place = members[2].member_dir().join("db");
-    let databases = || std::fs::read_dir(&place).unwrap().count();
+    let db_dir = members[2].member_dir().join("db");
+    let databases = || std::fs::read_dir(&db_dir).unwrap().count();
     let deadline = Instant::now() + PATIENCE;
-    // On a busy machine it may be over before anybody looks.
+    // On a busy machine the transfer may finish before the test checks.
     while databases() == 1 && !members[2].log().contains("applied snapshot") {
         assert!(Instant::now() < deadline, "no snapshot comes\n{}", members[2].log());
         tokio::time::sleep(LOOK_AGAIN).await;
@@ -184,16 +186,16 @@ async fn a_member_that_was_added_by_etcds_call_joins_and_one_that_was_not_is_ref
 }
 
 #[tokio::test]
-async fn a_read_beside_a_write_never_waits_for_the_next_write() {
+async fn a_read_concurrent_with_a_write_never_waits_for_the_next_write() {
     let folder = tempfile::tempdir().unwrap();
-    // With such an election timeout a lost read is answered with a time-out after 105 s.
+    // With this election timeout, a lost read times out after 105 s.
     let mut member = Member::static_cluster(folder.path(), 1).remove(0).with_flag("--election-timeout=50000");
     member.start();
     member.put("k", "v").await;
     // Far below that, and far above what a read takes.
-    let patience = Duration::from_secs(60);
+    let limit = Duration::from_secs(60);
     for i in 0..400 {
-        let (written, read) = tokio::join!(member.put("k", "v"), tokio::time::timeout(patience, member.count()));
+        let (written, read) = tokio::join!(member.put("k", "v"), tokio::time::timeout(limit, member.count()));
         let (count, revision) = read.unwrap_or_else(|_| panic!("read {i} was left waiting"));
         assert_eq!(count, 1);
         assert!(revision + 1 >= written.header.unwrap().revision);

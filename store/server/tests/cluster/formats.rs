@@ -1,7 +1,8 @@
-//! Data directories of released formats open, and hold what they held. `fixtures/v1/data.tar.gz` is that of a member which was stopped,
-//! started again, written to and killed: part of it stands in the database, part in the log alone.
+//! Tests that data directories in released formats open with their content intact. `fixtures/v1/data.tar.gz` is from a
+//! member that was stopped, restarted, written to and killed, so part of its data is in the database, and part only in
+//! the log.
 //!
-//! A new format gets a directory of its own beside it; an old one is never written anew.
+//! Each new format gets a separate fixture directory. Existing fixtures are never regenerated.
 
 use std::path::Path;
 use std::process::Command;
@@ -9,13 +10,13 @@ use std::process::Command;
 use quorate_api::admin;
 use quorate_api::etcdserverpb as pb;
 use quorate_api::etcdserverpb::lease_client::LeaseClient;
+use quorate_testkit::{Member, authorized};
 
 use quorate_core::feature;
 
-use crate::member::{Member, authorized};
 use crate::users::{DENIED, log_in, with};
 
-/// What the member answered before it was killed: its rows are etcd's, and so is their hash.
+/// The values that the member reported before it was killed. Its rows, and therefore their hash, match etcd's.
 const HASH: u32 = 2_139_110_694;
 const REVISION: i64 = 14;
 const COMPACTED: i64 = 6;
@@ -67,14 +68,14 @@ async fn a_directory_of_format_1_opens_replays_its_log_and_holds_what_it_held() 
 }
 
 #[tokio::test]
-async fn what_is_new_is_used_at_a_word_where_members_do_not_decide() {
+async fn without_automatic_raising_the_feature_level_rises_on_request() {
     let folder = tempfile::tempdir().unwrap();
     let mut member = Member::static_cluster(folder.path(), 1).remove(0).with_flag("--raise-feature-level=false");
     unpack("v1/data.tar.gz", &member.data_dir());
     member.start();
     member.put("k9", "v9").await;
     let waits = member.until(|state| state.known_feature_level == feature::KNOWN).await;
-    assert_eq!((waits.feature_level, waits.oldest_release.as_str()), (feature::FOUNDING, "0.1.0"));
+    assert_eq!((waits.feature_level, waits.oldest_release.as_str()), (feature::BASE_LEVEL, "0.1.0"));
     let request = authorized(admin::RaiseFeatureLevelRequest { level: feature::KNOWN });
     member.admin().raise_feature_level(request).await.unwrap();
     member.until(|state| state.feature_level == feature::KNOWN).await;

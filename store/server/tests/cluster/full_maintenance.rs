@@ -3,12 +3,11 @@
 use std::time::Duration;
 
 use quorate_api::etcdserverpb as pb;
+use quorate_testkit::{Member, SmallDisk};
 use tonic::Code;
 
 use crate::disk_full::noise;
 use crate::lead::lead;
-use crate::member::Member;
-use crate::small_disk::SmallDisk;
 
 #[tokio::test]
 async fn a_full_database_fails_a_defragmentation_and_never_sends_an_old_snapshot() {

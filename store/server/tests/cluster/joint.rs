@@ -1,4 +1,5 @@
-//! Joint changes on real members: a live voter is replaced in one step, under writes, also the leader, also while another is down.
+//! Tests of joint changes on real members: a voter or the leader is replaced in one step, under writes, and while
+//! another member is down.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -8,10 +9,10 @@ use quorate_api::admin::member_change::Change as One;
 use quorate_api::admin::{self, Role};
 use quorate_api::etcdserverpb as pb;
 use quorate_api::etcdserverpb::kv_client::KvClient;
+use quorate_testkit::{Member, authorized};
 use tonic::transport::Channel;
 
 use crate::admission::{add_learner, change, configuration, found, join, leader};
-use crate::member::{Member, authorized};
 
 fn replace(with: u64, gone: u64) -> Change {
     let one = |change| admin::MemberChange { change: Some(change) };
@@ -29,7 +30,7 @@ async fn three_and_a_learner(folder: &std::path::Path) -> (Vec<Member>, u64) {
     (members, learner)
 }
 
-/// Puts through these members, one after the other, until told to stop; returns the acknowledged keys.
+/// Puts through these members in rotation until `stop` is set. Returns the acknowledged keys.
 fn write(through: Vec<KvClient<Channel>>, stop: Arc<AtomicBool>) -> tokio::task::JoinHandle<Vec<String>> {
     tokio::spawn(async move {
         let mut acknowledged = Vec::new();
@@ -48,7 +49,7 @@ fn write(through: Vec<KvClient<Channel>>, stop: Arc<AtomicBool>) -> tokio::task:
     })
 }
 
-/// Every acknowledged key is there, and the members hold the same.
+/// Asserts that every acknowledged key exists, and that the members' hashes match.
 async fn assert_nothing_lost(members: &[&Member], acknowledged: &[String]) {
     let revision = members[0].put("last", "v").await.header.unwrap().revision;
     let mut hashes = Vec::new();
@@ -104,7 +105,7 @@ async fn replace_under_writes(leader_goes: bool) {
     assert_eq!(voters, expected);
     assert_eq!(members[gone].until_exit().await, Some(0), "{}", members[gone].log());
     let staying: Vec<&Member> = (0..4).filter(|i| *i != gone).map(|i| &members[i]).collect();
-    // Somebody else leads, and the new voter takes part.
+    // Another member is the leader, and the new voter participates.
     for member in &staying {
         member.until(|state| state.leader_id != 0 && state.leader_id != ids[gone]).await;
     }
@@ -127,7 +128,7 @@ async fn the_leader_is_replaced_in_one_step_under_writes() {
 }
 
 #[tokio::test]
-async fn a_replacement_ends_although_the_member_that_goes_is_dead_and_another_is_killed_meanwhile() {
+async fn a_replacement_completes_although_the_leaving_member_is_dead_and_another_is_killed_during_it() {
     let folder = tempfile::tempdir().unwrap();
     let (mut members, learner) = three_and_a_learner(folder.path()).await;
     let ids = ids(&members).await;
@@ -135,7 +136,7 @@ async fn a_replacement_ends_although_the_member_that_goes_is_dead_and_another_is
     let at = members.iter().position(|member| member.name == leading.name).unwrap();
     let (gone, killed) = ((at + 1) % 3, (at + 2) % 3);
     members[gone].kill();
-    // The dead one is not heard of, the other two and the learner are: both majorities live.
+    // The dead member is inactive, but the other two and the learner are active, so both majorities are alive.
     members[at]
         .until(|state| {
             state.progress.iter().any(|progress| progress.member_id == ids[gone] && !progress.recently_active)
@@ -150,7 +151,8 @@ async fn a_replacement_ends_although_the_member_that_goes_is_dead_and_another_is
         .await;
     members[killed].kill();
     members[killed].start();
-    // It may be answered early, when the majority was away for longer than a request lasts; it ends all the same.
+    // The call may return early if the majority was down for longer than the request timeout. The change completes
+    // anyway.
     let _ = changing.await.unwrap();
     let staying: Vec<&Member> = (0..4).filter(|i| *i != gone).map(|i| &members[i]).collect();
     for member in &staying {

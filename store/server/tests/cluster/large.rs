@@ -1,14 +1,13 @@
-//! Requests that touch more than a member may hold at once: carried out in parts, or refused with the limit in the text. `make test-long` does the
-//! same with two million keys.
+//! Tests of requests that touch more data than a member may hold in memory: they are applied in parts, or rejected with
+//! the limit in the message. `make test-long` does the same with two million keys.
 
 use std::time::{Duration, Instant};
 
 use quorate_api::etcdserverpb::range_request::SortOrder;
 use quorate_api::etcdserverpb::{self as pb, request_op::Request as Op};
+use quorate_testkit::Member;
 
-use crate::member::Member;
-
-/// More than one part of a turn has; and what the longer run has.
+/// More keys than fit in one part of an apply batch, and the number for the long run.
 const KEYS: usize = 60_000;
 const KEYS_LONG: usize = 2_000_000;
 const PUTS_TOGETHER: usize = 2_000;
@@ -16,7 +15,7 @@ const LEASE: i64 = 7;
 /// Far more than the longer run takes.
 const PATIENCE: Duration = Duration::from_secs(1_200);
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
-/// What a member takes at most that has a budget of a quarter of it.
+/// The maximum memory use of a member whose budget is a quarter of this.
 const MEMORY_BYTES: u64 = 1 << 30;
 
 fn keys() -> usize {
@@ -39,7 +38,7 @@ fn all() -> pb::DeleteRangeRequest {
     pb::DeleteRangeRequest { key: "registry/".into(), range_end: "registry0".into(), prev_kv: false }
 }
 
-/// How many keys there are, and the newest revision, of what is applied; `None` while the member does not serve.
+/// The key count and newest revision of the applied state; `None` while the member is not serving.
 async fn count(member: &Member) -> Option<(i64, i64)> {
     let (key, range_end) = (all().key, all().range_end);
     let request = pb::RangeRequest { key, range_end, count_only: true, serializable: true, ..Default::default() };
@@ -47,7 +46,7 @@ async fn count(member: &Member) -> Option<(i64, i64)> {
     Some((answer.count, answer.header?.revision))
 }
 
-/// Waits until no key is left, longer than a client of the delete may; returns the revision.
+/// Waits until no key is left, which may take longer than the delete's request timeout. Returns the revision.
 async fn until_empty(member: &Member) -> i64 {
     let deadline = Instant::now() + PATIENCE;
     loop {
@@ -62,7 +61,7 @@ async fn until_empty(member: &Member) -> i64 {
 }
 
 #[tokio::test]
-async fn a_lease_and_a_range_of_any_number_of_keys_end_in_one_revision_and_in_bounded_memory() {
+async fn a_lease_and_a_range_of_any_number_of_keys_are_deleted_in_one_revision_and_in_bounded_memory() {
     let folder = tempfile::tempdir().unwrap();
     let budget = format!("--memory-budget-bytes={}", MEMORY_BYTES / 4);
     let member = Member::static_cluster(folder.path(), 1).remove(0);
@@ -92,7 +91,7 @@ async fn a_lease_and_a_range_of_any_number_of_keys_end_in_one_revision_and_in_bo
     assert!(member.peak_memory_bytes() < MEMORY_BYTES, "{} MiB for the restart", member.peak_memory_bytes() >> 20);
 }
 
-/// Does something to a member with many keys in memory, which must then be flushed.
+/// Runs `act` on a member with many keys in its memtables, and asserts that they are then flushed.
 async fn is_flushed_after(act: impl AsyncFnOnce(&Member)) {
     /// Far less than the age at which everything is flushed.
     const SOON: Duration = Duration::from_secs(60);
@@ -132,7 +131,7 @@ async fn many_compacted_versions_leave_the_memory_without_a_further_write() {
 }
 
 #[tokio::test]
-async fn an_answer_that_does_not_fit_is_refused_before_anything_is_changed_and_the_text_says_what_to_do() {
+async fn an_oversized_response_is_rejected_with_advice_before_anything_is_changed() {
     let folder = tempfile::tempdir().unwrap();
     let member = Member::static_cluster(folder.path(), 1).remove(0);
     let mut member = member.with_flag(&format!("--memory-budget-bytes={}", 16 << 20));
@@ -166,7 +165,7 @@ async fn an_answer_that_does_not_fit_is_refused_before_anything_is_changed_and_t
     assert_eq!((&last.kvs[0].key[..], last.count), (&b"registry/11"[..], 12), "what is passed needs no room");
     let page = member.kv().range(pb::RangeRequest { limit: 2, ..range }).await.unwrap().into_inner();
     assert_eq!((page.kvs.len(), page.count, page.more), (2, 12, true));
-    // What is not refused is answered: almost half of the budget, as it is held twice.
+    // A response just within the limit succeeds: almost half of the budget, because it is held twice.
     let some = pb::DeleteRangeRequest { range_end: "registry/07".into(), prev_kv: true, ..all() };
     assert_eq!(
         member.kv().max_decoding_message_size(usize::MAX).delete_range(some).await.unwrap().into_inner().prev_kvs.len(),

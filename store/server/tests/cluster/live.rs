@@ -1,4 +1,4 @@
-//! What the operator changes on running members: raft's timers, and the fence that keeps one out of raft.
+//! Tests of settings that the operator changes on running members, such as the raft timers and the fence.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -8,10 +8,9 @@ use quorate_api::admin::{self, Phase, Role};
 use quorate_api::etcdserverpb as pb;
 use quorate_api::etcdserverpb::kv_client::KvClient;
 use quorate_api::etcdserverpb::watch_client::WatchClient;
+use quorate_testkit::{Member, authorized};
 use tonic::transport::Channel;
 use tonic::{Code, Status};
-
-use crate::member::{Member, authorized};
 
 const FENCED: &str =
     "etcdserver: this member is fenced: its operator keeps it out of the cluster; use another endpoint";
@@ -38,7 +37,7 @@ async fn put_once(mut kv: KvClient<Channel>, key: &str) -> Result<pb::PutRespons
     kv.put(request).await.map(tonic::Response::into_inner)
 }
 
-/// Puts through one member until it is stopped; every failure is kept.
+/// Puts through one member until it is stopped, and records every failure.
 struct Writer {
     stop: Arc<AtomicBool>,
     written: Arc<AtomicU64>,
@@ -102,7 +101,7 @@ async fn timers_change_on_running_members_under_writes_and_no_write_fails() {
     let term = members[0].until(|state| state.leader_id != 0).await.term;
     let writers: Vec<Writer> = members.iter().map(Writer::start).collect();
     // The operator's order: election timeouts rise everywhere first, then the heartbeats change, then election timeouts fall.
-    // None of them is so short that a member which stands still for a moment is replaced.
+    // None of them is short enough for a brief stall to cause an election.
     let steps = [(1, 100, 20_000), (2, 20, 20_000), (3, 20, 4_000), (5, 20, 50_000), (6, 10_000, 50_000)];
     for (generation, heartbeat, election) in steps {
         for member in &members {
@@ -117,13 +116,13 @@ async fn timers_change_on_running_members_under_writes_and_no_write_fails() {
     let now = members[0].until(|state| state.leader_id != 0).await.term;
     assert_eq!(now, term, "no change of timers costs an election");
 
-    // With these timers nobody replaces a dead leader for 50 s; with the first ones it would take at most ten.
+    // With these timers a dead leader is not replaced for 50 s; with the initial ones it would take at most 10 s.
     let mut leader = split_off_leader(&mut members).await;
     leader.kill();
-    let patience = Duration::from_secs(11);
-    let unanswered = tokio::time::timeout(patience, put_once(members[0].kv(), "nobody leads")).await;
+    let wait = Duration::from_secs(11);
+    let unanswered = tokio::time::timeout(wait, put_once(members[0].kv(), "nobody leads")).await;
     assert!(!matches!(unanswered, Ok(Ok(_))), "{unanswered:?}");
-    // And with short ones it happens at once, long before the next tick of the long ones.
+    // With short timers it is replaced immediately, long before the next tick of the long ones.
     for member in &members {
         set_timers(member, 7, 50, 500).await.unwrap();
     }
@@ -175,7 +174,7 @@ async fn page(member: &Member, path: &str) -> (u16, String) {
 }
 
 #[tokio::test]
-async fn a_member_that_asks_its_clients_to_go_fails_none_of_their_requests() {
+async fn a_draining_member_fails_no_requests() {
     let folder = tempfile::tempdir().unwrap();
     let mut members = Member::static_cluster(folder.path(), 1);
     members.iter_mut().for_each(Member::start);
@@ -189,7 +188,7 @@ async fn a_member_that_asks_its_clients_to_go_fails_none_of_their_requests() {
     drain(true).await;
     let state = member.until(|state| state.client_connections == 0).await;
     assert!(state.draining);
-    // Whoever knows no other member is served over one connection after the other.
+    // A client that knows no other member is served over successive connections.
     idle.range(pb::RangeRequest { key: "idle".into(), ..Default::default() }).await.unwrap();
     drain(false).await;
     assert!(!member.until(|_| true).await.draining);
@@ -197,7 +196,7 @@ async fn a_member_that_asks_its_clients_to_go_fails_none_of_their_requests() {
 }
 
 #[tokio::test]
-async fn a_fenced_leader_hands_over_serves_nobody_and_comes_back_when_the_fence_is_lifted() {
+async fn a_fenced_leader_steps_down_serves_no_clients_and_rejoins_when_the_fence_is_lifted() {
     let folder = tempfile::tempdir().unwrap();
     let mut members = Member::static_cluster(folder.path(), 3);
     members.iter_mut().for_each(Member::start);
@@ -245,7 +244,7 @@ async fn a_fenced_leader_hands_over_serves_nobody_and_comes_back_when_the_fence_
     let late = admin::FenceRequest { generation: 8, fenced: false, disk_id: "an earlier one".to_owned() };
     let status = fenced.admin().fence(authorized(late)).await.unwrap_err();
     assert_eq!(status.code(), Code::FailedPrecondition, "{status:?}");
-    assert!(status.message().contains("it was meant for another disk"), "{status:?}");
+    assert!(status.message().contains("but the request is for disk id"), "{status:?}");
 
     fenced.kill();
     fenced.start();
@@ -256,7 +255,7 @@ async fn a_fenced_leader_hands_over_serves_nobody_and_comes_back_when_the_fence_
     writer.goes_on(20).await;
     assert!(fenced.until(|_| true).await.revision < revision);
     let status = loop {
-        // Until the listener is there.
+        // Retry until the listener is up.
         match put_once(fenced.kv(), "k").await {
             Err(status) if status.message() != ASK_ANOTHER => tokio::time::sleep(Duration::from_millis(20)).await,
             other => break other.unwrap_err(),

@@ -5,8 +5,7 @@ use std::path::Path;
 use std::process::Command;
 
 use quorate_api::etcdserverpb as pb;
-
-use crate::member::Member;
+use quorate_testkit::Member;
 
 async fn restore(member: &Member, file: &Path, into: &Path) {
     let mut stream = member.maintenance().snapshot(pb::SnapshotRequest {}).await.unwrap().into_inner();

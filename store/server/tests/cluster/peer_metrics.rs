@@ -1,8 +1,8 @@
-//! What a member's metrics say of the others: round trips, lost connections, snapshots under way.
+//! Tests of a member's peer metrics: round-trip times, lost connections and snapshot transfers.
 
 use std::time::{Duration, Instant};
 
-use crate::member::Member;
+use quorate_testkit::Member;
 
 const PATIENCE: Duration = Duration::from_secs(180);
 
@@ -50,7 +50,7 @@ async fn connections_to_the_others_are_measured_and_their_loss_is_counted() {
     until(&members[0], &format!("etcd_network_peer_sent_failures_total{to}"), |failures| failures >= 1.0).await;
 }
 
-/// The number of snapshots that a member has sent to or received from anybody.
+/// The number of snapshots that a member has sent or received, summed over all peers.
 pub fn snapshots(member: &Member, verb: &str) -> f64 {
     let (_, page) = member.get("/metrics");
     let series = format!("etcd_network_snapshot_{verb}_success");

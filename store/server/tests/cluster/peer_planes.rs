@@ -1,6 +1,7 @@
-//! Members that talk to each other in the less usual ways: over socket files, and with certificates of a CA that the machine trusts.
+//! Tests of less common peer transports: Unix sockets, and certificates from a CA in the system trust store.
 
-use crate::member::Member;
+use quorate_testkit::Member;
+
 use crate::reload_tls::{Files, ca, leaf};
 
 async fn replicate(members: &mut [Member]) {
@@ -36,7 +37,7 @@ async fn members_on_one_machine_talk_over_socket_files() {
 }
 
 #[tokio::test]
-async fn without_a_ca_of_their_own_members_trust_those_of_the_machine() {
+async fn without_a_configured_ca_members_use_the_system_trust_store() {
     let folder = tempfile::tempdir().unwrap();
     let issuer = ca();
     let trusted = folder.path().join("machine.pem");

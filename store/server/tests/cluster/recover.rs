@@ -1,4 +1,5 @@
-//! A cluster that lost its quorum for ever goes on with one survivor (`Admin.Recover`), under a new id and with all its data.
+//! Tests of disaster recovery after permanent quorum loss: one survivor continues with all its data, under a new
+//! cluster id (`Admin.Recover`) or the old one (`--force-new-cluster`).
 
 use std::path::Path;
 use std::sync::Arc;
@@ -9,13 +10,13 @@ use quorate_api::admin::{self, MemberStateResponse, Phase, RecoverRequest, Recov
 use quorate_api::etcdserverpb as pb;
 use quorate_api::etcdserverpb::kv_client::KvClient;
 use quorate_core::membership::recovered_cluster_id;
+use quorate_testkit::{Member, authorized};
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 use crate::admission::{add_learner, change, configuration, found, join};
 use crate::lead::lead;
 use crate::live::set_timers;
-use crate::member::{Member, authorized};
 
 const INCIDENT: &str = "lost-on-a-friday";
 
@@ -63,7 +64,7 @@ async fn assert_leased(member: &Member) {
     assert!((1..=LEASE_SECONDS).contains(&left.ttl), "{} s are left", left.ttl);
 }
 
-/// Puts as fast as this member answers, several at a time, until it does not answer any more; returns the acknowledged keys.
+/// Puts concurrently and as fast as possible until the member stops responding. Returns the acknowledged keys.
 fn write(kv: &KvClient<Channel>, acknowledged: &Arc<AtomicUsize>) -> tokio::task::JoinHandle<Vec<String>> {
     let (kv, count) = (kv.clone(), acknowledged.clone());
     let over = Arc::new(AtomicBool::new(false));
@@ -87,12 +88,13 @@ fn write(kv: &KvClient<Channel>, acknowledged: &Arc<AtomicUsize>) -> tokio::task
     tokio::spawn(async move { futures::future::join_all((0..8).map(writer)).await.concat() })
 }
 
-/// Kills two of three, the second under load, so that everything which was acknowledged since is in the log of the survivor, and the
-/// end of it may be known as committed to nobody. Returns survivor, the member that is killed last, and the acknowledged keys.
+/// Kills two of three members, the second under load. Every write acknowledged in between is then in the survivor's
+/// log, whose end may not be known to be committed. Returns the survivor, the member killed last, and the acknowledged
+/// keys.
 async fn quorum_lost(folder: &Path) -> (Member, Member, Vec<String>) {
     let mut members = Member::static_cluster(folder, 3);
     members.iter_mut().for_each(Member::start);
-    // Each has joined when it serves: one that had not would serve nobody later.
+    // A member that serves has joined. One that had not joined would serve no clients later.
     for member in &members {
         member.put("first", "v").await;
     }
@@ -114,12 +116,12 @@ async fn quorum_lost(folder: &Path) -> (Member, Member, Vec<String>) {
         tokio::task::yield_now().await;
     }
     leading.kill();
-    // It notices soon that nobody leads.
+    // Make the survivor notice quickly that there is no leader.
     set_timers(&survivor, 1, 100, 1_000).await.unwrap();
     (survivor, leading, load.await.unwrap())
 }
 
-/// Fences a member whose cluster lost its quorum, asks for its recovery, and starts it anew when it has ended.
+/// Fences a member whose cluster lost its quorum, requests its recovery, and restarts it after it has exited.
 async fn recovered(survivor: &mut Member) -> (MemberStateResponse, RecoverResponse) {
     let before = survivor.until(|state| state.leaderless).await;
     fence(survivor, 1, true).await.unwrap();
@@ -127,13 +129,13 @@ async fn recovered(survivor: &mut Member) -> (MemberStateResponse, RecoverRespon
     assert_eq!(survivor.until_exit().await, Some(0), "{}", survivor.log());
     survivor.start();
     survivor.until(|state| state.role() == Role::Leader).await;
-    // Whoever joins may stand still for a moment, and this one has to go on leading.
+    // A joining member may stall briefly, and this one must remain the leader.
     set_timers(survivor, 2, 100, 5_000).await.unwrap();
     (before, answer)
 }
 
 #[tokio::test]
-async fn a_survivor_holds_every_acknowledged_write_and_takes_new_ones_as_a_cluster_of_its_own() {
+async fn a_survivor_keeps_every_acknowledged_write_and_accepts_new_ones_as_a_new_cluster() {
     let folder = tempfile::tempdir().unwrap();
     let (mut survivor, mut old, acknowledged) = quorum_lost(folder.path()).await;
     let at_first = survivor.until(|state| state.leaderless).await;
@@ -175,7 +177,7 @@ async fn a_survivor_holds_every_acknowledged_write_and_takes_new_ones_as_a_clust
 
     // A member of the old cluster comes back with its old data.
     old.start();
-    let refused = format!("this member is of cluster {id:x}, the caller of {:x}", before.cluster_id);
+    let refused = format!("this member belongs to cluster {id:x}, the caller to {:x}", before.cluster_id);
     old.until(|_| old.log().contains(&refused)).await;
     let revision = survivor.put("beside the old", "v").await.header.unwrap().revision;
     assert_eq!(revision, survivor.count().await.1);
@@ -183,7 +185,7 @@ async fn a_survivor_holds_every_acknowledged_write_and_takes_new_ones_as_a_clust
 }
 
 #[tokio::test]
-async fn an_empty_member_joins_a_recovered_cluster_by_a_snapshot_and_never_hears_of_the_old_members() {
+async fn an_empty_member_joins_a_recovered_cluster_by_a_snapshot_and_never_sees_the_old_members() {
     let folder = tempfile::tempdir().unwrap();
     let (mut survivor, _old, acknowledged) = quorum_lost(folder.path()).await;
     let (before, answer) = recovered(&mut survivor).await;
@@ -196,8 +198,8 @@ async fn an_empty_member_joins_a_recovered_cluster_by_a_snapshot_and_never_hears
     assert_eq!(joined.cluster_id, answer.cluster_id);
     assert!(joiner.log().contains("applied snapshot"), "it replayed the old log:\n{}", joiner.log());
     for lost in before.configuration.unwrap().members.iter().filter(|member| member.id != before.member_id) {
-        let told = format!("{:x}", lost.id);
-        assert!(!joiner.log().contains(&told), "the joiner heard of {told}:\n{}", joiner.log());
+        let lost_id = format!("{:x}", lost.id);
+        assert!(!joiner.log().contains(&lost_id), "the joiner heard of {lost_id}:\n{}", joiner.log());
     }
 
     let revision = joiner.put("both", "v").await.header.unwrap().revision;
@@ -223,13 +225,13 @@ async fn an_empty_member_joins_a_recovered_cluster_by_a_snapshot_and_never_hears
 }
 
 #[tokio::test]
-async fn a_member_that_need_not_or_must_not_be_recovered_is_refused_and_goes_on() {
+async fn an_unnecessary_or_unsafe_recovery_is_rejected_and_the_member_continues() {
     let folder = tempfile::tempdir().unwrap();
     let mut members: Vec<Member> = (0..3).map(|i| Member::awaiting(folder.path(), &format!("main-{i}"))).collect();
     members.iter_mut().for_each(Member::start);
     let [a, b, learner] = &members[..] else { unreachable!("three were made") };
     let awaiting = a.until_phase(Phase::AwaitingAdmission).await;
-    assert_refused(a, request(&awaiting), "is in no cluster").await;
+    assert_refused(a, request(&awaiting), "belongs to no cluster").await;
     found(a).await;
     let alone = a.until_phase(Phase::Running).await;
     fence(a, 1, true).await.unwrap();
@@ -241,18 +243,18 @@ async fn a_member_that_need_not_or_must_not_be_recovered_is_refused_and_goes_on(
     add_learner(a, learner).await;
     let learns = learner.until(|state| state.role() == Role::Learner).await;
     fence(learner, 1, true).await.unwrap();
-    assert_refused(learner, request(&learns), "is no voter of the configuration").await;
+    assert_refused(learner, request(&learns), "is not a voter in its applied configuration").await;
 
     let state = b.until(|state| state.leader_id != 0).await;
     assert!(!state.leaderless);
     assert_refused(b, request(&state), "fence it first").await;
     fence(b, 1, true).await.unwrap();
-    assert_refused(b, request(&state), "heard of a leader").await;
+    assert_refused(b, request(&state), "heard from a leader").await;
     for (request, text) in [
         (RecoverRequest { cluster_id: 7, ..request(&state) }, "the request is for 7"),
-        (RecoverRequest { member_id: 7, ..request(&state) }, "the request is for 7"),
-        (RecoverRequest { disk_id: "7".into(), ..request(&state) }, "the request is for 7"),
-        (RecoverRequest { owner_uid: "7".into(), ..request(&state) }, "the request is of \"7\""),
+        (RecoverRequest { member_id: 7, ..request(&state) }, "the request is for member 7"),
+        (RecoverRequest { disk_id: "7".into(), ..request(&state) }, "the request is for disk id 7"),
+        (RecoverRequest { owner_uid: "7".into(), ..request(&state) }, "the request is from \"7\""),
     ] {
         assert_refused(b, request, text).await;
     }
@@ -262,7 +264,7 @@ async fn a_member_that_need_not_or_must_not_be_recovered_is_refused_and_goes_on(
     let revision = a.put("k", "w").await.header.unwrap().revision;
     b.until(|state| state.revision >= revision).await;
 
-    // Removed: nothing of the cluster is its own any more.
+    // A removed member cannot be recovered.
     lead(&members[..2], 0).await;
     change(a, admin::change_membership_request::Change::Remove(state.member_id)).await.unwrap();
     members[1].wait();
@@ -272,14 +274,14 @@ async fn a_member_that_need_not_or_must_not_be_recovered_is_refused_and_goes_on(
 }
 
 #[tokio::test]
-async fn what_a_fence_knew_of_a_leader_outlives_a_restart_and_ends_with_the_fence() {
+async fn the_leaderless_state_of_a_fence_survives_a_restart_and_ends_with_the_fence() {
     let folder = tempfile::tempdir().unwrap();
     let mut members = Member::static_cluster(folder.path(), 2);
     members.iter_mut().for_each(Member::start);
     members[0].put("k", "v").await;
     members[1].kill();
     let survivor = &mut members[0];
-    // It notices soon that nobody leads.
+    // Make the survivor notice quickly that there is no leader.
     set_timers(survivor, 1, 100, 1_000).await.unwrap();
     survivor.until(|state| state.leaderless).await;
     fence(survivor, 1, true).await.unwrap();
@@ -293,7 +295,7 @@ async fn what_a_fence_knew_of_a_leader_outlives_a_restart_and_ends_with_the_fenc
     set_timers(survivor, 2, 100, 50_000).await.unwrap();
     fence(survivor, 2, false).await.unwrap();
     fence(survivor, 3, true).await.unwrap();
-    assert_refused(survivor, request(&state), "heard of a leader").await;
+    assert_refused(survivor, request(&state), "heard from a leader").await;
     set_timers(survivor, 3, 100, 1_000).await.unwrap();
     fence(survivor, 4, false).await.unwrap();
     let again = survivor.until(|state| state.leaderless).await;
@@ -323,7 +325,7 @@ async fn force_new_cluster_keeps_the_cluster_id_and_what_may_have_been_acknowled
     let alone = configuration(&survivor).await;
     assert_eq!(alone.members.iter().map(|member| member.id).collect::<Vec<_>>(), [before.member_id]);
 
-    // Set again it finds nothing to do, also when the state on disk is behind the log.
+    // A second start with the flag does nothing, even when the database is behind the log.
     survivor.kill();
     survivor.start();
     survivor.put("again", "v").await;
@@ -335,14 +337,14 @@ async fn force_new_cluster_keeps_the_cluster_id_and_what_may_have_been_acknowled
     let revision = survivor.put("without", "v").await.header.unwrap().revision;
     assert_eq!(revision, header.revision + 2);
 
-    // As in etcd, who comes back is told that it was removed.
+    // As in etcd, a returning member is told that it was removed.
     old.start();
     assert_eq!(old.until_exit().await, Some(0), "{}", old.log());
     assert!(old.log().contains("this member was removed"), "{}", old.log());
 }
 
 #[tokio::test]
-async fn force_new_cluster_founds_an_empty_member_as_if_it_were_not_set() {
+async fn force_new_cluster_is_ignored_when_an_empty_member_bootstraps() {
     let folder = tempfile::tempdir().unwrap();
     let members = Member::static_cluster(folder.path(), 2).into_iter();
     let mut members: Vec<Member> = members.map(|member| member.with_flag("--force-new-cluster")).collect();
@@ -355,7 +357,7 @@ async fn force_new_cluster_founds_an_empty_member_as_if_it_were_not_set() {
 }
 
 #[tokio::test]
-async fn force_new_cluster_that_was_left_in_place_drops_nobody_who_has_joined_since() {
+async fn force_new_cluster_that_was_left_in_place_drops_no_member_that_has_joined_since() {
     const FLAG: &str = "--force-new-cluster";
     let folder = tempfile::tempdir().unwrap();
     let mut first = Member::static_cluster(folder.path(), 1).remove(0).with_flag(FLAG);
@@ -372,7 +374,7 @@ async fn force_new_cluster_that_was_left_in_place_drops_nobody_who_has_joined_si
     assert_eq!(configuration(&first).await.members.len(), 2, "{}", first.log());
     assert!(first.log().contains("--force-new-cluster is ignored"), "{}", first.log());
 
-    // After a start without it, it means what it says.
+    // After a start without the flag, it takes effect again.
     first.kill();
     second.kill();
     let mut first = first.without_flag(FLAG);
@@ -386,7 +388,7 @@ async fn force_new_cluster_that_was_left_in_place_drops_nobody_who_has_joined_si
 }
 
 #[tokio::test]
-async fn a_member_that_goes_on_alone_by_mistake_ends_no_quorum_and_makes_no_directory_useless() {
+async fn a_mistaken_force_new_cluster_breaks_no_quorum_and_invalidates_no_data_directory() {
     let folder = tempfile::tempdir().unwrap();
     let mut members = Member::static_cluster(folder.path(), 3);
     members.iter_mut().for_each(Member::start);
@@ -414,7 +416,7 @@ async fn a_member_that_goes_on_alone_by_mistake_ends_no_quorum_and_makes_no_dire
     }
     assert!(members.iter_mut().all(Member::is_running));
 
-    // It might be right for all that who comes back knows: that one ends before it serves anybody, as often as it is started.
+    // A restarted member cannot rule out that the stray member is right, so it exits before serving, at every start.
     members.iter_mut().for_each(Member::kill);
     for _ in 0..2 {
         members[0].start();
@@ -427,9 +429,9 @@ async fn a_member_that_goes_on_alone_by_mistake_ends_no_quorum_and_makes_no_dire
     assert_eq!(members[0].count().await.0, 3, "both have what they had");
 }
 
-/// They elect a leader before they hear of the other one, and there must not be two clusters.
+/// The majority elects a leader before it reaches the other member, and two clusters must not coexist.
 #[tokio::test]
-async fn a_majority_that_comes_back_after_another_member_went_on_alone_ends_when_it_hears_of_that() {
+async fn a_majority_that_returns_after_a_forced_new_cluster_exits_when_it_learns_of_it() {
     let folder = tempfile::tempdir().unwrap();
     let mut members = Member::static_cluster(folder.path(), 3);
     members.iter_mut().for_each(Member::start);

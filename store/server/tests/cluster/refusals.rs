@@ -1,15 +1,15 @@
-//! What a member refuses to start on: each refusal names the file, what is wrong with it, and what to do.
+//! Tests of data directories that a member refuses to start on. Each error names the file, the problem and the remedy.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use crate::member::Member;
+use quorate_testkit::Member;
 
 const PATIENCE: Duration = Duration::from_secs(180);
 const LOOK_AGAIN: Duration = Duration::from_millis(20);
 
-/// A member that stopped in order, with a log of several segments.
+/// A gracefully stopped member with a log of several segments.
 async fn stopped(folder: &Path) -> Member {
     let mut member = Member::static_cluster(folder, 1).remove(0).with_flag("--snapshot-catchup-entries=1000000");
     member.start();
@@ -30,7 +30,7 @@ fn segments(member: &Member) -> Vec<PathBuf> {
     found
 }
 
-/// Starts it in vain; the last line of its log must hold all of these.
+/// Starts the member and expects it to fail, with all these texts in its last error line.
 fn refused(member: &mut Member, wanted: &[&str]) {
     member.start();
     assert_ne!(member.wait(), Some(0), "it started");
@@ -46,7 +46,7 @@ fn name(path: &Path) -> &str {
 }
 
 #[tokio::test]
-async fn a_log_that_is_damaged_before_its_end_is_refused_with_file_and_offset() {
+async fn a_log_that_is_corrupt_before_its_end_is_rejected_with_file_and_offset() {
     let folder = tempfile::tempdir().unwrap();
     let mut member = stopped(folder.path()).await;
     let damage = |segment: &Path| {
@@ -62,7 +62,7 @@ async fn a_log_that_is_damaged_before_its_end_is_refused_with_file_and_offset() 
     refused(&mut member, &[name(newest), "offset", "rebuild"]);
     fs::write(newest, good).unwrap();
 
-    // The database has long had what is in the oldest.
+    // The database already contains everything in the oldest segment.
     damage(&segments[0]);
     member.start();
     member.put("works", "again").await;
@@ -75,7 +75,8 @@ async fn a_log_without_one_of_its_segments_is_refused() {
     let folder = tempfile::tempdir().unwrap();
     let mut member = stopped(folder.path()).await;
     let segments = segments(&member);
-    // The newest is not missed by the others: the database knows more than what is left.
+    // The other segments do not reveal that the newest is missing, but the database has applied more than the remaining
+    // log holds.
     fs::rename(&segments[segments.len() - 1], folder.path().join("kept")).unwrap();
     refused(&mut member, &["applied", "rebuild"]);
     fs::rename(folder.path().join("kept"), &segments[segments.len() - 1]).unwrap();
@@ -113,7 +114,7 @@ async fn formats_of_a_later_version_are_refused() {
 }
 
 #[tokio::test]
-async fn a_second_process_on_the_directory_waits_for_the_first_to_end_and_can_be_stopped_meanwhile() {
+async fn a_second_process_waits_for_the_directory_lock_and_can_be_stopped_while_waiting() {
     let folder = tempfile::tempdir().unwrap();
     let mut members = Member::static_cluster(folder.path(), 1);
     members[0].start();
@@ -123,7 +124,7 @@ async fn a_second_process_on_the_directory_waits_for_the_first_to_end_and_can_be
     for started in 1..=2 {
         other.start();
         let deadline = Instant::now() + PATIENCE;
-        while other.log().matches("waiting for the other process to end").count() < started {
+        while other.log().matches("waiting for the other process to exit").count() < started {
             assert!(other.is_running() && Instant::now() < deadline, "{}", other.log());
             tokio::time::sleep(LOOK_AGAIN).await;
         }

@@ -1,17 +1,17 @@
-//! A process that was started for an operator stays on a directory that it refuses, and tells why; any other ends.
+//! Tests that an operator-managed process keeps running on an unusable data directory and reports the reason, whereas
+//! any other process exits.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use quorate_api::admin::change_membership_request::Change;
 use quorate_api::admin::{self, Phase};
+use quorate_testkit::{Member, authorized, free_port};
 use tonic::Code;
 
 use super::admission::{change, configuration, found, founded_pair, join};
-use crate::member::{Member, authorized};
-use crate::ports;
 
-/// A member that was founded, written to, and stopped in order.
+/// A member that was bootstrapped, written to, and stopped gracefully.
 async fn stopped(folder: &Path) -> Member {
     let mut member = Member::awaiting(folder, "main-0");
     member.start();
@@ -21,11 +21,11 @@ async fn stopped(folder: &Path) -> Member {
     member
 }
 
-/// Starts it, awaits its refusal, which must hold these texts, and ends it in order.
-async fn tells(member: &mut Member, wanted: &[&str]) -> admin::MemberStateResponse {
+/// Starts the member, waits for phase `Refused` with a reason that contains these texts, and stops it gracefully.
+async fn expect_refusal(member: &mut Member, wanted: &[&str]) -> admin::MemberStateResponse {
     member.start();
     let state = member.until_phase(Phase::Refused).await;
-    // It tells before it logs.
+    // The member reports the phase before it logs the reason.
     assert_eq!(member.terminate(), Some(0), "{}", member.log());
     for text in wanted {
         assert!(state.refusal.contains(text), "{text:?} is missing in {:?}", state.refusal);
@@ -41,13 +41,13 @@ fn first(folder: PathBuf, is_wanted: impl Fn(&str) -> bool) -> PathBuf {
     names.remove(0)
 }
 
-/// Name of the first file in a folder with this end.
+/// The name of the first file in a directory with this suffix.
 fn first_name(folder: &Path, end: &str) -> String {
     let path = first(folder.to_owned(), |name| name.ends_with(end));
     path.file_name().unwrap().to_str().unwrap().to_owned()
 }
 
-/// Every file below a folder with what it holds.
+/// Every file below a directory, with its content.
 fn contents(folder: &Path) -> Vec<(PathBuf, Vec<u8>)> {
     let mut found = Vec::new();
     for entry in fs::read_dir(folder).unwrap() {
@@ -62,12 +62,12 @@ fn contents(folder: &Path) -> Vec<(PathBuf, Vec<u8>)> {
 }
 
 #[tokio::test]
-async fn a_directory_of_a_later_version_is_told_with_file_and_remedy_and_left_as_it_is() {
+async fn a_directory_of_a_later_version_is_reported_with_file_and_remedy_and_left_untouched() {
     let folder = tempfile::tempdir().unwrap();
     let member = stopped(folder.path()).await;
     fs::write(member.member_dir().join("FORMAT"), "quorate-data 99\n").unwrap();
     let before = contents(&member.member_dir());
-    let port = ports::free_port();
+    let port = free_port();
     let mut member = member.with_flag(&format!("--listen-metrics-urls=http://127.0.0.1:{port}"));
     member.start();
     let state = member.until_phase(Phase::Refused).await;
@@ -106,7 +106,7 @@ async fn a_directory_of_a_later_version_is_told_with_file_and_remedy_and_left_as
     ];
     for status in refused.map(Option::unwrap) {
         assert_eq!(status.code(), Code::FailedPrecondition, "{status}");
-        assert!(status.message().starts_with("the data directory is refused"), "{status}");
+        assert!(status.message().starts_with("the data directory is unusable"), "{status}");
         assert!(status.message().contains("format 99"), "{status}");
     }
     let status = member.admin().member_state(admin::MemberStateRequest {}).await.unwrap_err();
@@ -117,7 +117,7 @@ async fn a_directory_of_a_later_version_is_told_with_file_and_remedy_and_left_as
 }
 
 #[tokio::test]
-async fn damage_is_told_and_is_over_when_it_is_repaired() {
+async fn corruption_is_reported_until_it_is_repaired() {
     let folder = tempfile::tempdir().unwrap();
     let mut member = stopped(folder.path()).await;
     let data = member.member_dir();
@@ -125,9 +125,9 @@ async fn damage_is_told_and_is_over_when_it_is_repaired() {
     let file = data.join("member.json");
     let text = fs::read_to_string(&file).unwrap();
     fs::write(&file, &text[..text.len() / 2]).unwrap();
-    tells(&mut member, &["member.json is malformed", "restore the file"]).await;
+    expect_refusal(&mut member, &["member.json is malformed", "restore the file"]).await;
     fs::remove_file(&file).unwrap();
-    tells(&mut member, &["has a database but no member.json"]).await;
+    expect_refusal(&mut member, &["has a database but no member.json"]).await;
     fs::write(&file, &text).unwrap();
 
     let log = data.join("wal");
@@ -137,13 +137,13 @@ async fn damage_is_told_and_is_over_when_it_is_repaired() {
     // In the first group, which others follow.
     bad[100] ^= 1;
     fs::write(&segment, bad).unwrap();
-    let state = tells(&mut member, &["WAL segment", "rebuild"]).await;
+    let state = expect_refusal(&mut member, &["WAL segment", "rebuild"]).await;
     assert_ne!((state.member_id, state.cluster_id), (0, 0), "what the directory says of itself is known");
     assert!(!state.disk_id.is_empty());
     fs::write(&segment, good).unwrap();
 
     fs::rename(&log, folder.path().join("kept")).unwrap();
-    tells(&mut member, &["holds no write-ahead log although this member has written one", "--wal-dir"]).await;
+    expect_refusal(&mut member, &["holds no write-ahead log although this member has written one", "--wal-dir"]).await;
     assert!(!log.exists(), "nothing is made in its place");
     fs::rename(folder.path().join("kept"), &log).unwrap();
 
@@ -151,7 +151,8 @@ async fn damage_is_told_and_is_over_when_it_is_repaired() {
     let table = first(database, |name| name.ends_with(".sst"));
     let aside = folder.path().join("table");
     fs::rename(&table, &aside).unwrap();
-    tells(&mut member, &["is corrupt", table.file_name().unwrap().to_str().unwrap(), "rebuild this member"]).await;
+    expect_refusal(&mut member, &["is corrupt", table.file_name().unwrap().to_str().unwrap(), "rebuild this member"])
+        .await;
     fs::rename(&aside, &table).unwrap();
 
     member.start();
@@ -160,7 +161,7 @@ async fn damage_is_told_and_is_over_when_it_is_repaired() {
 }
 
 #[tokio::test]
-async fn a_member_that_waits_never_takes_the_log_of_another_and_starts_once_it_is_away() {
+async fn an_awaiting_member_never_uses_the_log_of_another_and_starts_once_it_is_removed() {
     let folder = tempfile::tempdir().unwrap();
     let log = folder.path().join("log");
     let flag = format!("--wal-dir={}", log.display());
@@ -177,7 +178,7 @@ async fn a_member_that_waits_never_takes_the_log_of_another_and_starts_once_it_i
     let segment = first_name(&log, ".wal");
     let wanted = [format!("{segment} has disk id {disk_id}"), format!("{} (which is new)", new.data_dir().display())];
     let wanted: Vec<&str> = wanted.iter().map(String::as_str).chain(["an empty --wal-dir"]).collect();
-    let state = tells(&mut new, &wanted).await;
+    let state = expect_refusal(&mut new, &wanted).await;
     assert!(state.disk_id.is_empty(), "it is no disk that a learner could be added for: {}", state.disk_id);
     assert!(segments().eq(before), "the log was touched");
 
@@ -188,7 +189,8 @@ async fn a_member_that_waits_never_takes_the_log_of_another_and_starts_once_it_i
     assert_eq!(new.terminate(), Some(0), "{}", new.log());
     fs::remove_dir_all(&log).unwrap();
     fs::rename(&kept, &log).unwrap();
-    tells(&mut new, &[&format!("has disk id {disk_id}"), &format!("(disk id {waiting}) has not written one")]).await;
+    expect_refusal(&mut new, &[&format!("has disk id {disk_id}"), &format!("(disk id {waiting}) has not written one")])
+        .await;
 
     first.start();
     first.until_phase(Phase::Running).await;
@@ -196,7 +198,7 @@ async fn a_member_that_waits_never_takes_the_log_of_another_and_starts_once_it_i
 }
 
 #[tokio::test]
-async fn a_member_is_told_when_its_log_is_lost_or_that_of_another() {
+async fn a_lost_or_foreign_log_is_reported() {
     let folder = tempfile::tempdir().unwrap();
     let log = |i: u32| folder.path().join(format!("log-{i}"));
     let mut members: Vec<Member> = (0..2)
@@ -212,13 +214,16 @@ async fn a_member_is_told_when_its_log_is_lost_or_that_of_another() {
     }
     let kept = folder.path().join("kept");
     fs::rename(log(0), &kept).unwrap();
-    let state =
-        tells(&mut members[0], &["holds no write-ahead log although this member has written one", "--wal-dir"]).await;
+    let state = expect_refusal(
+        &mut members[0],
+        &["holds no write-ahead log although this member has written one", "--wal-dir"],
+    )
+    .await;
     fs::remove_dir_all(log(0)).unwrap();
     fs::rename(log(1), log(0)).unwrap();
     let segment = first_name(&log(0), ".wal");
     let wanted = [&segment, "belongs to another data directory", &state.disk_id, "--wal-dir"];
-    tells(&mut members[0], &wanted).await;
+    expect_refusal(&mut members[0], &wanted).await;
     fs::remove_dir_all(log(0)).unwrap();
     fs::rename(&kept, log(0)).unwrap();
     members[0].start();
@@ -227,7 +232,7 @@ async fn a_member_is_told_when_its_log_is_lost_or_that_of_another() {
 }
 
 #[tokio::test]
-async fn what_a_restart_may_cure_ends_the_process_for_an_operator_too() {
+async fn an_error_that_a_restart_may_fix_exits_the_process_under_an_operator_too() {
     let folder = tempfile::tempdir().unwrap();
     let mut member = Member::awaiting(folder.path(), "main-0");
     fs::write(member.data_dir(), "").unwrap();

@@ -1,16 +1,16 @@
-//! `Admin.ReloadTls`: what is on disk counts from the next connection on, and what cannot be used changes nothing.
+//! Tests of `Admin.ReloadTls`: the files on disk apply from the next connection, and unusable files change nothing.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::path::{Path, PathBuf};
 
 use quorate_api::admin;
+use quorate_testkit::{Member, authorized};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair, KeyUsagePurpose};
 use sha2::{Digest, Sha256};
 use tonic::Code;
 
 use crate::handshake::{self, Stream};
-use crate::member::{Member, authorized};
 
 pub type Ca = CertifiedIssuer<'static, KeyPair>;
 
@@ -28,7 +28,7 @@ pub fn leaf(ca: &Ca) -> (String, String) {
     (params.signed_by(&key, ca).unwrap().pem(), key.serialize_pem())
 }
 
-/// The files of a listener, replaced as a mounted Secret's are: each at once.
+/// A listener's certificate and key files. Each is replaced atomically, as in a mounted Secret.
 pub struct Files {
     certificate: PathBuf,
     key: PathBuf,
@@ -41,20 +41,20 @@ impl Files {
 
     pub fn write(&self, certificate: &str, key: &str) {
         for (path, text) in [(&self.certificate, certificate), (&self.key, key)] {
-            let beside = path.with_extension("new");
-            fs::write(&beside, text).unwrap();
-            fs::rename(beside, path).unwrap();
+            let temporary = path.with_extension("new");
+            fs::write(&temporary, text).unwrap();
+            fs::rename(temporary, path).unwrap();
         }
     }
 }
 
-/// The flags of a plane with TLS and a bundle of its own.
+/// The flags for a plane with TLS and a dedicated CA bundle.
 pub fn plane(prefix: &str, files: &Files, bundle: &Path) -> Vec<String> {
     let flag = |name: &str, path: &Path| format!("--{prefix}{name}={}", path.display());
     vec![flag("cert-file", &files.certificate), flag("key-file", &files.key), flag("trusted-ca-file", bundle)]
 }
 
-/// Its client listener with TLS.
+/// Enables TLS on the member's client listener.
 fn with_client_plane(member: Member, files: &Files, bundle: &Path) -> Member {
     let url = format!("https://127.0.0.1:{}", member.client);
     let urls = [format!("--listen-client-urls={url}"), format!("--advertise-client-urls={url}")];
@@ -148,7 +148,7 @@ async fn a_new_leaf_is_shown_from_the_next_handshake_on_and_a_broken_one_changes
 }
 
 #[tokio::test]
-async fn the_leaf_of_the_admin_listener_is_reloaded_too_and_the_bundle_in_force_is_told() {
+async fn the_leaf_of_the_admin_listener_is_reloaded_too_and_the_current_bundle_is_reported() {
     let folder = tempfile::tempdir().unwrap();
     let issuer = ca();
     let (files, bundle) = (Files::new(folder.path(), "admin"), folder.path().join("ca.crt"));
@@ -184,7 +184,7 @@ async fn the_leaf_of_the_admin_listener_is_reloaded_too_and_the_bundle_in_force_
 }
 
 #[tokio::test]
-async fn the_state_tells_the_bundle_in_force_of_each_plane_and_another_after_a_reload() {
+async fn the_state_reports_the_current_bundle_of_each_plane_before_and_after_a_reload() {
     let folder = tempfile::tempdir().unwrap();
     let issuer = ca();
     let files = Files::new(folder.path(), "leaf");
@@ -207,7 +207,7 @@ async fn the_state_tells_the_bundle_in_force_of_each_plane_and_another_after_a_r
 }
 
 #[tokio::test]
-async fn a_member_that_waits_for_admission_tells_its_bundle_too() {
+async fn a_member_that_awaits_admission_reports_its_bundle_too() {
     let folder = tempfile::tempdir().unwrap();
     let issuer = ca();
     let (files, bundle) = (Files::new(folder.path(), "leaf"), folder.path().join("ca.crt"));

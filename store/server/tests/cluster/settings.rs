@@ -1,14 +1,15 @@
-//! Founding and joining by flags, as etcd does them: what does not fit is refused with its words, and what a restart may change is changed.
+//! Tests of bootstrapping and joining by flags, as in etcd: mismatches are rejected with etcd's messages, and settings
+//! that a restart may change are applied.
 
 use std::time::{Duration, Instant};
 
 use quorate_api::admin::Role;
 use quorate_api::etcdserverpb as pb;
+use quorate_testkit::Member;
 
 use crate::lead::follow_another;
-use crate::member::Member;
 
-/// Starts it in vain; its log must then hold all of these.
+/// Starts the member and expects it to fail, with all these texts in its log.
 async fn refused(member: &mut Member, wanted: &[&str]) {
     member.start();
     assert_eq!(member.until_exit().await, Some(1), "{}", member.log());
@@ -23,10 +24,10 @@ async fn names(member: &Member) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn a_member_that_was_removed_says_so_and_ends_whenever_it_is_started_again() {
+async fn a_removed_member_exits_with_the_reason_at_every_start() {
     let folder = tempfile::tempdir().unwrap();
     let members = Member::static_cluster(folder.path(), 2).into_iter();
-    // Nobody has to have been connected for a while.
+    // Do not require members to have been connected for a while.
     let mut members: Vec<Member> = members.map(|member| member.with_flag("--strict-reconfig-check=false")).collect();
     members.iter_mut().for_each(Member::start);
     members[0].put("k", "v").await;
@@ -53,17 +54,22 @@ async fn a_wrong_flag_at_the_first_start_spoils_no_directory() {
     const TYPO: &str = "--initial-cluster-token=typo";
     let folder = tempfile::tempdir().unwrap();
     let members = Member::static_cluster(folder.path(), 3).into_iter();
-    // Nobody has to have been connected for a while.
+    // Do not require members to have been connected for a while.
     let mut members: Vec<Member> = members.map(|member| member.with_flag("--strict-reconfig-check=false")).collect();
     members[..2].iter_mut().for_each(Member::start);
     members[0].put("k", "v").await;
     let mut third = members.remove(2).with_flag(TYPO);
-    refused(&mut third, &["runs and has a member with the peer URLs", "--initial-cluster-token of the others"]).await;
+    refused(
+        &mut third,
+        &["is running and has a member with the peer URLs", "--initial-cluster-token of the other members"],
+    )
+    .await;
     let mut third = third.without_flag(TYPO);
     third.start();
     third.put("k", "w").await;
 
-    // The most common slip: a member was added, and is started as if it founded the cluster. This one lost its disk, and has its old flags.
+    // The most common mistake: a member was added, but is started with bootstrap flags. This one lost its data and
+    // still has its old flags.
     let id = third.until(|state| state.member_id != 0).await.member_id;
     third.kill();
     std::fs::remove_dir_all(third.data_dir()).unwrap();
@@ -89,7 +95,7 @@ async fn a_wrong_flag_at_the_first_start_spoils_no_directory() {
 }
 
 #[tokio::test]
-async fn whoever_joins_must_list_the_members_of_the_cluster() {
+async fn a_joining_member_must_list_the_members_of_the_cluster() {
     let folder = tempfile::tempdir().unwrap();
     let mut first = Member::static_cluster(folder.path(), 1).remove(0);
     first.start();
@@ -104,9 +110,10 @@ async fn whoever_joins_must_list_the_members_of_the_cluster() {
 
     let more = format!("--initial-cluster=joiner={own},m1={other},m2=http://127.0.0.1:1");
     let mut joiner = joiner.with_flag(&more);
-    refused(&mut joiner, &["member count is unequal: it has 3, the cluster 2", "quoratectl member list"]).await;
-    // The first list was right; by its name or its address the other one is the same place. Where this one is stands there, too, and it may leave out
-    // what it advertises.
+    refused(&mut joiner, &["member count is unequal: the flag lists 3, the cluster has 2", "quoratectl member list"])
+        .await;
+    // The first list was correct, and the other member may be listed by host name or by address. The list also has this
+    // member's URL, so the advertised one may keep its default.
     let named = other.replace("127.0.0.1", "localhost");
     let joiner = joiner.without_flag(&more).with_flag(&format!("--initial-cluster=joiner={own},m1={named}"));
     let mut joiner = joiner.with_flag("--initial-advertise-peer-urls=http://localhost:2380");
@@ -124,20 +131,21 @@ async fn a_member_that_is_started_with_another_name_has_that_name() {
     member.kill();
     let mut member = member.with_flag("--name=renamed");
     member.start();
-    // It serves when it has told its name.
+    // It serves only after it has published its name.
     member.put("k", "w").await;
     assert_eq!(names(&member).await, ["renamed"]);
 }
 
 #[tokio::test]
-async fn a_member_that_has_data_of_its_own_warns_that_it_is_not_in_the_listed_cluster() {
-    const WARNING: &str = "--initial-cluster lists 2 members, but this one is a cluster of its own";
+async fn a_member_with_existing_data_warns_that_it_is_not_in_the_listed_cluster() {
+    const WARNING: &str =
+        "--initial-cluster lists 2 members, but according to its data directory this member is a single-member cluster";
     let folder = tempfile::tempdir().unwrap();
     let mut member = Member::static_cluster(folder.path(), 1).remove(0);
     member.start();
     member.put("k", "v").await;
     member.kill();
-    assert!(!member.log().contains("a cluster of its own"), "{}", member.log());
+    assert!(!member.log().contains("is a single-member cluster"), "{}", member.log());
     let list = format!("--initial-cluster=m1={},m2=http://127.0.0.1:1", member.peer_url());
     let mut member = member.with_flag(&list);
     member.start();

@@ -1,5 +1,5 @@
-//! Members on disks with slow syncs, of the raft log and of RocksDB: heartbeats do not wait for them, and there is no election. Also a
-//! single member whose disk does not answer.
+//! Tests with slow syncs of the WAL and RocksDB: heartbeats do not wait for them, and no election happens. Also tests a
+//! single member with a stalled disk.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -9,10 +9,10 @@ use futures::StreamExt;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use quorate_api::etcdserverpb as pb;
+use quorate_testkit::Member;
 
 use crate::faults::all_at;
 use crate::lead::lead;
-use crate::member::Member;
 
 /// Syncs take 300 ms longer while the file in `SLOW_DISK` exists, and block while the one in `STUCK_DISK` exists.
 const SLOW_SYNCS: &str = r#"
@@ -40,7 +40,7 @@ int fdatasync(int file) {
 }
 "#;
 
-/// Writers at a time, each with one value of so many bytes under way.
+/// Concurrent writers, each with one value of `VALUE_BYTES` in flight.
 const WRITERS: usize = 64;
 const VALUE_BYTES: usize = 64 << 10;
 const VALUES_EACH: usize = 9;
@@ -54,7 +54,7 @@ fn slow_syncs(folder: &Path) -> PathBuf {
     library
 }
 
-/// The value of a metric without labels.
+/// Writes one writer's values, and returns the last revision.
 async fn write(member: &Member, writer: usize) -> i64 {
     let mut kv = member.kv();
     let mut revision = 0;
@@ -67,7 +67,7 @@ async fn write(member: &Member, writer: usize) -> i64 {
     revision
 }
 
-/// Three members of which the first leads, and the file that makes their syncs slow when it is written.
+/// Three members with the first as leader, and the file whose existence makes their syncs slow.
 async fn cluster_with_slow_disks(folder: &Path) -> (Vec<Member>, PathBuf) {
     let (library, slow) = (slow_syncs(folder), folder.join("slow"));
     let on_slow_disk =
@@ -111,7 +111,7 @@ async fn more_writes_than_slow_disks_can_queue_wait_and_cause_no_election() {
 }
 
 #[tokio::test]
-async fn heartbeats_wait_for_no_sync_and_nobody_is_elected_while_each_takes_300_ms() {
+async fn heartbeats_wait_for_no_sync_and_no_election_happens_while_each_takes_300_ms() {
     let folder = tempfile::tempdir().unwrap();
     let (members, slow) = cluster_with_slow_disks(folder.path()).await;
     let before = members[0].until(|state| state.leader_id != 0).await;
@@ -123,7 +123,8 @@ async fn heartbeats_wait_for_no_sync_and_nobody_is_elected_while_each_takes_300_
     let revisions = join_all((0..WRITERS).map(|writer| write(&members[writer % 3], writer))).await;
     let after = members[0].until(|_| true).await;
     assert_eq!((after.leader_id, after.term), (before.leader_id, before.term), "{}", members[0].log());
-    // One that waits for a sync is late. On a busy machine a few others are late as well, because the whole process stands still.
+    // A heartbeat that waits for a sync is late. On a busy machine a few others are late too, because the whole process
+    // stalls.
     let (late, synced) = (late() - late_before, synced() - synced_before);
     println!("{late} heartbeats were late beside {synced} syncs");
     assert!(synced >= 5.0 && late < synced / 2.0);
@@ -132,7 +133,7 @@ async fn heartbeats_wait_for_no_sync_and_nobody_is_elected_while_each_takes_300_
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_alone_whose_disk_does_not_answer_serves_reads_and_fails_its_checks() {
+async fn a_single_member_with_a_stalled_disk_serves_reads_and_fails_its_health_checks() {
     let folder = tempfile::tempdir().unwrap();
     let (library, stuck) = (slow_syncs(folder.path()), folder.path().join("stuck"));
     let member = Member::static_cluster(folder.path(), 1).remove(0);

@@ -1,16 +1,15 @@
-//! Space: churn fills no database, and compacting makes room at once.
+//! Tests of the space quota: churn does not fill the database, and a history compaction frees space immediately.
 
 use std::path::Path;
 
 use quorate_api::admin;
 use quorate_api::etcdserverpb::alarm_request::AlarmAction;
 use quorate_api::etcdserverpb::{self as pb, AlarmType};
+use quorate_testkit::{Member, authorized};
 
-use crate::member::{Member, authorized};
-
-/// What an empty database counts.
+/// The reported size of an empty database.
 const BASE_BYTES: i64 = 20_480;
-/// Room for ten versions of a kilobyte.
+/// Enough for ten versions of 1 KB.
 const QUOTA: &str = "--quota-backend-bytes=31000";
 
 async fn serving(folder: &Path, flag: &str) -> Member {
@@ -34,7 +33,7 @@ async fn status(member: &Member) -> pb::StatusResponse {
 }
 
 #[tokio::test]
-async fn a_key_that_is_overwritten_and_compacted_for_ever_fills_no_database() {
+async fn a_key_that_is_overwritten_and_compacted_indefinitely_does_not_fill_the_database() {
     let folder = tempfile::tempdir().unwrap();
     let mut member = serving(folder.path(), QUOTA).await;
     for round in 0..200 {
@@ -64,7 +63,7 @@ async fn a_key_that_is_overwritten_and_compacted_for_ever_fills_no_database() {
     assert_eq!(restarted.db_size, restarted.db_size_in_use, "the defragmentation is remembered");
 }
 
-/// Writes again and again while nothing is taken, and looks at the log.
+/// Asserts that repeated writes are rejected without growing the log.
 async fn is_refused_without_a_trace_in_the_log(member: &Member) {
     let before = status(member).await;
     for _ in 0..50 {
@@ -77,7 +76,7 @@ async fn is_refused_without_a_trace_in_the_log(member: &Member) {
 }
 
 #[tokio::test]
-async fn what_the_alarm_refuses_does_not_grow_the_log_and_what_makes_room_is_taken() {
+async fn writes_rejected_by_the_alarm_do_not_grow_the_log_and_deletes_are_accepted() {
     let folder = tempfile::tempdir().unwrap();
     let member = serving(folder.path(), QUOTA).await;
     while put(&member).await.is_ok() {}
@@ -117,18 +116,18 @@ async fn a_full_database_takes_writes_again_when_it_is_compacted_and_its_alarm_d
     }
 }
 
-/// As etcd's, so that no alert takes the size for more than a quota of nothing.
+/// As in etcd, so that no alert mistakes the size for exceeding a quota of zero.
 #[tokio::test]
-async fn a_member_without_a_quota_shows_less_than_nothing() {
+async fn a_member_without_a_quota_reports_a_negative_quota() {
     let folder = tempfile::tempdir().unwrap();
     let member = serving(folder.path(), "--quota-backend-bytes=-1").await;
     assert_eq!(status(&member).await.db_size_quota, -1);
     assert!(member.get("/metrics").1.contains("\netcd_server_quota_backend_bytes -1\n"));
 }
 
-/// Its clients may come to a member that has yet to hear of it.
+/// A client may reach a member that has not applied the change yet.
 #[tokio::test]
-async fn after_a_compaction_and_the_end_of_the_alarm_every_member_takes_writes_at_once() {
+async fn after_a_compaction_and_disarming_the_alarm_every_member_accepts_writes_immediately() {
     let folder = tempfile::tempdir().unwrap();
     let members = Member::static_cluster(folder.path(), 3).into_iter();
     let mut members: Vec<Member> = members.map(|member| member.with_flag(QUOTA)).collect();
@@ -150,7 +149,7 @@ async fn after_a_compaction_and_the_end_of_the_alarm_every_member_takes_writes_a
 }
 
 #[tokio::test]
-async fn operator_makes_room_takes_the_alarm_back_and_hears_when_the_database_was_defragmented() {
+async fn the_operator_compacts_disarms_the_alarm_and_sees_the_defragmentation_finish() {
     let folder = tempfile::tempdir().unwrap();
     let member = serving(folder.path(), QUOTA).await;
     while put(&member).await.is_ok() {}
@@ -177,7 +176,7 @@ async fn operator_makes_room_takes_the_alarm_back_and_hears_when_the_database_wa
 }
 
 #[tokio::test]
-async fn compactions_give_way_to_whoever_serves_clients_and_are_not_starved_by_them() {
+async fn compactions_have_a_lower_priority_than_serving_clients_but_are_not_starved() {
     let folder = tempfile::tempdir().unwrap();
     let member = serving(folder.path(), QUOTA).await;
     let (serves, compacts) = (member.nice_of_threads("storage"), member.nice_of_threads("rocksdb:low"));

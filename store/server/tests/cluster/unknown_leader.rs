@@ -1,23 +1,21 @@
-//! A member that catches up by a log that is older than its leader's membership.
+//! Tests a member that catches up through log entries from before its leader became a member.
 
 use quorate_api::admin::Role;
 use quorate_api::etcdserverpb as pb;
+use quorate_testkit::{Member, STEADY};
 
-use crate::lead::STEADY;
-use crate::member::Member;
-
-/// Each makes a message of its own, and they are more than a leader sends ahead of the answers.
+/// Each entry needs a separate message, and there are more than a leader keeps in flight.
 const OLD_ENTRIES: usize = 200;
 const VALUE_BYTES: usize = 160 << 10;
 
-/// Nobody is asked to have been connected for a while before the next member is added.
-const AT_ONCE: &str = "--strict-reconfig-check=false";
+/// Allows adding a member without waiting for the others to have been connected for a while.
+const NO_STRICT_CHECK: &str = "--strict-reconfig-check=false";
 
-/// Adds a member by etcd's call and waits until it has what the others had.
+/// Adds a member with etcd's `MemberAdd`, and waits until it has caught up.
 async fn join(folder: &std::path::Path, name: &str, members: &[&Member], is_learner: bool) -> (Member, u64) {
-    let mut joiner = Member::existing(folder, name, members).with_flag(AT_ONCE).with_flag(STEADY);
+    let mut joiner = Member::existing(folder, name, members).with_flag(NO_STRICT_CHECK).with_flag(STEADY);
     let request = pb::MemberAddRequest { peer_ur_ls: vec![joiner.peer_url()], is_learner };
-    // Once it is added as a voter, nothing is read before it runs.
+    // Read first: once the member is added as a voter, reads block until it runs.
     let (_, revision) = members[0].count().await;
     let added = members[0].cluster().member_add(request).await.unwrap().into_inner();
     joiner.start();
@@ -28,7 +26,7 @@ async fn join(folder: &std::path::Path, name: &str, members: &[&Member], is_lear
 #[tokio::test]
 async fn a_joiner_answers_a_leader_that_is_no_member_in_the_configurations_that_it_replays() {
     let folder = tempfile::tempdir().unwrap();
-    let mut first = Member::static_cluster(folder.path(), 1).remove(0).with_flag(AT_ONCE).with_flag(STEADY);
+    let mut first = Member::static_cluster(folder.path(), 1).remove(0).with_flag(NO_STRICT_CHECK).with_flag(STEADY);
     first.start();
     let value = "x".repeat(VALUE_BYTES);
     for i in 0..OLD_ENTRIES {

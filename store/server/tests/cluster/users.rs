@@ -1,4 +1,5 @@
-//! Users and roles on every member: their tokens, a change on its way, restarts and snapshots, and members that know none.
+//! Tests of users and roles across members: tokens, propagation of changes, restarts and snapshots, and older members
+//! without auth support.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -8,13 +9,13 @@ use quorate_api::authpb::{Permission, permission::Type};
 use quorate_api::etcdserverpb as pb;
 use quorate_api::etcdserverpb::auth_client::AuthClient;
 use quorate_core::feature;
+use quorate_testkit::{Member, authorized};
 use tonic::Request;
 use tonic::transport::Channel;
 
 use crate::admission::found;
 use crate::lead::{follow_another, lead};
 use crate::live::set_timers;
-use crate::member::{Member, authorized};
 
 pub const NOBODY: &str = "etcdserver: user name is empty";
 pub const UNKNOWN: &str = "etcdserver: invalid auth token";
@@ -33,7 +34,7 @@ pub fn with<T>(token: &str, message: T) -> Request<T> {
     request
 }
 
-/// Users of these tests have their name for a password.
+/// In these tests, a user's password is its name.
 pub async fn log_in(member: &Member, name: &str) -> String {
     let request = pb::AuthenticateRequest { name: name.to_owned(), password: name.to_owned() };
     auth(member).authenticate(request).await.unwrap().into_inner().token
@@ -47,7 +48,7 @@ fn granted(user: &str, role: &str) -> pb::AuthUserGrantRoleRequest {
     pb::AuthUserGrantRoleRequest { user: user.to_owned(), role: role.to_owned() }
 }
 
-/// Makes `root`, and `u` who reads and writes all from `a` to `b`; from then on they are asked for.
+/// Creates `root`, and `u`, who may read and write the keys from `a` to `b`. Then enables authentication.
 pub async fn make_users(member: &Member) {
     member.until(|state| state.feature_level == feature::KNOWN).await;
     let mut auth = auth(member);
@@ -64,7 +65,7 @@ pub async fn make_users(member: &Member) {
     auth.auth_enable(pb::AuthEnableRequest {}).await.unwrap();
 }
 
-/// What a member answers to a put and to a read that it may answer by itself; nothing when it lets both pass.
+/// The errors that a member returns for a put and a serializable read; empty if both succeed.
 pub async fn refusals(member: &Member, token: &str, key: &str) -> Vec<String> {
     let key = bytes::Bytes::copy_from_slice(key.as_bytes());
     let put = pb::PutRequest { key: key.clone(), value: "v".into(), ..Default::default() };
@@ -75,25 +76,25 @@ pub async fn refusals(member: &Member, token: &str, key: &str) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn no_member_answers_without_a_user_whatever_happened_to_it() {
+async fn every_member_requires_authentication_after_snapshots_and_restarts() {
     let folder = tempfile::tempdir().unwrap();
     let flags = ["--bcrypt-cost=4", "--snapshot-catchup-entries=1", "--wal-keep-bytes=1"];
     let with_flags = |member| flags.into_iter().fold(member, Member::with_flag);
     let mut members: Vec<Member> = Member::static_cluster(folder.path(), 3).into_iter().map(with_flags).collect();
     members.iter_mut().for_each(Member::start);
     members[0].put("first", "v").await;
-    // Later only a root may have another one lead.
+    // Later, only root may transfer leadership.
     let ids = lead(&members, 0).await;
     make_users(&members[0]).await;
     let (root, u) = (log_in(&members[0], "root").await, log_in(&members[0], "u").await);
     for member in &members {
-        // At once: a member waits for a token that it has not heard of yet.
+        // No wait is needed: a member waits for a token that it has not applied yet.
         assert_eq!(refusals(member, &u, "a1").await, [""; 0]);
         assert_eq!(refusals(member, &u, "z").await, [DENIED; 2]);
         assert_eq!(refusals(member, "", "a1").await, [NOBODY; 2]);
     }
 
-    // The permission goes while one member is away, and for longer than the log reaches back.
+    // The permission is revoked while one member is down, for longer than the log reaches back.
     members[2].kill();
     follow_another(&members[..2], ids[2]).await;
     let revoked = pb::AuthUserRevokeRoleRequest { name: "u".to_owned(), role: "some".to_owned() };
@@ -138,11 +139,11 @@ async fn a_cluster_of_an_operator_has_users_too() {
     assert_eq!(refusals(&member, &root, "z").await, [""; 0]);
 }
 
-/// What commit 7852fcb knows, which has no users.
+/// The feature level of commit 7852fcb, which does not support users.
 const RELEASED: u32 = feature::BEFORE;
 
-/// Says to a member what one of commit 7852fcb says when it calls: frames, protocols 1 to 3, its feature level, and who it is. Returns whether
-/// it is accepted, and told the protocol that both speak.
+/// Sends a member the hello of commit 7852fcb: the frames channel, protocols 1 to 3, its feature level, and its ids.
+/// Returns whether the member accepts it with the common protocol version.
 pub fn call_as_released(called: &Member, cluster_id: u64, from: u64, to: u64) -> bool {
     let mut hello = vec![1, 0, 1, 0, 3];
     hello.extend(RELEASED.to_be_bytes());
@@ -156,17 +157,17 @@ pub fn call_as_released(called: &Member, cluster_id: u64, from: u64, to: u64) ->
 }
 
 #[tokio::test]
-async fn there_are_no_users_before_every_member_knows_them() {
+async fn users_cannot_be_added_before_every_member_supports_them() {
     let folder = tempfile::tempdir().unwrap();
     let mut members = Member::static_cluster(folder.path(), 3);
     let mut last = members.pop().unwrap().with_flag("--bcrypt-cost=4");
-    // The first one leads, and has heard of an older member by then.
+    // The first member becomes the leader, and has seen an older member by then.
     let slow = members.pop().unwrap().with_flag("--bcrypt-cost=4").with_flag("--election-timeout=20000");
     let slow = slow.with_flag("--initial-election-tick-advance=false");
     let first = members.pop().unwrap().with_flag("--bcrypt-cost=4").with_flag("--election-timeout=500");
     let mut members = [first, slow];
     members[0].start();
-    // The founding members come one by one.
+    // The initial members are applied one by one.
     let is_whole = |known: &admin::Configuration| known.members.len() == 3;
     let state = members[0].until(|state| state.configuration.as_ref().is_some_and(is_whole)).await;
     let known = state.configuration.unwrap().members;
@@ -174,7 +175,7 @@ async fn there_are_no_users_before_every_member_knows_them() {
     assert!(call_as_released(&members[0], state.cluster_id, older, state.member_id));
     members[1].start();
     members[0].put("first", "v").await;
-    // It has to go on leading when the other one stands still for a moment.
+    // It must remain the leader when the other member stalls briefly.
     set_timers(&members[0], 1, 100, 5_000).await.unwrap();
     for member in &members {
         member.put("k", "v").await;
@@ -184,7 +185,7 @@ async fn there_are_no_users_before_every_member_knows_them() {
     }
     let request = authorized(admin::RaiseFeatureLevelRequest { level: feature::KNOWN });
     let refused = members[0].admin().raise_feature_level(request).await.unwrap_err();
-    assert!(refused.message().contains(&format!("members {older:x} do not know feature level")), "{refused}");
+    assert!(refused.message().contains(&format!("members {older:x} do not support feature level")), "{refused}");
 
     // It is upgraded.
     last.start();

@@ -10,6 +10,7 @@ use quorate_api::etcdserverpb::kv_client::KvClient;
 use quorate_api::etcdserverpb::watch_client::WatchClient;
 use quorate_api::etcdserverpb::watch_request::RequestUnion;
 use quorate_api::etcdserverpb::{self as pb};
+use quorate_testkit::{Server, free_port};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tonic::codec::CompressionEncoding;
@@ -18,8 +19,6 @@ use tonic::{Code, Request};
 
 use crate::client::{Client, Op, bytes};
 use crate::json;
-use crate::ports;
-use crate::process::Server;
 
 async fn page(address: &str, path: &str) -> String {
     let mut stream = TcpStream::connect(address).await.unwrap();
@@ -88,9 +87,9 @@ async fn transparent_huge_pages_are_disabled() {
 async fn threads_use_a_shorter_scheduler_slice_than_the_default() {
     let server = Server::quorate(&[]);
     // Kernels before Linux 6.12 do not support custom slices.
-    let usual = quorate::slices::of(std::process::id()).unwrap();
-    let expected = if usual.is_zero() { usual } else { quorate::slices::SLICE };
-    assert_eq!(quorate::slices::of(server.pid()).unwrap(), expected);
+    let usual = quorate::sys::sched::of(std::process::id()).unwrap();
+    let expected = if usual.is_zero() { usual } else { quorate::sys::sched::SLICE };
+    assert_eq!(quorate::sys::sched::of(server.pid()).unwrap(), expected);
 }
 
 #[tokio::test]
@@ -98,7 +97,7 @@ async fn clients_cannot_exhaust_the_file_descriptors_that_the_member_needs() {
     const HARD: usize = 400;
     // Enough to create several WAL segments and database tables in sequence.
     const MEBIBYTES: usize = 40;
-    quorate::descriptors::raise().unwrap();
+    quorate::sys::fd_limit::raise().unwrap();
     let server = Server::quorate_with_files(200, HARD as u64);
     let limits = std::fs::read_to_string(format!("/proc/{}/limits", server.pid())).unwrap();
     let words = |line: &str| line.split_whitespace().map(str::to_owned).collect::<Vec<_>>();
@@ -215,7 +214,7 @@ async fn no_value_reaches_the_log() {
     const SECRET: &str = "hunter2-hunter2";
     const TOKEN: &str = "admin-token-0d4c9e";
     const WRONG_TOKEN: &str = "wrong-token-7b1f20";
-    let (dir, admin_port) = (tempfile::tempdir().unwrap(), ports::free_port());
+    let (dir, admin_port) = (tempfile::tempdir().unwrap(), free_port());
     let token_file = dir.path().join("token");
     std::fs::write(&token_file, format!("{TOKEN}\n")).unwrap();
     let admin_url = format!("http://127.0.0.1:{admin_port}");
@@ -491,7 +490,7 @@ async fn leases_that_expire_during_an_alarm_wait_for_the_disarm_without_flooding
     client.maintenance.alarm(alarm(pb::alarm_request::AlarmAction::Deactivate)).await.unwrap();
     while seconds_left(1).await >= 0 {}
     let (_, log) = server.stop();
-    assert!(!log.contains("cannot propose an expiry"), "{log}");
+    assert!(!log.contains("cannot propose a lease expiry"), "{log}");
 }
 
 #[tokio::test]

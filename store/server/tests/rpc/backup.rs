@@ -8,12 +8,12 @@ use std::process::Command;
 use quorate_api::authpb::Permission;
 use quorate_api::etcdserverpb::lease_client::LeaseClient;
 use quorate_api::etcdserverpb::{self as pb};
+use quorate_testkit::{Server, quorate_path, tool_path};
 use sha2::{Digest, Sha256};
 use tonic::Code;
 use tonic::transport::Endpoint;
 
 use crate::client::{Client, Op, bytes};
-use crate::process::{Server, quorate_path, tool_path};
 use crate::users::Side;
 
 const PEER: &str = "http://127.0.0.1:1";

@@ -7,6 +7,7 @@ use quorate_api::etcdserverpb::kv_client::KvClient;
 use quorate_api::etcdserverpb::range_request::{SortOrder, SortTarget};
 use quorate_api::etcdserverpb::watch_request::RequestUnion;
 use quorate_api::etcdserverpb::{self as pb};
+use quorate_testkit::Server;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -15,7 +16,6 @@ use tonic::transport::Endpoint;
 use tower::ServiceExt;
 
 use crate::client::{Blank, Client, Op, bytes, show, show_error};
-use crate::process::Server;
 
 /// One call. Requests are plain messages, so that a failing one can be printed.
 #[derive(Debug, Clone)]

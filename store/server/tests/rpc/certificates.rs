@@ -3,9 +3,8 @@
 use std::io::Write;
 use std::process::{Command, Stdio};
 
+use quorate_testkit::Server;
 use tempfile::TempDir;
-
-use crate::process::Server;
 
 const CA: &str = "basicConstraints=critical,CA:TRUE";
 const LEAF: &str = "subjectAltName=DNS:*.etcd,IP:127.0.0.1,URI:spiffe://a.etcd/m0,email:m0@a.etcd";

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use quorate_api::etcdserverpb as pb;
+use quorate_testkit::Server;
 
 use crate::client::{Client, Op, bytes};
 use crate::metrics::page;
-use crate::process::Server;
 
 /// The memory of the index for counts.
 const INDEX: &str = "quorate_memory_charged_bytes{part=\"counts\"} ";

@@ -4,10 +4,10 @@ use std::time::{Duration, Instant};
 
 use quorate_api::etcdserverpb::{self as pb, downgrade_request::DowngradeAction};
 use quorate_api::etcdserverpb::{DowngradeInfo, StatusRequest, StatusResponse};
+use quorate_testkit::Server;
 
 use crate::client::{Client, show};
 use crate::metrics::page;
-use crate::process::Server;
 
 /// etcd checks every 4 seconds whether its cluster version must change.
 const TIMEOUT: Duration = Duration::from_secs(180);

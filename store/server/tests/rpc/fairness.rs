@@ -6,13 +6,13 @@ use futures::StreamExt;
 use futures::future::join_all;
 use quorate_api::etcdserverpb::watch_request::RequestUnion;
 use quorate_api::etcdserverpb::{self as pb};
+use quorate_testkit::Server;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tonic::transport::Endpoint;
 
 use crate::alone::metric;
 use crate::client::{Client, Op};
-use crate::process::Server;
 use crate::raw::Call;
 
 const MIB: usize = 1 << 20;

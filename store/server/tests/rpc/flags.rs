@@ -4,9 +4,8 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::process::{Command, Output};
 
+use quorate_testkit::{Port, Server, etcd_path, quorate_path};
 use serde_json::Value;
-
-use crate::process::{Port, Server, etcd_path, quorate_path};
 
 fn run(program: &std::path::Path, flags: &[&str]) -> Output {
     // Run in a temporary directory, so that neither binary leaves a data directory behind.

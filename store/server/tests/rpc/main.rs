@@ -15,14 +15,9 @@ mod flags;
 mod json;
 mod metrics;
 mod no_quorum;
-#[path = "../common/ports.rs"]
-mod ports;
-mod process;
 mod raw;
 mod stream_failures;
 mod tls;
-#[path = "../common/tools.rs"]
-mod tools;
 mod transport;
 mod users;
 mod watch_memory;

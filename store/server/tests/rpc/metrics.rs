@@ -5,12 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_api::etcdserverpb::alarm_request::AlarmAction;
 use quorate_api::etcdserverpb::{self as pb, AlarmType};
+use quorate_testkit::{Server, free_port};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use crate::client::Client;
-use crate::ports;
-use crate::process::Server;
 
 /// Families (or, with `*`, name prefixes) that Quorate does not export, and why.
 const ABSENT: &[(&str, &str)] = &[
@@ -103,7 +102,7 @@ async fn metrics(members: &[Server]) -> BTreeMap<String, Family> {
 
 /// Three members of one cluster.
 fn three(start: fn(&[&str]) -> Server) -> Vec<Server> {
-    let peers = [(); 3].map(|()| format!("http://127.0.0.1:{}", ports::free_port()));
+    let peers = [(); 3].map(|()| format!("http://127.0.0.1:{}", free_port()));
     let list: Vec<String> = peers.iter().zip(1..).map(|(peer, number)| format!("m{number}={peer}")).collect();
     let cluster = format!("--initial-cluster={}", list.join(","));
     // None of them is ready before the others have started.

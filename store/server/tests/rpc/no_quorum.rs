@@ -6,10 +6,10 @@ use std::time::{Duration, Instant};
 use quorate_api::etcdserverpb::{self as pb};
 use quorate_api::v3electionpb::CampaignRequest;
 use quorate_api::v3lockpb::LockRequest;
+use quorate_testkit::{Server, etcd_path, quorate_path};
 
 use crate::client::{Client, show, show_error};
 use crate::metrics::page;
-use crate::process::{Server, etcd_path, quorate_path};
 
 const TIMEOUT: Duration = Duration::from_secs(180);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);

@@ -2,8 +2,9 @@
 
 use std::time::{Duration, Instant};
 
+use quorate_testkit::Server;
+
 use crate::metrics::page;
-use crate::process::Server;
 use crate::raw::{CANCEL, Call, INTERNAL_ERROR};
 
 /// A longer wait means a hang.

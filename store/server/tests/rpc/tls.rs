@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use quorate_api::etcdserverpb::{self as pb};
+use quorate_testkit::{Port, Server};
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationListParams, CertifiedIssuer, DnType, IsCa, KeyIdMethod,
     KeyPair, KeyUsagePurpose, RevokedCertParams, SerialNumber, date_time_ymd,
@@ -18,7 +19,6 @@ use tokio_rustls::TlsConnector;
 use tonic::transport::{Certificate, ClientTlsConfig, Endpoint, Identity};
 
 use crate::client::{Client, show, show_error};
-use crate::process::{Port, Server};
 use crate::users::Side;
 
 type Ca = CertifiedIssuer<'static, KeyPair>;

@@ -1,11 +1,11 @@
 //! A differential test of HTTP: unusual authorities, half-closed connections and calls that end early.
 
 use quorate_api::etcdserverpb as pb;
+use quorate_testkit::Server;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use crate::client::Client;
-use crate::process::Server;
 use crate::raw::Call;
 
 const STATUS: &str = "/etcdserverpb.Maintenance/Status";

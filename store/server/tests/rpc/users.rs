@@ -10,12 +10,12 @@ use quorate_api::etcdserverpb::{self as pb};
 use quorate_api::mvccpb::KeyValue;
 use quorate_api::mvccpb::event::EventType;
 use quorate_api::{v3electionpb as election, v3lockpb as lock};
+use quorate_testkit::{Server, tool_path};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::client::{Client, Op, bytes, show, show_error};
-use crate::process::{Server, tool_path};
 
 /// The lowest bcrypt cost, to keep tests fast.
 pub const QUICK: &str = "--bcrypt-cost=4";

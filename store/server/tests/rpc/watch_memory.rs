@@ -5,13 +5,13 @@ use std::time::Duration;
 use quorate_api::etcdserverpb::watch_client::WatchClient;
 use quorate_api::etcdserverpb::watch_request::RequestUnion;
 use quorate_api::etcdserverpb::{self as pb};
+use quorate_testkit::Server;
 use tonic::Streaming;
 use tonic::codec::CompressionEncoding;
 use tonic::transport::{Channel, Endpoint};
 
 use crate::alone::metric;
 use crate::client::{Client, bytes};
-use crate::process::Server;
 
 const WATCHES: &str = "quorate_memory_charged_bytes{part=\"watches\"}";
 const MEGABYTE: usize = 1_000_000;

@@ -2,9 +2,9 @@
 
 use quorate_api::authpb::permission::Type;
 use quorate_api::etcdserverpb::{self as pb};
+use quorate_testkit::Server;
 
 use crate::client::{Client, bytes};
-use crate::process::Server;
 use crate::users::{QUICK, Side, both, granted, permitted, role, watch};
 
 /// GHSA-xg4h-6gfc-h4m8: a user with permission for one key could watch all keys from that one on.

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use futures::{SinkExt, StreamExt};
 use quorate_api::etcdserverpb::AuthenticateRequest;
+use quorate_testkit::Server;
 use serde_json::{Value, json};
 use tokio::net::TcpStream;
 use tokio_tungstenite::tungstenite::client::IntoClientRequest;
@@ -13,7 +14,6 @@ use tokio_tungstenite::{WebSocketStream, client_async};
 
 use crate::client::Client;
 use crate::json::blank;
-use crate::process::Server;
 use crate::users::{QUICK, Side};
 
 /// A longer wait means a hang.

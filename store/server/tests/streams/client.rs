@@ -1,4 +1,4 @@
-//! A client with an open watch stream, and answers as texts that can be compared between servers.
+//! A test client with a watch stream, and text renderings of responses for comparing servers.
 
 use std::fmt::Write;
 use std::time::Duration;
@@ -11,13 +11,14 @@ use quorate_api::etcdserverpb::{self as pb, request_op::Request as Op, watch_req
 use quorate_api::mvccpb;
 use quorate_api::v3electionpb::election_client::ElectionClient;
 use quorate_api::v3lockpb::lock_client::LockClient;
+use quorate_testkit::Cluster;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Response, Status, Streaming};
 
-/// What is awaited longer will not come.
+/// Anything that takes longer has failed.
 const PATIENCE: Duration = Duration::from_secs(120);
 
 #[derive(Clone)]
@@ -33,6 +34,11 @@ impl Client {
     pub async fn connect(address: &str) -> Client {
         let endpoint = Endpoint::try_from(format!("http://{address}")).unwrap().connect_timeout(PATIENCE);
         Client::over(endpoint.connect().await.unwrap())
+    }
+
+    /// A client of member `n`.
+    pub async fn of(cluster: &Cluster, n: usize) -> Client {
+        Client::over(cluster.channel(n).await)
     }
 
     pub fn over(channel: Channel) -> Client {
@@ -85,7 +91,7 @@ impl Client {
         self.lease.lease_time_to_live(pb::LeaseTimeToLiveRequest { id, keys }).await.unwrap().into_inner()
     }
 
-    /// One renewal on a stream of its own.
+    /// One renewal on a separate stream.
     pub async fn keep_alive(&mut self, id: i64) -> Result<pb::LeaseKeepAliveResponse, Status> {
         let requests = tokio_stream::once(pb::LeaseKeepAliveRequest { id });
         let mut answers = self.lease.lease_keep_alive(requests).await?.into_inner();
@@ -95,7 +101,8 @@ impl Client {
     pub fn open_watch(&mut self) -> Watching {
         let (requests, receiver) = mpsc::channel(64);
         let mut watch = self.watch.clone();
-        // Not awaited: etcd begins its answer only with the first response, so the first request must come before it.
+        // Not awaited: etcd sends the response headers only with its first message, so the first request must be sent
+        // before that.
         let opening = tokio::spawn(async move { watch.watch(ReceiverStream::new(receiver)).await });
         Watching { requests: Some(requests), opening: Some(opening), responses: None }
     }
@@ -175,7 +182,7 @@ pub fn range(start: &str, range_end: &str) -> pb::WatchCreateRequest {
     pb::WatchCreateRequest { range_end: bytes(range_end), ..key(start) }
 }
 
-/// One line a response and an event; who answered is left out.
+/// Renders one line per response and per event, without the cluster and member ids.
 pub fn show(response: &pb::WatchResponse) -> String {
     let pb::WatchResponse { header, watch_id, created, canceled, compact_revision, cancel_reason, fragment, events } =
         response;

@@ -1,17 +1,17 @@
-//! Leases of one member beside etcd's.
+//! Tests of leases on a single member, compared with etcd.
 
 use std::time::{Duration, Instant};
 
 use quorate_api::etcdserverpb as pb;
+use quorate_testkit::Server;
 use tonic::Status;
 
 use super::client::{Client, range};
-use super::process::Server;
 
-/// With these timers a lease lives for 15 s at least, so that none ends before it is asked for.
+/// With these timers the minimum TTL is 15 s, so that no lease expires before it is queried.
 const LONG_LIVES: [&str; 2] = ["--heartbeat-interval=1000", "--election-timeout=10000"];
 
-/// What a lease answer says, who answers left out.
+/// The revision of a response, without the cluster and member ids.
 fn revision(header: Option<pb::ResponseHeader>) -> i64 {
     let header = header.expect("an answer has a header");
     assert!(header.cluster_id != 0 && header.member_id != 0);
@@ -35,7 +35,7 @@ fn granted(result: Result<pb::LeaseGrantResponse, Status>) -> String {
 async fn life(client: &mut Client, id: i64, began: Instant) -> String {
     let pb::LeaseTimeToLiveResponse { header, id, ttl, granted_ttl, mut keys } = client.time_to_live(id, true).await;
     keys.sort();
-    // Of the second that has begun nothing is told.
+    // The TTL is rounded down to whole seconds.
     let passed_max = i64::try_from(began.elapsed().as_secs()).unwrap() + 1;
     let has_its_time = ttl > 0 && (0..=passed_max).contains(&(granted_ttl - ttl));
     let left = if has_its_time { "its time".to_owned() } else { format!("{ttl} s") };
@@ -108,8 +108,8 @@ async fn an_id_that_the_server_picks_is_positive_and_new() {
 }
 
 #[tokio::test]
-async fn a_lease_that_is_not_renewed_goes_soon_with_its_keys_and_a_renewed_one_stays() {
-    /// Enough for both to have their keys before one of them ends.
+async fn a_lease_that_is_not_renewed_expires_with_its_keys_and_a_renewed_one_stays() {
+    /// Long enough for both leases to get their keys before one expires.
     const TTL: i64 = 10;
     let server = Server::quorate(&[]);
     let mut client = Client::connect(&server.address()).await;
@@ -134,7 +134,7 @@ async fn a_lease_that_is_not_renewed_goes_soon_with_its_keys_and_a_renewed_one_s
     let gone = watching.next().await;
     let lived = renewed.elapsed().as_millis();
     assert_eq!(&gone.events[0].kv.as_ref().unwrap().key[..], b"k2");
-    // It goes within a second. The other nine are for a machine that stands still.
+    // It expires within a second. The other nine seconds allow for a stalled machine.
     assert!((9_900..20_000).contains(&lived), "it went {lived} ms after its renewal");
     assert_eq!(client.keep_alive(1).await.unwrap().ttl, 0);
     assert_eq!(client.time_to_live(2, false).await.ttl, -1);
@@ -158,7 +158,7 @@ async fn a_burst_of_renewals_on_one_stream_is_answered_in_order() {
 }
 
 #[tokio::test]
-async fn many_leases_that_expire_together_go_together() {
+async fn many_leases_that_expire_together_are_revoked_together() {
     const LEASES: i64 = 2000;
     let server = Server::quorate(&[]);
     let client = Client::connect(&server.address()).await;
@@ -172,7 +172,7 @@ async fn many_leases_that_expire_together_go_together() {
         });
     }
     grants.join_all().await;
-    // Those that were granted later end later.
+    // Leases that were granted later expire later.
     let apart = granting.elapsed();
     let mut client = client;
     let mut watching = client.open_watch();

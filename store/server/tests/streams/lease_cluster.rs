@@ -1,20 +1,21 @@
-//! Leases when members restart and leaders change.
+//! Tests of leases across member restarts and leader changes.
 
 use std::time::Instant;
 
-use super::client::range;
-use super::cluster::Cluster;
+use quorate_testkit::Cluster;
+
+use super::client::{Client, range};
 
 #[tokio::test]
-async fn leases_get_their_whole_time_after_a_restart() {
+async fn leases_get_their_full_ttl_after_a_restart() {
     let mut cluster = Cluster::start(1, &[]);
-    let mut client = cluster.client(0).await;
+    let mut client = Client::of(&cluster, 0).await;
     client.grant(100, 5).await.unwrap();
     client.put_leased("k", "v", 5).await;
     let killed = Instant::now();
     cluster.kill(0);
     cluster.restart(0);
-    let mut client = cluster.client(0).await;
+    let mut client = Client::of(&cluster, 0).await;
     let left = client.time_to_live(5, true).await;
     let passed = i64::try_from(killed.elapsed().as_secs()).unwrap();
     assert!((99 - passed..=101).contains(&left.ttl), "{left:?} after {passed} s");
@@ -23,17 +24,17 @@ async fn leases_get_their_whole_time_after_a_restart() {
 }
 
 #[tokio::test]
-async fn every_member_answers_for_the_leader_and_a_new_leader_gives_leases_their_whole_time() {
+async fn every_member_forwards_to_the_leader_and_a_new_leader_gives_leases_their_full_ttl() {
     /// Enough for all that is asked before the leader is killed.
     const TTL: i64 = 15;
     let mut cluster = Cluster::start(3, &[]);
     let leader = cluster.leader(0, None).await;
     let (other, third) = ((leader + 1) % 3, (leader + 2) % 3);
-    let mut client = cluster.client(other).await;
+    let mut client = Client::of(&cluster, other).await;
     client.grant(TTL, 5).await.unwrap();
     client.put_leased("k", "v", 5).await;
     for member in [leader, other, third] {
-        let mut asked = cluster.client(member).await;
+        let mut asked = Client::of(&cluster, member).await;
         let left = asked.time_to_live(5, true).await;
         assert_eq!((left.granted_ttl, &left.keys[..]), (TTL, &["k".into()][..]), "member {member}: {left:?}");
         assert_eq!(asked.keep_alive(5).await.unwrap().ttl, TTL, "member {member}");
@@ -59,7 +60,7 @@ async fn a_leader_that_was_stopped_does_not_renew_what_expired_without_it() {
     let cluster = Cluster::start(3, &[]);
     let leader = cluster.leader(0, None).await;
     let other = (leader + 1) % 3;
-    let (mut old, mut client) = (cluster.client(leader).await, cluster.client(other).await);
+    let (mut old, mut client) = (Client::of(&cluster, leader).await, Client::of(&cluster, other).await);
     client.grant(TTL, 5).await.unwrap();
     client.put_leased("k", "v", 5).await;
     assert_eq!(old.keep_alive(5).await.unwrap().ttl, TTL);

@@ -1,4 +1,4 @@
-//! Locks and elections beside a real etcd: the same calls, and every answer and every key must be the same.
+//! Tests of locks and elections compared with a real etcd: for the same calls, every response and every key must match.
 
 use std::fmt::Debug;
 use std::time::Duration;
@@ -6,21 +6,21 @@ use std::time::Duration;
 use quorate_api::etcdserverpb as pb;
 use quorate_api::v3electionpb::{self as election, LeaderKey};
 use quorate_api::v3lockpb as lock;
+use quorate_testkit::Server;
 use tonic::{Request, Response, Status};
 
 use super::client::{Client, bytes};
-use super::process::Server;
 
-/// What is awaited longer will not come.
+/// Anything that takes longer has failed.
 const PATIENCE: Duration = Duration::from_secs(120);
 
-/// One client of one server, and what it was told.
+/// One client of one server, and the responses that it received.
 struct Session {
     client: Client,
     transcript: Vec<String>,
 }
 
-/// An answer without who gave it.
+/// Renders a response without the cluster and member ids.
 fn show<T: Debug>(answer: Result<Response<T>, Status>) -> String {
     match answer {
         Ok(answer) => {
@@ -115,7 +115,7 @@ async fn locks_are_answered_as_by_etcd() {
 }
 
 #[tokio::test]
-async fn a_lock_goes_to_the_next_in_the_queue_and_who_gave_up_has_left_it() {
+async fn a_lock_goes_to_the_next_waiter_and_a_cancelled_waiter_leaves_the_queue() {
     compare(async |session| {
         session.lock("l", 0x1a).await;
         let mut giving_up = session.client.lock.clone();
@@ -125,7 +125,7 @@ async fn a_lock_goes_to_the_next_in_the_queue_and_who_gave_up_has_left_it() {
             tokio::task::yield_now().await;
         }
         giving_up.abort();
-        // The key that it waited with goes as soon as the server notices.
+        // The waiter's key is deleted as soon as the server notices.
         while session.client.count("l/").await > 1 {
             tokio::task::yield_now().await;
         }
@@ -143,7 +143,7 @@ async fn a_lock_goes_to_the_next_in_the_queue_and_who_gave_up_has_left_it() {
 }
 
 #[tokio::test]
-async fn a_lock_whose_lease_ended_while_it_was_awaited_is_refused() {
+async fn a_lock_request_fails_if_its_lease_is_revoked_while_it_waits() {
     compare(async |session| {
         session.lock("l", 0x1a).await;
         let mut waiting = session.client.lock.clone();
@@ -185,19 +185,19 @@ async fn elections_are_answered_as_by_etcd() {
 }
 
 #[tokio::test]
-async fn observers_are_told_of_leaders_and_what_they_proclaim_as_by_etcd() {
+async fn observers_receive_leaders_and_proclamations_as_in_etcd() {
     compare(async |session| {
         let mut observing = session.client.election.clone();
-        // Not awaited: etcd begins its answer with the first leader.
+        // Not awaited: etcd starts its response only with the first leader.
         let observing =
             tokio::spawn(async move { observing.observe(election::LeaderRequest { name: bytes("e") }).await });
         session.campaign("e", 0x1a, "a").await;
         let mut leaders = observing.await.unwrap().unwrap().into_inner();
-        let told = leaders.message().await.unwrap().unwrap();
-        session.note(Ok(Response::new(told)));
+        let observed = leaders.message().await.unwrap().unwrap();
+        session.note(Ok(Response::new(observed)));
         session.proclaim(leader("e/1a", 2, 0x1a), "a2").await;
-        let told = leaders.message().await.unwrap().unwrap();
-        session.note(Ok(Response::new(told)));
+        let observed = leaders.message().await.unwrap().unwrap();
+        session.note(Ok(Response::new(observed)));
         let mut next = session.client.election.clone();
         let request = election::CampaignRequest { name: bytes("e"), lease: 0x1b, value: bytes("b") };
         let next = tokio::spawn(async move { next.campaign(request).await });
@@ -206,18 +206,18 @@ async fn observers_are_told_of_leaders_and_what_they_proclaim_as_by_etcd() {
         }
         session.resign(leader("e/1a", 2, 0x1a)).await;
         session.note(next.await.unwrap());
-        let told = leaders.message().await.unwrap().unwrap();
-        session.note(Ok(Response::new(told)));
+        let observed = leaders.message().await.unwrap().unwrap();
+        session.note(Ok(Response::new(observed)));
         session.client.revoke(0x1b).await.unwrap();
         session.campaign("e", 0x1c, "c").await;
-        let told = leaders.message().await.unwrap().unwrap();
-        session.note(Ok(Response::new(told)));
+        let observed = leaders.message().await.unwrap().unwrap();
+        session.note(Ok(Response::new(observed)));
     })
     .await;
 }
 
 #[tokio::test]
-async fn who_has_a_lock_or_leads_is_told_so_again() {
+async fn a_repeated_lock_or_campaign_by_the_holder_succeeds() {
     let server = Server::quorate(&[]);
     let mut client = Client::connect(&server.address()).await;
     client.grant(600, 1).await.unwrap();
@@ -233,9 +233,9 @@ async fn who_has_a_lock_or_leads_is_told_so_again() {
     assert_eq!((&found[0].value[..], found[0].version), (&b"v"[..], 3));
 }
 
-/// A client that gives up and asks again has two calls at the server for a moment.
+/// A client that cancels and retries briefly has two calls at the server.
 #[tokio::test]
-async fn who_asks_again_keeps_their_place_when_the_call_before_is_given_up() {
+async fn a_retried_lock_request_keeps_its_position_when_the_previous_call_is_cancelled() {
     let server = Server::quorate(&[]);
     let mut client = Client::connect(&server.address()).await;
     for lease in 1..=3 {
@@ -252,9 +252,9 @@ async fn who_asks_again_keeps_their_place_when_the_call_before_is_given_up() {
         tokio::task::yield_now().await;
     }
     let again = wait(2);
-    let place = pb::RangeRequest { key: bytes("l/2"), ..Default::default() };
+    let waiter_key = pb::RangeRequest { key: bytes("l/2"), ..Default::default() };
     let is_put_again = async {
-        while client.kv.range(place.clone()).await.unwrap().into_inner().kvs[0].version < 2 {
+        while client.kv.range(waiter_key.clone()).await.unwrap().into_inner().kvs[0].version < 2 {
             tokio::task::yield_now().await;
         }
     };
@@ -272,20 +272,20 @@ async fn who_asks_again_keeps_their_place_when_the_call_before_is_given_up() {
     assert_eq!(again.await.unwrap().unwrap().into_inner().key, "l/2");
 }
 
-/// Otherwise nobody gets the lock while their lease lives.
+/// Otherwise no client could get the lock until that waiter's lease expires.
 #[tokio::test]
-async fn who_gives_up_leaves_the_queue_also_while_their_key_is_being_put() {
+async fn a_cancelled_waiter_leaves_the_queue_even_while_its_key_is_being_put() {
     let server = Server::quorate(&[]);
     let mut client = Client::connect(&server.address()).await;
     for lease in [1, 2] {
         client.grant(600, lease).await.unwrap();
     }
     client.lock.lock(lock::LockRequest { name: bytes("l"), lease: 1 }).await.unwrap();
-    for patience in (100..5_000).step_by(100) {
-        // The second call finds the key of the first one, or puts it anew.
+    for timeout_us in (100..5_000).step_by(100) {
+        // The second call finds the first one's key, or puts it again.
         for _ in 0..2 {
             let mut request = Request::new(lock::LockRequest { name: bytes("l"), lease: 2 });
-            request.set_timeout(Duration::from_micros(patience));
+            request.set_timeout(Duration::from_micros(timeout_us));
             client.lock.lock(request).await.unwrap_err();
         }
         let is_alone = async {
@@ -298,7 +298,7 @@ async fn who_gives_up_leaves_the_queue_also_while_their_key_is_being_put() {
 }
 
 #[tokio::test]
-async fn who_brings_no_lease_gets_one_of_a_minute() {
+async fn a_lock_request_without_a_lease_gets_a_one_minute_lease() {
     for server in [Server::quorate(&[]), Server::etcd(&[])] {
         let mut client = Client::connect(&server.address()).await;
         let locked = client.lock.lock(lock::LockRequest { name: bytes("l"), lease: 0 }).await.unwrap().into_inner();

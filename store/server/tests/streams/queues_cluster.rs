@@ -1,16 +1,16 @@
-//! Locks that are awaited while the leader of the cluster changes.
+//! Tests of lock waiters across a change of the cluster's leader.
 
 use quorate_api::v3lockpb as lock;
+use quorate_testkit::Cluster;
 
-use super::client::bytes;
-use super::cluster::Cluster;
+use super::client::{Client, bytes};
 
 #[tokio::test]
-async fn whoever_waits_for_a_lock_gets_it_after_the_clusters_leader_has_died() {
+async fn a_lock_waiter_gets_the_lock_after_the_clusters_leader_has_died() {
     let mut cluster = Cluster::start(3, &[]);
     let leader = cluster.leader(0, None).await;
     let other = (leader + 1) % 3;
-    let mut client = cluster.client(other).await;
+    let mut client = Client::of(&cluster, other).await;
     for lease in [1, 2] {
         client.grant(600, lease).await.unwrap();
     }

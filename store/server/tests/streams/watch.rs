@@ -1,11 +1,11 @@
-//! Scripts of requests played to a fresh Quorate and a fresh etcd: every response must be the same, word for word.
+//! Plays scripts of watch requests to a fresh Quorate and a fresh etcd. Every response must be identical.
 
 use quorate_api::etcdserverpb as pb;
+use quorate_testkit::Server;
 
 use super::client::{Client, Watching, delete_op, key, put_op, range, show};
-use super::process::Server;
 
-/// A connection and one watch stream, and what came over it.
+/// A connection with one watch stream, and the responses received on it.
 struct Session {
     client: Client,
     watching: Watching,
@@ -234,7 +234,7 @@ async fn cancels_are_answered_as_by_etcd() {
 }
 
 #[tokio::test]
-async fn progress_is_told_when_etcd_tells_it() {
+async fn progress_is_reported_when_etcd_reports_it() {
     compare(&[], async |session| {
         session.create(key("a")).await;
         session.note("before any write");
@@ -259,7 +259,7 @@ async fn progress_is_told_when_etcd_tells_it() {
 }
 
 #[tokio::test]
-async fn quiet_watchers_are_told_progress_at_the_interval_as_by_etcd() {
+async fn idle_watchers_get_progress_at_the_interval_as_in_etcd() {
     compare(&["--watch-progress-notify-interval=300ms"], async |session| {
         session.create(key("other")).await;
         session.create(pb::WatchCreateRequest { progress_notify: true, ..key("a") }).await;
@@ -285,7 +285,7 @@ async fn a_large_replay_is_split_where_etcd_splits_it() {
 }
 
 #[tokio::test]
-async fn a_half_closed_stream_goes_on_as_in_etcd() {
+async fn a_half_closed_stream_continues_as_in_etcd() {
     compare(&[], async |session| {
         session.create(key("a")).await;
         session.watching.half_close();

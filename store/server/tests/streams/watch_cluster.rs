@@ -1,23 +1,23 @@
-//! Watches when leaders change and members are cut off.
+//! Tests of watches across leader changes and loss of quorum.
 
 use quorate_api::etcdserverpb as pb;
+use quorate_testkit::Cluster;
 use tokio_stream::StreamExt;
 use tonic::{Code, Request};
 
-use super::client::{key, range};
-use super::cluster::Cluster;
+use super::client::{Client, key, range};
 
 #[tokio::test]
 async fn a_watch_of_a_follower_misses_nothing_when_the_leader_is_killed() {
     let mut cluster = Cluster::start(3, &[]);
     let leader = cluster.leader(0, None).await;
     let other = (leader + 1) % 3;
-    let mut client = cluster.client(other).await;
+    let mut client = Client::of(&cluster, other).await;
     let mut watching = client.open_watch();
     watching.create(range("k", "l")).await;
     watching.next().await;
     let mut writer = client.clone();
-    // A write may fail while there is no leader; then its outcome is unknown and the watch tells.
+    // A write may fail while there is no leader. Its outcome is then unknown, and the watch shows it.
     let writing = tokio::spawn(async move {
         let mut written = Vec::new();
         for n in 0..200 {
@@ -57,7 +57,7 @@ async fn a_watch_of_a_follower_misses_nothing_when_the_leader_is_killed() {
 async fn a_stream_that_requires_a_leader_ends_without_one_and_another_stays_open() {
     // A stream ends some election timeouts after the leader was lost.
     let mut cluster = Cluster::start(3, &["--election-timeout=1000"]);
-    let mut client = cluster.client(0).await;
+    let mut client = Client::of(&cluster, 0).await;
     let create = |key: pb::WatchCreateRequest| pb::WatchRequest {
         request_union: Some(pb::watch_request::RequestUnion::CreateRequest(key)),
     };

@@ -4,5 +4,5 @@
 pub mod alarms;
 pub mod history;
 pub mod leases;
-pub mod patience;
+pub mod timeouts;
 pub mod watches;

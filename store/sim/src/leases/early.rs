@@ -1,4 +1,4 @@
-//! Early lease renewals, like the server's `lessor/renewal.rs`: when a renewal has waited too long for committed
+//! Early lease renewals, like the server's `state/lease_renewal.rs`: when a renewal has waited too long for committed
 //! entries to be applied, the leader renews what it can without them. Only enabled in clusters whose databases fall
 //! behind; elsewhere renewals wait for the apply.
 

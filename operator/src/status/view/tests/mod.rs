@@ -119,7 +119,7 @@ fn first_and_last_backup_are_kept_while_backups_cannot_be_listed() {
     let mut observed = fixture::running(&desired, 3);
     let shown = |observed: &Observed| status_after(Some(&before), &desired, observed, Timestamp::UNIX_EPOCH);
     assert_eq!(shown(&observed).last_backup, None, "it was deleted");
-    let why = backup::Failure { reason: "NotRead".to_owned(), message: "nobody answers".to_owned() };
+    let why = crate::observed::Failure { reason: "NotRead".to_owned(), message: "nobody answers".to_owned() };
     observed.unread_backups = Some(crate::observed::BackupListError { why, may_pass: true });
     assert_eq!(shown(&observed).last_backup, last);
 }

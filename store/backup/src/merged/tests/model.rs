@@ -5,8 +5,8 @@
 use std::ops::RangeInclusive;
 
 use super::*;
-use crate::choice::{Chosen, End, Full, lead};
 use crate::manifest::main_revision;
+use crate::restore_plan::{End, Full, RestorePlan, lead};
 use crate::state::{take_small, wanted};
 
 /// A seeded random number generator.
@@ -41,7 +41,7 @@ struct Moment {
 /// A reader that has listed the log after a backup.
 struct Reader {
     backup: usize,
-    log: Vec<Stretch>,
+    log: Vec<RevisionRange>,
     end: End,
     /// The number of segments that were shipped by then.
     shipped: usize,
@@ -66,12 +66,12 @@ struct World {
     /// When the process received each revision.
     received: BTreeMap<i64, i64>,
     /// Objects, each with the time when it was written.
-    place: BTreeMap<Stretch, (Bytes, i64)>,
+    place: BTreeMap<RevisionRange, (Bytes, i64)>,
     shipped: Vec<Moment>,
     backups: Vec<Moment>,
     readers: Vec<Reader>,
     segment: Segment,
-    logged: Option<Small>,
+    logged: Option<SmallBuckets>,
     span: Span,
     counts: Counts,
 }
@@ -151,7 +151,7 @@ impl World {
     }
 
     fn put(&mut self, Written { stretch, content }: Written) {
-        let stretch = Stretch::parse(&stretch.name()).unwrap();
+        let stretch = RevisionRange::parse(&stretch.name()).unwrap();
         let before = self.place.insert(stretch, (content, self.now.ms));
         assert!(before.is_none(), "seed {}: {stretch:?} was written over", self.seed);
     }
@@ -189,7 +189,7 @@ impl World {
     fn clear(&mut self) {
         for (merged, inputs) in due(&self.listed(), at(self.now.ms)).0 {
             let contents = read(merged, self.place[&merged].0.clone()).unwrap();
-            let (last, others): (Vec<Stretch>, Vec<Stretch>) =
+            let (last, others): (Vec<RevisionRange>, Vec<RevisionRange>) =
                 inputs.into_iter().partition(|input| is_last_input(&merged, input));
             for input in others.into_iter().chain(last) {
                 if self.rng.one_in(50) {
@@ -204,7 +204,7 @@ impl World {
 
     fn list(&mut self) {
         let knows_merged = !self.rng.one_in(4);
-        let all: Vec<Stretch> = self.place.keys().copied().collect();
+        let all: Vec<RevisionRange> = self.place.keys().copied().collect();
         let log = if knows_merged { needed(all) } else { all };
         // One of the last two backups.
         let backup = self.backups.len() - 1 - (self.rng.below(2) as usize).min(self.backups.len() - 1);
@@ -219,7 +219,7 @@ impl World {
     }
 
     /// The current contents that a reader finds under a segment name.
-    fn found(&mut self, stretch: &Stretch, knows_merged: bool) -> Option<Contents> {
+    fn found(&mut self, stretch: &RevisionRange, knows_merged: bool) -> Option<Contents> {
         let content = self.place.get(stretch).map(|(content, _)| content.clone());
         if !knows_merged {
             return Some(vec![(*stretch, log::read(content?).unwrap())]);
@@ -237,7 +237,7 @@ impl World {
     }
 
     /// `None` for a version that does not know merged segments, if a segment that it has listed was deleted.
-    fn read(&mut self, reader: &Reader) -> Option<(Vec<i64>, Small)> {
+    fn read(&mut self, reader: &Reader) -> Option<(Vec<i64>, SmallBuckets)> {
         let begin = &self.backups[reader.backup];
         let (mut reached, mut small) = (begin.revision, small(&begin.leases, begin.user));
         let full = Full {
@@ -247,7 +247,7 @@ impl World {
             compact_revision: -1,
             is_damaged: false,
         };
-        let Chosen { log, small: logged, .. } = lead(&full, &reader.log, reader.end);
+        let RestorePlan { log, small: logged, .. } = lead(&full, &reader.log, reader.end);
         for stretch in &logged {
             take_small(&mut small, self.found(stretch, reader.knows_merged)?, reader.end);
         }
@@ -304,13 +304,13 @@ fn number(text: &Bytes) -> u64 {
     std::str::from_utf8(text).unwrap().parse().unwrap()
 }
 
-fn user(small: &Small) -> u64 {
+fn user(small: &SmallBuckets) -> u64 {
     let users = small.rows("authUsers");
     assert_eq!(users.len(), 1, "{small:?}");
     number(&users[0].key)
 }
 
-fn leases(small: &Small) -> BTreeSet<u64> {
+fn leases(small: &SmallBuckets) -> BTreeSet<u64> {
     small.rows(LEASES).iter().map(|row| number(&row.key)).collect()
 }
 

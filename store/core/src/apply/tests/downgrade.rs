@@ -40,7 +40,7 @@ fn change(store: &mut Store, change: Members) -> Applied {
 fn a_downgrade_lowers_the_level_until_any_increase_ends_it() {
     let mut store = current();
     store.apply(to("3.6.0")).unwrap();
-    assert_eq!((store.machine.feature_level(), store.machine.downgrade()), (feature::FOUNDING, Some(&enabled(2))));
+    assert_eq!((store.machine.feature_level(), store.machine.downgrade()), (feature::BASE_LEVEL, Some(&enabled(2))));
     store.put("k", "v");
     // The previous version applies this the same way.
     store.apply(Request::FeatureLevel(feature::BEFORE)).unwrap();

@@ -2,7 +2,7 @@
 
 use super::fixture::*;
 use crate::mvcc::hash::hash_compaction_within;
-use crate::mvcc::{HashKv, Position, Witness, hash_compaction, hash_kv, sweep};
+use crate::mvcc::{CompactionHashes, HashKv, Position, hash_compaction, hash_kv, sweep};
 
 /// A store with overwritten and deleted keys, compacted at revision 12, and partly or fully swept.
 fn history(swept_rows: usize) -> Store {
@@ -51,7 +51,7 @@ fn the_hash_does_not_depend_on_the_limit_of_superseded_revisions() {
 
 #[test]
 fn the_last_ten_compaction_hashes_are_kept_by_revision() {
-    let mut witness = Witness::default();
+    let mut witness = CompactionHashes::default();
     let hash = |revision: i64| HashKv { hash: 7, compact_revision: revision - 1, hash_revision: revision };
     for revision in [20, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 3] {
         witness.keep(hash(revision));

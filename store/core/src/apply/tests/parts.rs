@@ -13,7 +13,7 @@ use quorate_api::mvccpb::KeyValue;
 use super::fixture::*;
 use super::model::Model;
 use super::random::{history, run};
-use crate::apply::{Applied, Holds, Limits, Machine, Parts, Response, Unfinished};
+use crate::apply::{Applied, Limits, Machine, Parts, Response, TurnMemoryLimits, Unfinished};
 use crate::backend::{self, Cursor, Family, Row, View, WriteBatch};
 use crate::command::{BatchBuilder, Command, CommandId, Request};
 use crate::memory::Memory;
@@ -97,19 +97,19 @@ impl Parts for Writer {
     }
 }
 
-const EACH_KEY_ALONE: Holds = Holds { rows_bytes: 0, events_bytes: usize::MAX };
+const EACH_KEY_ALONE: TurnMemoryLimits = TurnMemoryLimits { rows_bytes: 0, events_bytes: usize::MAX };
 
 /// A store whose turns are written in parts.
 struct Parted {
     live: Live,
     machine: Machine,
-    holds: Holds,
+    holds: TurnMemoryLimits,
     limits: Limits,
     counter: u64,
 }
 
 impl Parted {
-    fn new(holds: Holds) -> Parted {
+    fn new(holds: TurnMemoryLimits) -> Parted {
         let live = Live::default();
         let machine = Machine::open(&live).unwrap();
         Parted { live, machine, holds, limits: Limits::default(), counter: 0 }
@@ -189,7 +189,7 @@ proptest! {
 const KEYS: usize = 3_000;
 
 /// A store with this many keys, all attached to one lease.
-fn leased(holds: Holds) -> Parted {
+fn leased(holds: TurnMemoryLimits) -> Parted {
     let mut store = Parted::new(holds);
     store.apply(grant(7)).unwrap();
     let puts: Vec<Request> = (0..KEYS).map(|number| put_leased(&format!("k{number:06}"), 7)).collect();
@@ -199,7 +199,7 @@ fn leased(holds: Holds) -> Parted {
 
 #[test]
 fn revoking_a_lease_and_deleting_a_range_stay_within_the_memory_limit_for_any_number_of_keys() {
-    let holds = Holds { rows_bytes: 256 << 10, events_bytes: 64 << 10 };
+    let holds = TurnMemoryLimits { rows_bytes: 256 << 10, events_bytes: 64 << 10 };
     for request in [Request::LeaseRevoke { id: 7, expiry: None }, delete("k", "l")] {
         let mut store = leased(holds);
         let (applied, parts) = store.turn(&[vec![request.clone()]]);

@@ -21,7 +21,7 @@ const OPS_MAX: usize = 128;
 #[test]
 fn every_response_matches_etcds() {
     let mut store = Store::new();
-    let mut witness = mvcc::Witness::default();
+    let mut witness = mvcc::CompactionHashes::default();
     let (mut hashes, mut listed) = (0, 0);
     let recorded = match std::env::var_os("QUORATE_RECORDED") {
         Some(file) => std::fs::read_to_string(file).unwrap(),

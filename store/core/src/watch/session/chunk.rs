@@ -13,12 +13,12 @@ use super::Port;
 use crate::backend::View;
 use crate::mvcc::{self, Change, EventKind, EventLimits, Interest, Revision};
 use crate::watch::event::{Block, Encoded};
+use crate::watch::event_chunk::EventChunk;
 use crate::watch::feed::encode;
 use crate::watch::message::{Message, Picked, fragments};
 use crate::watch::range::KeyRange;
 use crate::watch::ring::Ring;
 use crate::watch::stream::{Delivery, MESSAGE_REVISIONS_MAX, Removed, Stream};
-use crate::watch::stretch::Stretch;
 
 /// Maximum revisions taken from the ring per chunk for live watchers. A stream's requests are handled between chunks.
 const RING_REVISIONS_MAX: usize = 256;
@@ -237,7 +237,7 @@ fn read_shared<P: Port>(
         let stretch = match kept {
             Some(stretch) if serves => stretch,
             _ => {
-                let stretch = Arc::new(Stretch::read(view, next, to)?);
+                let stretch = Arc::new(EventChunk::read(view, next, to)?);
                 if is_shared {
                     port.keep_stretch(view, Arc::clone(&stretch));
                 }

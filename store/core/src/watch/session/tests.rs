@@ -16,7 +16,7 @@ use crate::backend::{Cursor, Error, Family, Row};
 use crate::command::{BatchBuilder, Command, CommandId, Request};
 use crate::memory::Memory;
 use crate::watch::ring::Limits;
-use crate::watch::{Stretches, encode};
+use crate::watch::{EventChunkCache, encode};
 
 /// Revision n puts the key of n modulo this.
 const KEYS: i64 = 7;
@@ -83,7 +83,7 @@ struct Member {
     rows: Memory,
     machine: Machine,
     ring: Ring,
-    stretches: RefCell<Stretches>,
+    stretches: RefCell<EventChunkCache>,
     log_read: Rc<Cell<i64>>,
     is_ending: bool,
     is_memory_short: bool,
@@ -119,11 +119,11 @@ impl Port for Member {
         Ok((Rows { rows: self.rows.clone(), log_read: Rc::clone(&self.log_read) }, self.machine.state()))
     }
 
-    fn stretch(&self, _view: &Rows, revision: mvcc::Revision) -> Option<Arc<Stretch>> {
+    fn stretch(&self, _view: &Rows, revision: mvcc::Revision) -> Option<Arc<EventChunk>> {
         self.stretches.borrow_mut().find(revision)
     }
 
-    fn keep_stretch(&self, _view: &Rows, stretch: Arc<Stretch>) {
+    fn keep_stretch(&self, _view: &Rows, stretch: Arc<EventChunk>) {
         self.stretches.borrow_mut().keep(stretch);
     }
 
@@ -194,7 +194,7 @@ impl Client {
         let rows = Memory::default();
         let machine = Machine::open(&rows).unwrap();
         let ring = Ring::new(machine.revision(), Limits { events: 50, bytes: usize::MAX });
-        let stretches = RefCell::new(Stretches::new(STRETCHES_BYTES));
+        let stretches = RefCell::new(EventChunkCache::new(STRETCHES_BYTES));
         let mut member = Member {
             rows,
             machine,
@@ -298,7 +298,7 @@ fn streams_that_resume_from_far_back_read_the_log_once_for_all() {
 fn interleaved_streams_share_a_history_that_exceeds_the_cache() {
     const HISTORY: i64 = 40_000;
     let mut client = Client::open(HISTORY);
-    client.member.stretches = RefCell::new(Stretches::new(5 * STRETCHES_BYTES));
+    client.member.stretches = RefCell::new(EventChunkCache::new(5 * STRETCHES_BYTES));
     let mut sessions = Vec::new();
     for _ in 0..10 {
         // Between the keys that are put, so that no outline serves it.

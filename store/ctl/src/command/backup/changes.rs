@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use quorate_api::admin::{ChangeBatch, Position, ReadChangesRequest, StateBegin};
 use quorate_backup::changes::ship::{Lookup, Resume};
-use quorate_backup::{Key, Place};
+use quorate_backup::{Destination, Key};
 use tonic::{Code, Status, Streaming};
 
 use crate::Error;
@@ -59,7 +59,7 @@ pub async fn lookup(client: &Client, options: &Options, position: Position) -> R
 /// [`Resume::of`] for this cluster.
 pub async fn resume(
     (client, options): (&Client, &Options),
-    place: &Arc<Place>,
+    place: &Arc<Destination>,
     key: Option<&Key>,
     begin: &StateBegin,
 ) -> Result<Option<Resume>, Error> {

@@ -10,8 +10,8 @@ use quorate_api::admin::state_block::Content;
 use quorate_api::admin::{ReadStateRequest, StateBlock};
 use quorate_backup::create::{Created, create};
 use quorate_backup::history::archive_of;
-use quorate_backup::owner::{refuse_other, refuse_taken};
-use quorate_backup::{Key, Place, Retention};
+use quorate_backup::owner::{check_not_in_use, check_ownership};
+use quorate_backup::{Destination, Key, Retention};
 use tonic::{Code, Streaming};
 
 use super::inventory::Inventory;
@@ -86,7 +86,7 @@ pub async fn run(context: &Context) -> Result<String, Error> {
 
 /// Prunes a full destination, so that the next attempt may have enough space. Otherwise a lower `--keep` would never
 /// free any.
-async fn free_space(client: &Client, place: &Arc<Place>, key: Option<&Key>, retention: Retention) {
+async fn free_space(client: &Client, place: &Arc<Destination>, key: Option<&Key>, retention: Retention) {
     let pruned = async {
         let first = state(client, true).await?.next().await;
         if let Some(Ok(StateBlock { content: Some(Content::Begin(begin)) })) = first {
@@ -128,7 +128,7 @@ pub struct Claim<'a> {
 /// the caller has already checked ownership.
 pub async fn back_up(
     (client, options): (&Client, &Options),
-    place: &Arc<Place>,
+    place: &Arc<Destination>,
     key: Option<&Key>,
     claim: Option<Claim<'_>>,
 ) -> Result<Created, Error> {
@@ -139,9 +139,9 @@ pub async fn back_up(
         && let Some(Claim { before, fail_if_in_use }) = claim
     {
         if fail_if_in_use {
-            refuse_taken(place, begin).await?;
+            check_not_in_use(place, begin).await?;
         }
-        refuse_other(place, begin, before.of(begin.cluster_id)).await?;
+        check_ownership(place, begin, before.of(begin.cluster_id)).await?;
     }
     if let Some(Ok(StateBlock { content: Some(Content::Begin(begin)) })) = &first {
         // This fails if the cluster was rolled back.

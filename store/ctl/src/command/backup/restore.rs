@@ -17,8 +17,8 @@ use quorate_backup::changes::catalog::Catalog;
 use quorate_backup::changes::plan::{self, Plan, Request};
 use quorate_backup::changes::replay::Replay;
 use quorate_backup::changes::timeline::{Mark, TimelineId};
-use quorate_backup::choice::{Chosen, End};
-use quorate_backup::{Archive, Key, Manifest, Place, Target, late, state};
+use quorate_backup::restore_plan::{End, RestorePlan};
+use quorate_backup::{Archive, Destination, Key, Manifest, Target, gaps, state};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::process::{Child, ChildStdin, Command};
 use tokio::time::timeout;
@@ -173,7 +173,7 @@ impl Source {
         Ok(Source { archive, name, manifest: replay.manifest, revision, missing_revision, blocks })
     }
 
-    async fn of_legacy_log(place: &Arc<Place>, key: Option<&Key>, request: &Request) -> Result<Source, Error> {
+    async fn of_legacy_log(place: &Arc<Destination>, key: Option<&Key>, request: &Request) -> Result<Source, Error> {
         let (archive, chosen) = find(place, key, &request.target).await?;
         let manifest = archive.manifest(&chosen.name).await?;
         if let Some(revision) = chosen.unreached {
@@ -191,7 +191,7 @@ impl Source {
         } else if matches!(chosen.end, End::Revision(_)) {
             eprintln!("{LEGACY_REWIND}");
         }
-        let revision = late::reached(&archive, &manifest, &chosen).await?;
+        let revision = gaps::reached(&archive, &manifest, &chosen).await?;
         let blocks = state::read(&archive, &manifest, &chosen).await?;
         Ok(Source { archive, name: chosen.name, manifest, revision, missing_revision: chosen.unreached, blocks })
     }
@@ -244,7 +244,7 @@ pub fn warn_of_caveat(catalog: &Catalog, plan: Plan<'_>, request: &Request) {
 
 async fn restore(
     context: &Context,
-    (place, key): (&Arc<Place>, Option<&Key>),
+    (place, key): (&Arc<Destination>, Option<&Key>),
     request: &Request,
     source: Source,
 ) -> Result<String, Error> {
@@ -280,7 +280,11 @@ async fn restore(
 /// Prints a notice if the destination has backups of other clusters. Returns the last revision of one that has later
 /// changes than this cluster: it is still running or ran longer, and this cluster was restored from the destination
 /// alongside it.
-async fn check_other_clusters(place: &Arc<Place>, key: Option<&Key>, archive: &Archive) -> Result<Option<i64>, Error> {
+async fn check_other_clusters(
+    place: &Arc<Destination>,
+    key: Option<&Key>,
+    archive: &Archive,
+) -> Result<Option<i64>, Error> {
     let own = archive.newest().await?.map(|(time, _)| time);
     let mut others = Vec::new();
     for other in Archive::all(place, key).await? {
@@ -336,7 +340,7 @@ fn check_exit(fed: Fed) -> Result<(), Error> {
     }
 }
 
-fn described(archive: &Archive, manifest: &Manifest, chosen: &Chosen) -> String {
+fn described(archive: &Archive, manifest: &Manifest, chosen: &RestorePlan) -> String {
     let log = match chosen.log.last() {
         Some(last) if chosen.end == End::Whole => {
             format!(" and the log up to revision {} at {:.0}", last.last, last.until)

@@ -8,14 +8,14 @@ use std::path::Path;
 use futures::StreamExt;
 use quorate_api::Error as Api;
 use quorate_api::etcdserverpb::SnapshotRequest;
-use quorate_backup::Place;
+use quorate_backup::Destination;
 use tonic::Status;
 
 use super::source::cut_off;
 use crate::Error;
 use crate::client::Client;
 
-fn destination_error(error: quorate_backup::place::Error) -> Error {
+fn destination_error(error: quorate_backup::destination::Error) -> Error {
     quorate_backup::Error::from(error).into()
 }
 
@@ -33,7 +33,7 @@ fn not_started(status: Status) -> Error {
 ///
 /// # Errors
 /// The member or the destination failed; nothing is stored then.
-pub async fn store(client: &Client, place: &Place, path: &str) -> Result<(), Error> {
+pub async fn store(client: &Client, place: &Destination, path: &str) -> Result<(), Error> {
     let mut pieces = client.maintenance().snapshot(SnapshotRequest {}).await.map_err(not_started)?.into_inner();
     let mut upload = place.upload(path).await.map_err(destination_error)?;
     let sent = async {
@@ -66,7 +66,7 @@ pub fn split(url: &str) -> Option<(&str, &str)> {
 ///
 /// # Errors
 /// The destination or the local disk failed.
-pub async fn fetch(place: &Place, name: &str, file: &Path) -> Result<(), Error> {
+pub async fn fetch(place: &Destination, name: &str, file: &Path) -> Result<(), Error> {
     let length = place.length(name).await.map_err(destination_error)?;
     let mut file = File::create_new(file)?;
     let mut pieces = std::pin::pin!(place.download(name, length));

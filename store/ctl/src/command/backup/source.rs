@@ -10,7 +10,7 @@ use tonic::{Code, Status};
 
 use super::{Context, connect};
 use crate::Error;
-use crate::client::{Client, Options, may_pass};
+use crate::client::{Client, Options, is_transient};
 
 /// Maximum number of attempts to read a state. During a rolling update, each member restarts once.
 const ATTEMPTS_MAX: usize = 5;
@@ -46,7 +46,7 @@ fn is_cut_off(error: &Error) -> bool {
 fn may_succeed_elsewhere(error: &Error) -> bool {
     let Error::Rpc(status) = error else { return matches!(error, Error::TimelineEnded) };
     // The member may be busy sending its state to other clients, or its data may be corrupt.
-    may_pass(status) || matches!(status.code(), Code::ResourceExhausted | Code::DataLoss)
+    is_transient(status) || matches!(status.code(), Code::ResourceExhausted | Code::DataLoss)
 }
 
 impl Source {

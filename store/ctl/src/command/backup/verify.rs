@@ -11,8 +11,8 @@ use quorate_backup::changes::catalog::Catalog;
 use quorate_backup::changes::plan::{Plan, Request};
 use quorate_backup::changes::replay::Replay;
 use quorate_backup::changes::timeline::Mark;
-use quorate_backup::choice::{Chosen, End};
-use quorate_backup::proof::{Proof, prove};
+use quorate_backup::proof::{LogVerification, verify_log};
+use quorate_backup::restore_plan::{End, RestorePlan};
 use quorate_backup::{Archive, Error as Backup, Target, state};
 
 use super::restore::{Fed, LEGACY_LOG, SCRATCH_DIR, STANDARD_INPUT, feed, server, timeline, warn_of_caveat};
@@ -51,9 +51,9 @@ impl Subject {
     }
 
     async fn of_legacy_log(archive: Archive, name: String) -> Result<Subject, Backup> {
-        let Proof { chosen, revision, time, faults } = prove(&archive, &name).await?;
+        let LogVerification { chosen, revision, time, faults } = verify_log(&archive, &name).await?;
         let manifest = archive.manifest(&name).await?;
-        let alone = state::read(&archive, &manifest, &Chosen::alone(name.clone(), End::Whole)).await?;
+        let alone = state::read(&archive, &manifest, &RestorePlan::alone(name.clone(), End::Whole)).await?;
         let mut with_log = None;
         if !(chosen.log.is_empty() && chosen.small.is_empty()) {
             eprintln!("{LEGACY_LOG}");

@@ -1,15 +1,15 @@
 //! The JSON gateway: serves the etcd API as HTTP requests under `/v3/`, compatible with etcd's gRPC gateway.
 //!
 //! Only the route table (`routes`) names individual RPCs. A request is transcoded using its descriptor (`request` and
-//! `decode`, with `pieces` for streams) and passed to the gRPC router, so the same admission checks, memory budget and
+//! `decode`, with `splitter` for streams) and passed to the gRPC router, so the same admission checks, memory budget and
 //! counters apply. `answer` converts the response to JSON. A token in the `Authorization` header identifies the caller.
 //! `websocket` serves the same RPCs over WebSocket messages.
 
-mod answer;
 pub(crate) mod decode;
-pub(crate) mod pieces;
 mod request;
+mod response;
 mod routes;
+pub(crate) mod splitter;
 pub mod websocket;
 
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use tonic::Status;
 
-pub use answer::Json;
+pub use response::Json;
 
 use crate::api::grpc::{Router, is_always_admitted, keeps_reservation, message_bytes_max};
 use crate::api::http::discard;
@@ -83,7 +83,7 @@ impl Gateway {
     }
 
     fn refuse(&self, status: &Status) -> Response<Json> {
-        answer::refusal(self.store.budget(), status)
+        response::refusal(self.store.budget(), status)
     }
 
     /// Maximum size of one JSON request.
@@ -104,17 +104,17 @@ impl Gateway {
         *call.method_mut() = Method::POST;
         *call.uri_mut() = http::Uri::from_static(route.method);
         *call.headers_mut() = metadata;
-        call.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(answer::GRPC));
+        call.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(response::GRPC));
         call.headers_mut().insert(TE, HeaderValue::from_static("trailers"));
         let response = self.router.call(call).await;
         match route.server_streams {
-            true => Ok(answer::stream(
+            true => Ok(response::stream(
                 response,
                 route.output.clone(),
                 (budget.clone(), crate::api::grpc::part_of(route.method)),
             )
             .await),
-            false => answer::single(response, route.output.clone(), budget).await,
+            false => response::single(response, route.output.clone(), budget).await,
         }
     }
 

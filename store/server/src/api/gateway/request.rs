@@ -11,8 +11,8 @@ use quorate_api::Error;
 use tonic::Status;
 use tonic::body::Body;
 
-use super::answer::CONVERTED_IN_PLACE_MAX;
-use super::pieces::Pieces;
+use super::response::CONVERTED_IN_PLACE_MAX;
+use super::splitter::JsonSplitter;
 use super::{METADATA_PREFIX, TIMEOUT, decode};
 use crate::api::http::discard;
 use crate::sys::memory::{Charge, Reservation, Upload};
@@ -49,7 +49,7 @@ pub fn metadata(headers: &HeaderMap) -> Result<HeaderMap, Status> {
         } else if name == header::AUTHORIZATION {
             metadata.append(name, value.clone());
         } else if name == TIMEOUT && !value.is_empty() {
-            match crate::api::grpc::patience(headers) {
+            match crate::api::grpc::grpc_timeout(headers) {
                 // Zero means no timeout here.
                 Some(timeout) if timeout.is_zero() => {}
                 Some(_) => _ = metadata.insert(name, value.clone()),
@@ -104,7 +104,7 @@ pub(super) async fn single(
 
 /// Streams the messages of a call, each as soon as its JSON value is complete. An invalid message ends the call.
 pub fn stream(body: impl Text, input: MessageDescriptor, bytes_max: usize, charge: Charge) -> Body {
-    let reader = Reader { body, pieces: Pieces::default(), input, bytes_max, charge, upload: Upload::new() };
+    let reader = Reader { body, pieces: JsonSplitter::default(), input, bytes_max, charge, upload: Upload::new() };
     let messages = futures::stream::unfold(Some(reader), |reader| async {
         let mut reader = reader?;
         let next = reader.next().await.transpose()?;
@@ -116,7 +116,7 @@ pub fn stream(body: impl Text, input: MessageDescriptor, bytes_max: usize, charg
 
 struct Reader<B> {
     body: B,
-    pieces: Pieces,
+    pieces: JsonSplitter,
     input: MessageDescriptor,
     bytes_max: usize,
     /// Charge for the buffered bytes of an incomplete value.
@@ -170,7 +170,7 @@ fn transcoded(json: &[u8], input: &MessageDescriptor) -> Result<Bytes, decode::E
 /// Encodes a message with its gRPC prefix (flag and length).
 fn framed(message: &DynamicMessage) -> Bytes {
     let bytes = message.encoded_len();
-    let mut frame = BytesMut::with_capacity(super::answer::FRAME_HEAD_BYTES + bytes);
+    let mut frame = BytesMut::with_capacity(super::response::FRAME_HEAD_BYTES + bytes);
     frame.put_u8(0);
     frame.put_u32(u32::try_from(bytes).expect("the JSON size limit bounds the message size"));
     message.encode(&mut frame).expect("the buffer has enough capacity");

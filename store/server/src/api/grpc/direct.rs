@@ -12,7 +12,7 @@ use std::task::{Context, Poll};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use futures::StreamExt;
 use http::header::CONTENT_TYPE;
-use http::{HeaderMap, HeaderValue, Request, Response};
+use http::{HeaderValue, Request, Response};
 use http_body_util::StreamBody;
 use hyper::body::{Body as HttpBody, Frame};
 use prost::Message;
@@ -26,12 +26,12 @@ use tonic::server::NamedService;
 use tower_service::Service;
 
 use super::bounded::{Bounded, message_bytes_max};
-use super::held::{Built, Read};
 use super::inbound::Inbound;
 use super::kv::Kv;
+use super::memory::{Built, Read};
 use super::wire::Answer;
 use super::wire::{PREFIX_BYTES, failure, prefix, success};
-use super::{GZIP, held, list, list_tail};
+use super::{GZIP, list, list_tail, memory};
 use crate::state::store::Store;
 use crate::sys::memory::{Budget, Part};
 
@@ -199,12 +199,12 @@ fn is_long<A: Message + Keys>(answer: &A) -> bool {
 
 async fn finish<A: Message + Keys + 'static>(budget: &Arc<Budget>, answer: Read<A>) -> Result<Response<Body>, Status> {
     if !is_long(&answer.answer) {
-        return encode(held::answer(budget, answer));
+        return encode(memory::answer(budget, answer));
     }
     // The charge starts here, because the other thread does not know the connection.
     let (budget, (answer, charge)) = (budget.clone(), answer.into_parts());
     let answer = Read::new(answer, charge.or_else(|| Some(budget.charge(Part::Answers, ENCODED_HERE_BYTES_MAX))));
-    let encoded = tokio::task::spawn_blocking(move || encode(held::answer(&budget, answer)));
+    let encoded = tokio::task::spawn_blocking(move || encode(memory::answer(&budget, answer)));
     encoded.await.unwrap_or_else(|_| Err(Error::Stopped.into()))
 }
 
@@ -342,10 +342,10 @@ mod tests {
     use quorate_api::etcdserverpb::{RangeRequest, RangeResponse};
     use quorate_api::mvccpb::KeyValue;
 
-    use super::super::held::Held;
+    use super::super::memory::Held;
     use super::super::observe::Call;
     use super::*;
-    use crate::sys::memory::Room;
+    use crate::sys::memory::ReadAllowance;
 
     /// Reads a request that arrives in pieces of this size.
     async fn arrives(framed: &[u8], piece: usize, bytes_max: usize) -> Result<RangeRequest, Status> {
@@ -386,14 +386,14 @@ mod tests {
         const BYTES: usize = 1 << 20;
         let budget = Budget::new(64 << 20);
         let charged = || budget.charged(Part::Answers);
-        let room = Room::new(&budget);
+        let room = ReadAllowance::new(&budget);
         assert!(room.admits(BYTES));
         let charge = room.into_charge();
         assert_eq!(charged(), 2 * BYTES, "it waits for its turn to be encoded");
         let pair = KeyValue { value: vec![7; BYTES].into(), ..Default::default() };
         let answer = RangeResponse { kvs: vec![pair], ..Default::default() };
         let bytes = answer.encoded_len();
-        let answer = held::answer(&budget, Read::new(answer, charge));
+        let answer = memory::answer(&budget, Read::new(answer, charge));
         assert_eq!(charged(), 2 * bytes, "it is about to be encoded");
         let response = encode(answer).unwrap();
         assert_eq!(charged(), PREFIX_BYTES + bytes, "the unencoded response is dropped");

@@ -11,7 +11,7 @@ use quorate_api::v3electionpb::{self as election, election_server};
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status};
 
-use super::queues::{Events, Queues, told};
+use super::queues::{Events, Queues, queue_error_status};
 use crate::state::auth::Credentials;
 
 pub struct Election {
@@ -36,9 +36,11 @@ impl election_server::Election for Election {
         request: Request<election::CampaignRequest>,
     ) -> Result<Response<election::CampaignResponse>, Status> {
         let election::CampaignRequest { name, lease, value } = request.into_inner();
-        let lease = self.queues.session(lease).await.map_err(told)?;
-        let mut entry = self.queues.enter(&name, lease, Some(value)).await.map_err(told)?;
-        if self.queues.turn(&name, &mut entry).await? && self.queues.confirm(&entry).await.map_err(told)?.is_none() {
+        let lease = self.queues.session(lease).await.map_err(queue_error_status)?;
+        let mut entry = self.queues.enter(&name, lease, Some(value)).await.map_err(queue_error_status)?;
+        if self.queues.turn(&name, &mut entry).await?
+            && self.queues.confirm(&entry).await.map_err(queue_error_status)?.is_none()
+        {
             // The lease expired during the wait, so another candidate leads or will lead.
             entry.keep();
             return Err(Error::ElectionNotLeader.into());
@@ -54,8 +56,8 @@ impl election_server::Election for Election {
     ) -> Result<Response<election::ProclaimResponse>, Status> {
         let election::ProclaimRequest { leader, value } = request.into_inner();
         let election::LeaderKey { name: _, key, rev, lease } = require_leader_key(leader)?;
-        let lease = self.queues.session(lease).await.map_err(told)?;
-        match self.queues.proclaim(&key, rev, lease, value).await.map_err(told)? {
+        let lease = self.queues.session(lease).await.map_err(queue_error_status)?;
+        match self.queues.proclaim(&key, rev, lease, value).await.map_err(queue_error_status)? {
             None => Err(Error::ElectionNotLeader.into()),
             header => Ok(Response::new(election::ProclaimResponse { header })),
         }
@@ -66,9 +68,9 @@ impl election_server::Election for Election {
         request: Request<election::LeaderRequest>,
     ) -> Result<Response<election::LeaderResponse>, Status> {
         let name = request.into_inner().name;
-        self.queues.store().linearizable().await.map_err(told)?;
-        let user = self.queues.authorize(&name).await.map_err(told)?;
-        match self.queues.oldest(&user, &name).await.map_err(told)? {
+        self.queues.store().linearizable().await.map_err(queue_error_status)?;
+        let user = self.queues.authorize(&name).await.map_err(queue_error_status)?;
+        match self.queues.oldest(&user, &name).await.map_err(queue_error_status)? {
             (_, None) => Err(Error::ElectionNoLeader.into()),
             (revision, kv) => {
                 let header = Some(self.queues.store().header(revision));
@@ -83,7 +85,7 @@ impl election_server::Election for Election {
         &self,
         request: Request<election::LeaderRequest>,
     ) -> Result<Response<Self::ObserveStream>, Status> {
-        self.queues.store().linearizable().await.map_err(told)?;
+        self.queues.store().linearizable().await.map_err(queue_error_status)?;
         let (metadata, _, request) = request.into_parts();
         let credentials = Credentials::current();
         let (queues, name) = (self.queues.clone(), request.name);
@@ -103,7 +105,7 @@ impl election_server::Election for Election {
         request: Request<election::ResignRequest>,
     ) -> Result<Response<election::ResignResponse>, Status> {
         let election::LeaderKey { key, rev, .. } = require_leader_key(request.into_inner().leader)?;
-        let header = self.queues.leave(&key, rev).await.map_err(told)?;
+        let header = self.queues.leave(&key, rev).await.map_err(queue_error_status)?;
         Ok(Response::new(election::ResignResponse { header }))
     }
 }

@@ -9,7 +9,7 @@ use hyper::body::{Body, Frame, SizeHint};
 use tonic::Status;
 
 use super::gzip::{Compressed, Step};
-use super::held::{Held, Received, keeps_reservation};
+use super::memory::{Held, Received, keeps_reservation};
 use super::observe::{Messages, Observation, Requests};
 use crate::sys::memory::Upload;
 use crate::telemetry::metrics::{Kind, Method};

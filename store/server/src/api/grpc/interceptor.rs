@@ -4,8 +4,8 @@
 use http::request::Parts;
 use quorate_api::Error;
 
-use super::named::Named;
-use super::{Gate, elsewhere, leader_loss};
+use super::metadata::MetadataKeys;
+use super::{Gate, leader_loss, unavailable};
 use crate::state::store::{Status, Store};
 use crate::telemetry::metrics::Kind;
 
@@ -27,14 +27,14 @@ const WATCH: &str = "/etcdserverpb.Watch/Watch";
 /// The gate of the client listeners.
 pub fn gate(store: Store) -> Gate {
     Box::new(move |call, named| match store.closed() {
-        Some(reason) if store.has_others() => Err(elsewhere::refuse(call.uri.path(), reason)),
+        Some(reason) if store.has_others() => Err(unavailable::refuse(call.uri.path(), reason)),
         Some(reason) => Err(tonic::Status::unavailable(reason)),
         None => {
             let status = store.status_ref();
             if store.is_quarantined() && serves_data(call.uri.path()) {
                 return Err(match call.uri.path() {
                     WATCH => leader_loss::corrupt_here(),
-                    path if store.is_wrong() && store.has_others() => elsewhere::refuse(path, elsewhere::WRONG),
+                    path if store.is_wrong() && store.has_others() => unavailable::refuse(path, unavailable::WRONG),
                     _ => Error::Corrupt.into(),
                 });
             }
@@ -56,7 +56,7 @@ fn serves_data(path: &str) -> bool {
 }
 
 /// Calls `count` with the client's API version, in the same cases in which etcd counts the request.
-fn admit(call: &Parts, named: Named, status: &Status, count: impl FnOnce(Option<&str>)) -> Result<(), Error> {
+fn admit(call: &Parts, named: MetadataKeys, status: &Status, count: impl FnOnce(Option<&str>)) -> Result<(), Error> {
     if status.is_learner && !LEARNER_SERVES.contains(&call.uri.path()) {
         return Err(Error::NotSupportedForLearner);
     }
@@ -145,7 +145,7 @@ mod tests {
             ("/quorate.v1.Backup/ReadState", "x", b"", status(1, true), Ok(())),
         ] {
             let call = call(path, name, value);
-            let admitted = admit(&call, Named::of(&call.headers), &status, |_| {});
+            let admitted = admit(&call, MetadataKeys::of(&call.headers), &status, |_| {});
             assert_eq!(admitted, expected, "{path} {name}: {value:?}");
         }
     }

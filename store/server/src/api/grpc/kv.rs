@@ -14,10 +14,10 @@ use quorate_core::command::Request as Command;
 use quorate_core::{mvcc, validate};
 use tonic::{Request, Response, Status};
 
-use super::held::Read;
 use super::list_tail::Tail;
+use super::memory::Read;
 use super::read_pool::ReadPool;
-use super::{elsewhere, held, range_stream};
+use super::{memory, range_stream, unavailable};
 use crate::state::store::{Permit, ReadView, Store};
 use crate::sys::memory::{Charge, Share};
 use crate::telemetry::metrics::Metrics;
@@ -171,7 +171,7 @@ impl Kv {
         let request = Arc::new(request);
         let asked = Arc::clone(&request);
         let admit = move |view: &ReadView| {
-            apply::admit_answer(view, &asked)?;
+            apply::admit_response(view, &asked)?;
             Ok(view.room().promise())
         };
         let room = self.read_pool.walk(&self.store, Store::served_view, admit).await?;
@@ -217,7 +217,7 @@ impl Kv {
         if !request.serializable {
             let confirmed = self.store.linearizable().await;
             confirmed.map_err(|error| match error {
-                Error::NoConnection => elsewhere::refuse(elsewhere::RANGE_STREAM, elsewhere::BEHIND),
+                Error::NoConnection => unavailable::refuse(unavailable::RANGE_STREAM, unavailable::BEHIND),
                 error => error.into(),
             })?;
         }
@@ -272,7 +272,7 @@ impl Kv {
 #[tonic::async_trait]
 impl kv_server::Kv for Kv {
     async fn range(&self, request: Request<pb::RangeRequest>) -> Result<Response<pb::RangeResponse>, Status> {
-        Ok(held::answer(self.store.budget(), self.answer_range(request.into_inner()).await?))
+        Ok(memory::answer(self.store.budget(), self.answer_range(request.into_inner()).await?))
     }
 
     type RangeStreamStream = Pin<Box<dyn Stream<Item = Result<pb::RangeStreamResponse, Status>> + Send>>;
@@ -285,18 +285,18 @@ impl kv_server::Kv for Kv {
     }
 
     async fn put(&self, request: Request<pb::PutRequest>) -> Result<Response<pb::PutResponse>, Status> {
-        Ok(held::answer(self.store.budget(), self.answer_put(request.into_inner()).await?))
+        Ok(memory::answer(self.store.budget(), self.answer_put(request.into_inner()).await?))
     }
 
     async fn delete_range(
         &self,
         request: Request<pb::DeleteRangeRequest>,
     ) -> Result<Response<pb::DeleteRangeResponse>, Status> {
-        Ok(held::answer(self.store.budget(), self.answer_delete(request.into_inner()).await?))
+        Ok(memory::answer(self.store.budget(), self.answer_delete(request.into_inner()).await?))
     }
 
     async fn txn(&self, request: Request<pb::TxnRequest>) -> Result<Response<pb::TxnResponse>, Status> {
-        Ok(held::answer(self.store.budget(), self.answer_txn(request.into_inner()).await?))
+        Ok(memory::answer(self.store.budget(), self.answer_txn(request.into_inner()).await?))
     }
 
     async fn compact(

@@ -6,7 +6,7 @@ use quorate_api::Error;
 use tonic::Status;
 use tonic::metadata::MetadataMap;
 
-use crate::state::store::{FENCED, Standing, Store};
+use crate::state::store::{FENCED, ServingState, Store};
 
 /// A stream ends after this many consecutive election timeouts in which its member has no leader, as in etcd, or does
 /// not follow it.
@@ -21,7 +21,7 @@ pub(super) fn lost(
     watches: bool,
 ) -> impl Future<Output = Status> + Send + 'static {
     let needs_leader = metadata.get("hasleader").is_some_and(|value| value == "true");
-    let is_lost = move |now: &Standing| needs_leader && !now.follows() || watches && now.left_behind;
+    let is_lost = move |now: &ServingState| needs_leader && !now.follows() || watches && now.left_behind;
     // Every stream has one of these futures, so it waits on a single state change for all reasons.
     async move {
         loop {
@@ -50,6 +50,6 @@ pub(super) fn corrupt_here() -> Status {
     Status::unavailable(Error::Corrupt.message())
 }
 
-fn ends_all(now: &Standing) -> bool {
+fn ends_all(now: &ServingState) -> bool {
     now.fenced || now.quarantined
 }

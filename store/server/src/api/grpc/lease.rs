@@ -9,10 +9,10 @@ use quorate_core::command::Request as Command;
 use quorate_core::lease::effective_ttl_s;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::held::Read;
+use super::memory::Read;
 use super::read_pool::ReadPool;
 use super::renewals::{Leases, Renewals};
-use super::{held, leader_loss};
+use super::{leader_loss, memory};
 use crate::state::auth::Credentials;
 use crate::state::lease::TimeToLive;
 use crate::state::store::{ReadView, Store};
@@ -143,7 +143,7 @@ impl pb::lease_server::Lease for Lease {
         let header = Some(self.store.header(0));
         let (ttl, granted_ttl) = (ttl_seconds, granted_seconds);
         let answer = found.map(|keys| pb::LeaseTimeToLiveResponse { header, id, ttl, granted_ttl, keys });
-        Ok(held::answer(self.store.budget(), answer))
+        Ok(memory::answer(self.store.budget(), answer))
     }
 
     async fn lease_leases(

@@ -15,8 +15,8 @@ use quorate_core::mvcc::List;
 use tonic::Status;
 use tonic::body::Body;
 
-use super::held::Read;
 use super::list_tail::Tail;
+use super::memory::Read;
 use super::wire::{PREFIX_BYTES, failure, prefix, success};
 use crate::sys::memory::Charge;
 
@@ -105,7 +105,7 @@ mod tests {
     use quorate_api::mvccpb::KeyValue;
 
     use super::*;
-    use crate::sys::memory::{Budget, Part, Room};
+    use crate::sys::memory::{Budget, Part, ReadAllowance};
 
     fn kvs(count: usize, value_bytes: usize) -> Vec<KeyValue> {
         vec![KeyValue { key: "k".into(), value: vec![7; value_bytes].into(), ..Default::default() }; count]
@@ -135,7 +135,7 @@ mod tests {
     async fn unsent_pieces_stay_charged() {
         let budget = Budget::new(64 << 20);
         let charged = || budget.charged(Part::Answers);
-        let room = Room::new(&budget);
+        let room = ReadAllowance::new(&budget);
         assert!(room.admits(1 << 20));
         let response = respond(ResponseHeader::default(), read(&kvs(10, 100_000), 1, room.into_charge())).unwrap();
         let mut body = response.into_body();

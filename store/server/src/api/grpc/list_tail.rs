@@ -8,7 +8,7 @@ use quorate_api::Error;
 use quorate_core::mvcc::ListTail;
 use tokio::sync::mpsc;
 
-use super::held::Read;
+use super::memory::Read;
 use super::read_pool::ReadPool;
 use crate::state::store::{ReadView, Store};
 use crate::sys::memory::{Budget, Part, Share};

@@ -8,7 +8,7 @@ use quorate_core::command::Request as Command;
 use quorate_core::{apply, validate};
 use tonic::{Request, Response, Status};
 
-use super::queues::{Queues, told};
+use super::queues::{Queues, queue_error_status};
 
 pub struct Lock {
     queues: Queues,
@@ -36,11 +36,11 @@ impl Lock {
 impl lock_server::Lock for Lock {
     async fn lock(&self, request: Request<lock::LockRequest>) -> Result<Response<lock::LockResponse>, Status> {
         let lock::LockRequest { name, lease } = request.into_inner();
-        let lease = self.queues.session(lease).await.map_err(told)?;
-        let mut entry = self.queues.enter(&name, lease, None).await.map_err(told)?;
+        let lease = self.queues.session(lease).await.map_err(queue_error_status)?;
+        let mut entry = self.queues.enter(&name, lease, None).await.map_err(queue_error_status)?;
         if self.queues.turn(&name, &mut entry).await? {
             // The lease may have expired during the wait, and another client may hold the lock.
-            match self.queues.confirm(&entry).await.map_err(told)? {
+            match self.queues.confirm(&entry).await.map_err(queue_error_status)? {
                 Some(header) => entry.header = Some(header),
                 None => {
                     entry.keep();
@@ -53,7 +53,7 @@ impl lock_server::Lock for Lock {
     }
 
     async fn unlock(&self, request: Request<lock::UnlockRequest>) -> Result<Response<lock::UnlockResponse>, Status> {
-        let header = self.delete(request.into_inner().key).await.map_err(told)?;
+        let header = self.delete(request.into_inner().key).await.map_err(queue_error_status)?;
         Ok(Response::new(lock::UnlockResponse { header }))
     }
 }

@@ -133,7 +133,7 @@ impl maintenance_server::Maintenance for Maintenance {
         let may_lag = status.disk_full.as_ref().is_some_and(|full| full.sends_away);
         if status.leader != 0 && (status.is_left_behind() || (may_lag && self.store.linearizable().await.is_err())) {
             // After Unavailable, `etcdctl snapshot save` would retry indefinitely.
-            return Err(Status::failed_precondition(super::elsewhere::BEHIND));
+            return Err(Status::failed_precondition(super::unavailable::BEHIND));
         }
         Ok(Response::new(Box::pin(self.snapshots.send(&self.store)?)))
     }

@@ -6,17 +6,14 @@
 
 mod auth;
 mod backup;
-mod begin;
 mod bounded;
 mod cluster;
 mod direct;
 mod downgrade;
 mod election;
-mod elsewhere;
 mod guard;
 mod gzip;
 mod health;
-mod held;
 mod inbound;
 mod interceptor;
 mod kv;
@@ -26,7 +23,8 @@ mod list;
 mod list_tail;
 mod lock;
 mod maintenance;
-mod named;
+mod memory;
+mod metadata;
 mod observe;
 mod queues;
 mod range_stream;
@@ -34,6 +32,8 @@ mod read_pool;
 mod renewals;
 mod repair;
 mod router;
+mod slow_log;
+mod unavailable;
 mod watch;
 mod wire;
 
@@ -52,12 +52,12 @@ use tonic::codec::CompressionEncoding;
 
 pub use bounded::message_bytes_max;
 pub use health::Health;
-pub use held::Sent;
-pub(crate) use held::{keeps_reservation, part_of};
 pub use inbound::Inbound;
+pub use memory::Sent;
+pub(crate) use memory::{keeps_reservation, part_of};
 pub use observe::{Call, Outbound, Requests};
 pub(crate) use router::is_always_admitted;
-pub use router::{Gate, Router, patience};
+pub use router::{Gate, Router, grpc_timeout};
 
 use bounded::Bounded;
 

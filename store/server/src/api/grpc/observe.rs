@@ -15,7 +15,7 @@ use hyper::body::{Body, Frame, Incoming, SizeHint};
 use tokio::time::Sleep;
 use tonic::{Code, Status};
 
-use super::held::{Built, Held, Received, Sent};
+use super::memory::{Built, Held, Received, Sent};
 use crate::telemetry::metrics::{Kind, Method};
 use crate::telemetry::traces::Span;
 

@@ -52,7 +52,7 @@ pub struct Queues {
 }
 
 /// A contender's key in a queue, with its create revision.
-pub struct Place {
+pub struct QueueEntry {
     store: Store,
     /// The user who owns the key; empty while authentication is disabled.
     user: String,
@@ -69,7 +69,7 @@ pub struct Place {
 
 /// Converts the error of an underlying operation to the status that these services return. etcd's services call their
 /// own server as a client, which loses the error's code.
-pub fn told(error: Error) -> Status {
+pub fn queue_error_status(error: Error) -> Status {
     match error {
         Error::ContextCanceled | Error::ContextDeadlineExceeded => error.into(),
         error => Status::unknown(error.message()),
@@ -144,7 +144,7 @@ impl Queues {
     ///
     /// # Errors
     /// The lease does not exist, permission is denied, or the put fails.
-    pub async fn enter(&self, name: &[u8], lease: i64, proclaimed: Option<Bytes>) -> Result<Place, Error> {
+    pub async fn enter(&self, name: &[u8], lease: i64, proclaimed: Option<Bytes>) -> Result<QueueEntry, Error> {
         let user = self.authorize(name).await?;
         let entering = enqueue(self.store.clone(), user, Bytes::copy_from_slice(name), lease, proclaimed);
         // The task continues if the client cancels. Its result is then dropped, which deletes the key as soon as it
@@ -198,7 +198,7 @@ impl Queues {
     ///
     /// # Errors
     /// This member stops or no longer serves data, or the user may no longer read these keys.
-    pub async fn turn(&self, name: &[u8], entry: &mut Place) -> Result<bool, Status> {
+    pub async fn turn(&self, name: &[u8], entry: &mut QueueEntry) -> Result<bool, Status> {
         let (key, range_end) = under(name);
         let before = pb::RangeRequest {
             key,
@@ -212,7 +212,7 @@ impl Queues {
         };
         let mut waited = false;
         loop {
-            let (revision, next) = self.applied(&entry.user, before.clone()).await.map_err(told)?;
+            let (revision, next) = self.applied(&entry.user, before.clone()).await.map_err(queue_error_status)?;
             let Some(next) = next else { return Ok(waited) };
             waited = true;
             entry.kept = false;
@@ -231,7 +231,7 @@ impl Queues {
     ///
     /// # Errors
     /// The errors of any linearizable read.
-    pub async fn confirm(&self, entry: &Place) -> Result<Option<pb::ResponseHeader>, Error> {
+    pub async fn confirm(&self, entry: &QueueEntry) -> Result<Option<pb::ResponseHeader>, Error> {
         self.store.linearizable().await?;
         let request = pb::RangeRequest { key: entry.key.clone(), keys_only: true, ..Default::default() };
         let (revision, found) = self.applied(&entry.user, request).await?;
@@ -325,7 +325,7 @@ async fn enqueue(
     name: Bytes,
     lease: i64,
     proclaimed: Option<Bytes>,
-) -> Result<Place, Error> {
+) -> Result<QueueEntry, Error> {
     let key = Bytes::from([&name[..], format!("/{lease:x}").as_bytes()].concat());
     let (keeps_value, value) = (proclaimed.is_none(), proclaimed.unwrap_or_default());
     let first = pb::PutRequest { key: key.clone(), value, lease, ..Default::default() };
@@ -349,7 +349,7 @@ async fn enqueue(
     let header = if before.is_some() { Some(store.header(put - 1)) } else { answer.header };
     let revision = before.map_or(put, |kv| kv.create_revision);
     let kept = oldest.is_some_and(|kv| kv.create_revision == revision);
-    Ok(Place { store, user, key, revision, put, header, kept })
+    Ok(QueueEntry { store, user, key, revision, put, header, kept })
 }
 
 async fn leave(
@@ -362,7 +362,7 @@ async fn leave(
     Ok(transact(store, caller, condition, Op::RequestDeleteRange(delete), Vec::new()).await?.header)
 }
 
-impl Place {
+impl QueueEntry {
     /// Returns the key without deleting it: the client will receive it, or it is already deleted.
     pub fn keep(mut self) -> Bytes {
         self.kept = true;
@@ -370,7 +370,7 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for QueueEntry {
     /// Deletes the key, unless the client has retried since. The client will never learn that it owns the name, so the
     /// next waiter must not wait for it.
     fn drop(&mut self) {

@@ -13,7 +13,7 @@ use quorate_core::auth::{Auth, Caller};
 use quorate_core::{mvcc, validate};
 use tonic::Status;
 
-use super::held::Read;
+use super::memory::Read;
 use super::read_pool::ReadPool;
 use crate::state::auth::Credentials;
 use crate::state::store::Store;

@@ -9,7 +9,7 @@ use quorate_core::mvcc;
 use tokio::sync::{Mutex, Semaphore};
 use tokio::time::{Instant, timeout_at};
 
-use super::held::Read;
+use super::memory::Read;
 use crate::state::count_index;
 use crate::state::store::{ReadView, Store};
 use crate::sys::memory::Share;

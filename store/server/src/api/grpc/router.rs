@@ -13,9 +13,9 @@ use tonic::server::NamedService;
 
 use super::bounded::message_bytes_max;
 use super::guard::{self, Need};
-use super::held::Held;
 use super::inbound::Inbound;
-use super::named::Named;
+use super::memory::Held;
+use super::metadata::MetadataKeys;
 use super::observe::{Call, Observation, Requests};
 use super::wire::{Answer, late};
 use crate::state::auth::Credentials;
@@ -48,7 +48,7 @@ const AUTHENTICATE: &str = "/etcdserverpb.Auth/Authenticate";
 pub(super) struct Remote(pub Arc<str>);
 
 /// Decides by the call's path and metadata whether it may run now.
-pub type Gate = Box<dyn Fn(&Parts, Named) -> Result<(), Status> + Send + Sync>;
+pub type Gate = Box<dyn Fn(&Parts, MetadataKeys) -> Result<(), Status> + Send + Sync>;
 
 /// The services of a listener.
 pub struct Router {
@@ -129,7 +129,7 @@ impl Router {
         let body: Requests = body.into();
         // The gateway checked the budget before it read the request.
         let is_admitted = matches!(body, Requests::Gateway(_));
-        let named = Named::of(&parts.headers);
+        let named = MetadataKeys::of(&parts.headers);
         let is_compressed = named.encoding && is_compressed(&parts.headers);
         if named.accepted_encodings && !is_compressed {
             // As in etcd, a client that does not compress its requests gets no compressed responses, whatever it
@@ -187,7 +187,7 @@ impl Router {
                 None => inbound.encoded(),
             };
         }
-        let timeout = if named.timeout { patience(&parts.headers) } else { None };
+        let timeout = if named.timeout { grpc_timeout(&parts.headers) } else { None };
         // The name in a client's certificate is among the extensions.
         let may_have_credentials = named.credentials || !parts.extensions.is_empty();
         let credentials = if may_have_credentials { Credentials::of_call(&parts) } else { None };
@@ -226,7 +226,7 @@ async fn with_timeout(timeout: Duration, answer: Answer) -> Result<Response<Body
 }
 
 /// Parses the client's `grpc-timeout`: up to eight digits and a unit. `None` if it is missing or malformed.
-pub fn patience(headers: &HeaderMap) -> Option<Duration> {
+pub fn grpc_timeout(headers: &HeaderMap) -> Option<Duration> {
     const DIGITS_MAX: usize = 8;
     let text = headers.get("grpc-timeout")?.to_str().ok()?;
     let (digits, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
@@ -291,7 +291,7 @@ mod tests {
         ] {
             let headers =
                 HeaderMap::from_iter([(http::header::HeaderName::from_static("grpc-timeout"), text.parse().unwrap())]);
-            assert_eq!(patience(&headers), expected, "{text:?}");
+            assert_eq!(grpc_timeout(&headers), expected, "{text:?}");
         }
     }
 

@@ -27,7 +27,7 @@ impl Hosts {
 
 /// Rejects a request with a missing, malformed or repeated `Host` header: a proxy in front of this member may have seen
 /// a different host.
-pub fn refuse_unnamed(version: Version, headers: &HeaderMap) -> Option<Page> {
+pub fn reject_invalid_host(version: Version, headers: &HeaderMap) -> Option<Page> {
     let mut names = headers.get_all(HOST).iter();
     let reason = match (names.next(), names.next()) {
         (None, _) if version == Version::HTTP_11 => "400 Bad Request: missing required Host header",
@@ -87,7 +87,7 @@ mod tests {
             for name in names {
                 headers.append(HOST, HeaderValue::from_static(name));
             }
-            assert_eq!(refuse_unnamed(version, &headers).is_none(), is_answered, "{version:?} {names:?}");
+            assert_eq!(reject_invalid_host(version, &headers).is_none(), is_answered, "{version:?} {names:?}");
         }
     }
 }

@@ -27,7 +27,7 @@ use quorate_api::etcdserverpb::AlarmType;
 use crate::telemetry::metrics::{self, Metrics};
 use crate::version;
 
-pub use hosts::refuse_unnamed;
+pub use hosts::reject_invalid_host;
 pub use paths::{moved, unescape};
 pub use unread::discard;
 

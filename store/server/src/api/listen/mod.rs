@@ -45,7 +45,7 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(30);
 /// For `Settings::header_timeout`.
 pub const HEADER_TIMEOUT: Duration = Duration::from_secs(30);
 /// For `Settings::rest_timeout`: longer than proxies and connection pools keep an idle connection.
-pub const REST_TIMEOUT: Duration = Duration::from_secs(2 * 60 * 60);
+pub const HTTP1_IDLE_TIMEOUT: Duration = Duration::from_secs(2 * 60 * 60);
 /// Delay after a failed accept. When file descriptors are exhausted, an immediate retry would fail again.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// Limit on streams that a client resets before they are accepted; above it, the connection is closed. A busy API

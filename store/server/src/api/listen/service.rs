@@ -14,10 +14,10 @@ use http_body_util::Full;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 
 use super::half_close::HalfClose;
-use super::stream::Begun;
+use super::stream::ClientStarted;
 use crate::api::gateway::{Gateway, Json, websocket};
 use crate::api::grpc::{Call, Outbound, Router, Sent};
-use crate::api::http::{Page, Pages, Surface, discard, error, moved, refuse_unnamed, unescape};
+use crate::api::http::{Page, Pages, Surface, discard, error, moved, reject_invalid_host, unescape};
 use crate::config::{Hosts, Origins};
 use crate::state::auth::CommonName;
 use crate::sys::memory::Budget;
@@ -57,7 +57,7 @@ pub struct Service {
     /// Set on the first gRPC request of a connection.
     carries_rpc: Arc<AtomicBool>,
     /// Notified of each request.
-    begun: Arc<Begun>,
+    begun: Arc<ClientStarted>,
     half_close: Arc<HalfClose>,
     /// The common name in the client's certificate.
     common_name: Option<CommonName>,
@@ -102,7 +102,7 @@ impl Service {
         self,
         is_secure: bool,
         carries_rpc: Arc<AtomicBool>,
-        begun: Arc<Begun>,
+        begun: Arc<ClientStarted>,
         half_close: Arc<HalfClose>,
     ) -> Service {
         Service { is_secure, carries_rpc, begun, half_close, after_upgrade: AfterUpgrade::default(), ..self }
@@ -120,7 +120,7 @@ impl Service {
 
     /// The error page for a request without a host, or with a host that this member does not accept.
     fn refuse_host(&self, request: &Request<Incoming>) -> Option<Page> {
-        let unnamed = refuse_unnamed(request.version(), request.headers());
+        let unnamed = reject_invalid_host(request.version(), request.headers());
         if unnamed.is_some() {
             return unnamed;
         }
@@ -137,12 +137,12 @@ impl Service {
         Service { remote: Some(remote), common_name, ..self }
     }
 
-    fn reject(&self, request: Request<Incoming>, page: Page, reason: &str) -> Answering {
+    fn reject(&self, request: Request<Incoming>, page: Page, reason: &str) -> ResponseFuture {
         let (remote, delay) = (self.remote.as_deref().unwrap_or_default(), self.half_close.delay());
         if crate::sys::rate_limit::allows_client(remote, reason) {
             tracing::warn!(remote, reason, "rejected request");
         }
-        Answering::Http(Box::pin(async move {
+        ResponseFuture::Http(Box::pin(async move {
             let _delay = delay;
             discard(&mut request.into_body()).await;
             page.map(Answer::Page)
@@ -172,9 +172,9 @@ fn refuse_grpc(request: &Request<Incoming>) -> Option<Page> {
 impl hyper::service::Service<Request<Incoming>> for Service {
     type Response = Response<Answer>;
     type Error = Infallible;
-    type Future = Answering;
+    type Future = ResponseFuture;
 
-    fn call(&self, mut request: Request<Incoming>) -> Answering {
+    fn call(&self, mut request: Request<Incoming>) -> ResponseFuture {
         self.begun.note();
         if let Some(rpc) = &self.rpc
             && is_grpc(&request)
@@ -190,7 +190,7 @@ impl hyper::service::Service<Request<Incoming>> for Service {
             if let Some(name) = &self.common_name {
                 request.extensions_mut().insert(name.clone());
             }
-            return Answering::Rpc(rpc.call_from(self.remote.clone(), request));
+            return ResponseFuture::Rpc(rpc.call_from(self.remote.clone(), request));
         }
         let moved = moved(request.method(), request.uri(), self.gateway.is_some());
         if let Some(page) = self.refuse_host(&request) {
@@ -212,7 +212,7 @@ impl hyper::service::Service<Request<Incoming>> for Service {
         let (pages, origins, after_upgrade) = (self.pages.clone(), self.origins.clone(), self.after_upgrade());
         // As in etcd, the end of the input cancels a call through the gateway.
         let delay = gateway.is_none().then(|| self.half_close.delay());
-        Answering::Http(Box::pin(async move {
+        ResponseFuture::Http(Box::pin(async move {
             let _delay = delay;
             let Some((pages, surface)) = pages else {
                 let mut page = Response::new(Full::new(Bytes::from_static(b"only gRPC is served here\n")));
@@ -257,18 +257,18 @@ impl hyper::service::Service<Request<Incoming>> for Service {
     clippy::large_enum_variant,
     reason = "nearly all requests are gRPC calls, and boxing would cost each an allocation"
 )]
-pub enum Answering {
+pub enum ResponseFuture {
     Rpc(Call),
     Http(BoxFuture<'static, Response<Answer>>),
 }
 
-impl Future for Answering {
+impl Future for ResponseFuture {
     type Output = Result<Response<Answer>, Infallible>;
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         Poll::Ready(Ok(match self.get_mut() {
-            Answering::Rpc(call) => ready!(Pin::new(call).poll(cx)).map(Answer::Rpc),
-            Answering::Http(answer) => ready!(answer.as_mut().poll(cx)),
+            ResponseFuture::Rpc(call) => ready!(Pin::new(call).poll(cx)).map(Answer::Rpc),
+            ResponseFuture::Http(answer) => ready!(answer.as_mut().poll(cx)),
         }))
     }
 }

@@ -71,7 +71,7 @@ pub(super) struct Counted {
     /// Whether anything was written.
     has_written: bool,
     rpc: Arc<AtomicBool>,
-    begun: Arc<Begun>,
+    begun: Arc<ClientStarted>,
     half_close: Arc<HalfClose>,
     share: Option<Arc<Share>>,
     metrics: Arc<Metrics>,
@@ -79,9 +79,9 @@ pub(super) struct Counted {
 
 /// Whether the client has sent the HTTP/2 preface or the headers of its first request.
 #[derive(Debug, Default)]
-pub struct Begun(AtomicBool);
+pub struct ClientStarted(AtomicBool);
 
-impl Begun {
+impl ClientStarted {
     pub fn is_done(&self) -> bool {
         self.0.load(Ordering::Relaxed)
     }
@@ -135,8 +135,8 @@ impl Stream {
 impl Counted {
     /// Returns the counting transport, the flag that enables counting, and the flag that is set once the client has
     /// started.
-    pub fn new(transport: Transport, metrics: Arc<Metrics>) -> (Counted, Arc<AtomicBool>, Arc<Begun>) {
-        let (rpc, begun) = (Arc::new(AtomicBool::new(false)), Arc::new(Begun::default()));
+    pub fn new(transport: Transport, metrics: Arc<Metrics>) -> (Counted, Arc<AtomicBool>, Arc<ClientStarted>) {
+        let (rpc, begun) = (Arc::new(AtomicBool::new(false)), Arc::new(ClientStarted::default()));
         (
             Counted {
                 transport,

@@ -1,6 +1,7 @@
 //! Tests with real listeners on ephemeral ports, and real HTTP/1 and gRPC clients.
 
 use super::*;
+use crate::net::socket::in_order;
 
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 
@@ -25,7 +26,7 @@ struct Listening {
 
 fn settings() -> Settings {
     let keepalive = Keepalive { interval: None, timeout: Duration::from_secs(20) };
-    Settings { keepalive, streams_max: 100, header_timeout: HEADER_TIMEOUT, rest_timeout: REST_TIMEOUT }
+    Settings { keepalive, streams_max: 100, header_timeout: HEADER_TIMEOUT, rest_timeout: HTTP1_IDLE_TIMEOUT }
 }
 
 async fn start(url: &str, make: impl FnOnce(Arc<Router>, Arc<Pages>) -> Service) -> Listening {

@@ -25,11 +25,11 @@ fn conflicting_bootstrap_flags_are_rejected_with_etcds_messages() {
         assert_eq!(serve(flags, &[]).unwrap_err().to_string(), text, "{flags:?}");
     }
     let config = serve(&["--discovery-endpoints=a:1,https://b:2", "--discovery-token=t"], &[]).unwrap();
-    let Founding::Register(registry) = &config.founding else { panic!("{:?}", config.founding) };
+    let BootstrapMode::Register(registry) = &config.founding else { panic!("{:?}", config.founding) };
     assert_eq!((registry.token.as_str(), registry.endpoints.len()), ("t", 2));
     assert_eq!(config.check_founding(), Ok(()));
     let config = serve(&["--discovery-srv=d", "--initial-cluster-state=existing"], &[]).unwrap();
-    assert!(matches!(config.founding, Founding::Dns(cluster) if cluster.exists && cluster.domain == "d"));
+    assert!(matches!(config.founding, BootstrapMode::Dns(cluster) if cluster.exists && cluster.domain == "d"));
 }
 
 #[test]

@@ -34,7 +34,7 @@ fn without_flags_a_single_member_serves_on_etcds_ports() {
         Log { level: LogLevel::Info, format: LogFormat::Json, outputs: vec![LogOutput::Stderr], rotation: None }
     );
     let members = vec![InitialMember { name: "default".to_owned(), peer_urls: urls("http://localhost:2380") }];
-    assert_eq!(config.founding, Founding::New { members, token: "etcd-cluster".to_owned() });
+    assert_eq!(config.founding, BootstrapMode::New { members, token: "etcd-cluster".to_owned() });
     assert_eq!(config.check_founding(), Ok(()));
     assert_eq!(config.warnings, [Warning::DefaultName]);
     assert_eq!(config.wait_cluster_ready, None, "what a member has without a quorum may be old");
@@ -69,7 +69,7 @@ fn every_go_flag_syntax_is_accepted_and_the_last_value_wins() {
     assert_eq!(config.data_dir, PathBuf::from("/d"));
     assert!(config.unsafe_no_fsync && config.force_new_cluster);
     assert!(!config.pre_vote);
-    assert!(matches!(config.founding, Founding::New { token, .. } if token == "new"));
+    assert!(matches!(config.founding, BootstrapMode::New { token, .. } if token == "new"));
     assert_eq!(serve(&["--quota-backend-bytes=-1"], &[]).unwrap().quota_bytes, None);
     assert_eq!(serve(&["--name=b"], &[]).unwrap().data_dir, PathBuf::from("b.etcd"));
 }
@@ -120,7 +120,7 @@ fn an_initial_cluster_gathers_the_urls_of_each_name() {
         InitialMember { name: "a".to_owned(), peer_urls: urls("http://h:1") },
         InitialMember { name: "b".to_owned(), peer_urls: urls("http://h:2,http://h:3") },
     ];
-    assert_eq!(config.founding, Founding::Existing { members, token: "etcd-cluster".to_owned() });
+    assert_eq!(config.founding, BootstrapMode::Existing { members, token: "etcd-cluster".to_owned() });
     assert_eq!(config.check_founding(), Ok(()));
 }
 

@@ -17,9 +17,9 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
 use super::client::Client;
-use super::pace;
 use super::refusal::replaced;
 use super::slots::Slots;
+use super::throttle;
 use crate::state::store::Store;
 use crate::storage::rocksdb::Snapshot;
 
@@ -61,7 +61,7 @@ impl ChangeStreams {
         let (alive, canceled): (SyncSender<()>, _) = sync_channel(0);
         let client = Client::new(batches.clone(), store, slot);
         let stream = ChangeStream { store: store.clone(), user, reader, compacted, canceled };
-        pace::spawn(batches, move || {
+        throttle::spawn(batches, move || {
             let ended = stream.run(&client);
             if let Err(status) = ended {
                 client.fail(status);

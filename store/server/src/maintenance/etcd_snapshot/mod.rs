@@ -10,20 +10,20 @@
 //! `handed` receives them. For both kinds of backup, `pace` gives writers priority, `client` disconnects stalled
 //! clients, and `refusal` has the errors that invalidate a backup.
 
-mod adopt;
 mod arguments;
 mod buckets;
 mod changes;
 mod client;
-mod handed;
+mod import;
 mod interrupt;
-mod pace;
 mod refusal;
 mod restore;
 mod slots;
 mod source;
 mod state;
+mod stdin;
 mod stream;
+mod throttle;
 
 pub(crate) use changes::ChangeStreams;
 pub use restore::command;

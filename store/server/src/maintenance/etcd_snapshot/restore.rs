@@ -12,14 +12,14 @@ use std::process::ExitCode;
 use prost::Message;
 use quorate_core::apply::{AdoptError, Machine};
 use quorate_core::log::{HardState, SnapshotMeta};
-use quorate_core::membership::{self, Founding};
+use quorate_core::membership::{self, BootstrapIds};
 use quorate_core::mvcc;
 use quorate_core::wal_format::{Group, SnapshotMarker};
 use sha2::{Digest, Sha256};
 
-use super::adopt::{self, Buckets, adopt};
 use super::arguments::{self, Arguments, USAGE};
-use super::handed::{self, Handed};
+use super::import::{self, Buckets, adopt};
+use super::stdin::StdinState;
 use super::{interrupt, source};
 use crate::config::{self, Config};
 use crate::storage::datadir::{self, Admission, Directory, Identity, Origin, Seed};
@@ -44,13 +44,13 @@ pub enum Error {
     #[error(transparent)]
     Source(#[from] source::Error),
     #[error(transparent)]
-    Handed(#[from] handed::Error),
+    Handed(#[from] import::StdinError),
     #[error(transparent)]
     Directory(#[from] datadir::Error),
     #[error(transparent)]
     Open(#[from] OpenError),
     #[error(transparent)]
-    Adopt(#[from] adopt::Error),
+    Adopt(#[from] import::Error),
     #[error(transparent)]
     Log(#[from] wal::Error),
     #[error("cannot listen for signals: {0}")]
@@ -68,7 +68,7 @@ impl Error {
     fn is_no_space(&self) -> bool {
         match self {
             Error::Open(error) => error.is_no_space(),
-            Error::Adopt(adopt::Error::Database(error)) => rocksdb::is_no_space(&error.reason),
+            Error::Adopt(import::Error::Database(error)) => rocksdb::is_no_space(&error.reason),
             _ => false,
         }
     }
@@ -86,10 +86,10 @@ pub fn command(arguments: impl IntoIterator<Item = String>) -> ExitCode {
             match error {
                 Error::Arguments(_) | Error::Command(_) => ExitCode::from(BAD_ARGUMENTS),
                 Error::Adopt(
-                    adopt::Error::Hash { .. }
-                    | adopt::Error::Mismatch { .. }
-                    | adopt::Error::Adopt(AdoptError::Malformed { .. })
-                    | adopt::Error::Handed(handed::Error::Order(_)),
+                    import::Error::Hash { .. }
+                    | import::Error::Mismatch { .. }
+                    | import::Error::Adopt(AdoptError::Malformed { .. })
+                    | import::Error::Handed(import::StdinError::Order(_)),
                 ) => ExitCode::from(CORRUPT_BACKUP),
                 _ => ExitCode::FAILURE,
             }
@@ -113,13 +113,13 @@ fn run(arguments: impl IntoIterator<Item = String>) -> Result<String, Error> {
 fn restore(arguments: &Arguments) -> Result<String, Error> {
     let Arguments { file, skip_hash_check, .. } = arguments;
     if file.as_os_str() == arguments::STANDARD_INPUT {
-        return into_directory(arguments, &mut Handed::open(std::io::stdin().lock())?);
+        return into_directory(arguments, &mut StdinState::open(std::io::stdin().lock())?);
     }
     let database = source::open(file, *skip_hash_check)?;
     into_directory(arguments, &mut Buckets::of(&database)?)
 }
 
-fn into_directory(arguments: &Arguments, source: &mut impl adopt::Source) -> Result<String, Error> {
+fn into_directory(arguments: &Arguments, source: &mut impl import::Source) -> Result<String, Error> {
     let config = &arguments.config;
     // From here on, an interrupted restore leaves files to remove.
     interrupt::listen().map_err(Error::Signals)?;
@@ -151,8 +151,8 @@ fn into_directory(arguments: &Arguments, source: &mut impl adopt::Source) -> Res
 }
 
 /// The cluster that the flags describe.
-fn founding(config: &Config) -> Founding {
-    let config::Founding::New { members, token } = &config.founding else {
+fn founding(config: &Config) -> BootstrapIds {
+    let config::BootstrapMode::New { members, token } = &config.founding else {
         unreachable!("the flags of a restore always describe a new cluster");
     };
     let named: Vec<_> = members
@@ -167,7 +167,7 @@ fn own_id(config: &Config) -> u64 {
     founding(config).by_name(&config.name).expect("it was checked that this member is in the list").id
 }
 
-fn fill(arguments: &Arguments, source: &mut impl adopt::Source, directory: &Directory) -> Result<String, Error> {
+fn fill(arguments: &Arguments, source: &mut impl import::Source, directory: &Directory) -> Result<String, Error> {
     let Arguments { config, bump_revision, mark_compacted, .. } = arguments;
     let founding = founding(config);
     let name = directory.database()?;
@@ -183,7 +183,7 @@ fn fill(arguments: &Arguments, source: &mut impl adopt::Source, directory: &Dire
     let meta = SnapshotMeta { index: applied.index, term: applied.term, conf_state: machine.conf_state() };
     begin_log(directory, &SnapshotMarker { meta, directory: name })?;
     let state = machine.state();
-    let hash = mvcc::hash_kv(&database.live(), &state, 0).map_err(adopt::Error::from)?;
+    let hash = mvcc::hash_kv(&database.live(), &state, 0).map_err(import::Error::from)?;
     let restored = format!("restored {} {:08x} {}", state.revision, hash.hash, digest(&machine));
     let identity = identity(&founding, &config.name, &restored);
     let seeds = founding.members.into_iter().map(|member| Seed {
@@ -222,7 +222,7 @@ fn digest(machine: &Machine) -> String {
 }
 
 /// Derives the cluster id from the members and their initial state.
-fn identity(founding: &Founding, name: &str, state: &str) -> Identity {
+fn identity(founding: &BootstrapIds, name: &str, state: &str) -> Identity {
     let own = founding.by_name(name).expect("it was checked that this member is in the list");
     let first = founding.members.first().map_or(0, |member| member.id);
     let cluster_id = membership::recovered_cluster_id(founding.cluster_id, first, state);

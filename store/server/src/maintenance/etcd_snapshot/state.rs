@@ -20,10 +20,10 @@ use tonic::Status;
 
 use super::buckets::{self, Target, fill};
 use super::client::Client;
-use super::pace::{self, ThrottledView};
 use super::refusal::{refusal, replaced};
 use super::slots::Slots;
-use crate::state::store::{ReadView, Store, patience_left};
+use super::throttle::{self, ThrottledView};
+use crate::state::store::{ReadView, Store, timeout_left};
 use crate::sys::clock::unix_millis;
 use crate::version;
 
@@ -64,9 +64,9 @@ impl States {
         let slot = self.0.acquire()?;
         let view = store.served_view()?.past_the_cache();
         let (blocks, waiting) = mpsc::channel(BLOCKS_WAITING_MAX);
-        let (store, timeout) = (store.clone(), patience_left());
+        let (store, timeout) = (store.clone(), timeout_left());
         let client = Client::new(blocks.clone(), &store, slot);
-        pace::spawn(blocks, move || send(&store, view, timeout, client, (request, time_ms)));
+        throttle::spawn(blocks, move || send(&store, view, timeout, client, (request, time_ms)));
         Ok(ReceiverStream::new(waiting))
     }
 }

@@ -17,10 +17,10 @@ use tonic::Status;
 
 use super::buckets;
 use super::client::Client;
-use super::pace::{self, ThrottledView};
 use super::refusal::{refusal, replaced};
 use super::slots::Slots;
-use crate::state::store::{ReadView, Store, patience_left};
+use super::throttle::{self, ThrottledView};
+use crate::state::store::{ReadView, Store, timeout_left};
 
 /// Bytes of the file per message, as in etcd.
 const PIECE_BYTES: usize = 32 << 10;
@@ -50,9 +50,9 @@ impl Snapshots {
         let slot = self.0.acquire()?;
         let view = store.served_view()?.past_the_cache();
         let (pieces, waiting) = mpsc::channel(PIECES_WAITING_MAX);
-        let (store, timeout) = (store.clone(), patience_left());
+        let (store, timeout) = (store.clone(), timeout_left());
         let client = Client::new(pieces.clone(), &store, slot);
-        pace::spawn(pieces, move || send(&store, view, timeout, client));
+        throttle::spawn(pieces, move || send(&store, view, timeout, client));
         Ok(ReceiverStream::new(waiting))
     }
 }

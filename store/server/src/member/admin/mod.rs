@@ -18,6 +18,7 @@ use tonic::{Request, Response, Status};
 
 use crate::config::Timers;
 use crate::member::{Lifecycle, Phase, Planes};
+use crate::state::auth::equal_in_constant_time;
 use crate::state::store::{Limits, Store};
 use crate::storage::datadir::{self, Owner, Seed, Setting};
 use crate::sys::clock::{millis, unix_seconds};
@@ -58,11 +59,6 @@ impl AdminService {
             || Status::unavailable(format!("Raft is not running: the member is in phase {:?}", self.lifecycle.phase()));
         self.lifecycle.store().ok_or_else(not_running)
     }
-}
-
-/// Compares tokens in a time that does not depend on where they differ.
-fn equal_in_constant_time(a: &[u8], b: &[u8]) -> bool {
-    a.len() == b.len() && a.iter().zip(b).fold(0, |difference, (a, b)| difference | (a ^ b)) == 0
 }
 
 fn refused(error: crate::member::Refused) -> Status {

@@ -128,7 +128,7 @@ mod tests {
         let mut lists = Vec::new();
         for port in 1..=3 {
             let config = config(port);
-            let crate::config::Founding::Dns(cluster) = &config.founding else { panic!("{:?}", config.founding) };
+            let crate::config::BootstrapMode::Dns(cluster) = &config.founding else { panic!("{:?}", config.founding) };
             let found = named(&resolver, cluster, &config).await.unwrap();
             assert_eq!(found.own, format!("localhost:{port}"));
             lists.push(found.members);
@@ -136,7 +136,7 @@ mod tests {
         assert_eq!(lists[0].len(), 3);
         assert!(lists[0] == lists[1] && lists[1] == lists[2]);
         let stranger = config(4);
-        let crate::config::Founding::Dns(cluster) = &stranger.founding else { panic!("{:?}", stranger.founding) };
+        let crate::config::BootstrapMode::Dns(cluster) = &stranger.founding else { panic!("{:?}", stranger.founding) };
         assert!(matches!(named(&resolver, cluster, &stranger).await, Err(Error::NotNamed(name)) if name == "a"));
         let elsewhere = DnsCluster { service_suffix: String::new(), ..cluster.clone() };
         let error = named(&resolver, &elsewhere, &stranger).await.unwrap_err().to_string();

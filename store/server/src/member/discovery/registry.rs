@@ -93,7 +93,7 @@ fn check_position(members: &[Registered], own: &str, size: usize) -> Result<(), 
 fn listed(members: &[Registered], own: &str) -> Result<Vec<InitialMember>, Error> {
     let list: Vec<&str> = members.iter().map(|(_, urls)| urls.as_str()).collect();
     let members = config::initial_cluster(&list.join(",")).map_err(Error::Registered)?;
-    config::refuse_duplicate_urls(&members).map_err(Error::Registered)?;
+    config::reject_duplicate_urls(&members).map_err(Error::Registered)?;
     match members.iter().any(|member| member.name == own) {
         true => Ok(members),
         false => Err(Error::NotRegistered(own.to_owned())),

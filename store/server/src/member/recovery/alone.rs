@@ -12,7 +12,7 @@
 //! harmless, because the client does not know the outcome of that write anyway. The marker truncates the log, so
 //! members that join later receive a snapshot and never see a configuration of the old cluster.
 
-use quorate_core::apply::{self, Applied, Holds, Limits, Machine, Parts};
+use quorate_core::apply::{self, Applied, Limits, Machine, Parts, TurnMemoryLimits};
 use quorate_core::backend::WriteBatch;
 use quorate_core::log::{Entry, EntryKind, HardState, Index, MemberId, SnapshotMeta};
 use quorate_core::membership;
@@ -30,7 +30,7 @@ use crate::storage::wal::{self, Wal, WalReader};
 const REPLAY_BYTES: u64 = 4 << 20;
 
 /// How much of a request is buffered in memory before it is written. There are no watchers.
-const HOLDS: Holds = Holds { rows_bytes: 32 << 20, events_bytes: 0 };
+const HOLDS: TurnMemoryLimits = TurnMemoryLimits { rows_bytes: 32 << 20, events_bytes: 0 };
 /// No client waits for a response.
 const LIMITS: Limits = Limits { quota_bytes: None, answer_bytes: None, answers_to: Some((0, 0)) };
 
@@ -176,7 +176,7 @@ fn apply_all(
     term: u64,
     fallback: membership::Member,
     moved: Option<Vec<String>>,
-    holds: Holds,
+    holds: TurnMemoryLimits,
 ) -> Result<(SnapshotMeta, membership::Member), Error> {
     let mut machine = Machine::open(&database.live())?;
     let id = fallback.id;
@@ -212,7 +212,12 @@ impl Parts for Direct<'_> {
     }
 }
 
-fn apply_turn(database: &Backend, machine: &mut Machine, entries: &[Entry], holds: Holds) -> Result<(), Error> {
+fn apply_turn(
+    database: &Backend,
+    machine: &mut Machine,
+    entries: &[Entry],
+    holds: TurnMemoryLimits,
+) -> Result<(), Error> {
     let (in_use, compacted) = (machine.size_in_use_bytes(), machine.compact_revision());
     let view = database.live();
     let mut direct = Direct(database);
@@ -257,7 +262,7 @@ mod tests {
 
     fn changed(change: Change) -> (EntryKind, Bytes) {
         let proposed = Proposed { id: CommandId::default(), change, expected_index: None, learners_max: 0 };
-        (EntryKind::Membership, replica::founding_entry_data(&proposed.change, proposed.encode()))
+        (EntryKind::Membership, replica::bootstrap_entry_data(&proposed.change, proposed.encode()))
     }
 
     fn asked(request: Request) -> (EntryKind, Bytes) {
@@ -290,7 +295,7 @@ mod tests {
     }
 
     fn applied_holding(
-        holds: Holds,
+        holds: TurnMemoryLimits,
         committed: Index,
         more: Vec<(EntryKind, Bytes)>,
     ) -> (SnapshotMeta, Member, Machine) {
@@ -323,7 +328,8 @@ mod tests {
             let range = pb::DeleteRangeRequest { key: "a".into(), range_end: "z".into(), prev_kv: true };
             vec![put("a"), put("b"), put("c"), asked(Request::DeleteRange(range)), put("d")]
         };
-        let (whole, in_parts) = (applied(3, delete()), applied_holding(Holds { rows_bytes: 0, ..HOLDS }, 3, delete()));
+        let (whole, in_parts) =
+            (applied(3, delete()), applied_holding(TurnMemoryLimits { rows_bytes: 0, ..HOLDS }, 3, delete()));
         assert_eq!(whole, in_parts);
         assert_eq!(whole.2.revision(), 6);
     }

@@ -10,8 +10,8 @@
 //! Invariant: if a CA is configured, the other side must present a certificate signed by it. Sessions are never
 //! resumed, because a resumed session would skip that check.
 
+mod expiry;
 mod live;
-mod lives;
 mod material;
 mod outgoing;
 mod revoked;
@@ -28,7 +28,7 @@ use rustls::server::NoServerSessionStorage;
 use rustls::{ClientConfig, ServerConfig, SupportedProtocolVersion};
 
 use crate::config::tls::{Callers, Files, Protocol, Version};
-pub use lives::Lives;
+pub use expiry::CertificateExpiry;
 pub use outgoing::client;
 use quorate_tls::AnyServer;
 pub use self_signed::ensure as ensure_self_signed;

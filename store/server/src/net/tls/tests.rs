@@ -97,7 +97,7 @@ fn the_earliest_expiring_certificate_of_a_plane_is_exported() {
     std::fs::write(&client.certificate, params.signed_by(&key, &ca).unwrap().pem()).unwrap();
     std::fs::write(&client.key, key.serialize_pem()).unwrap();
     let files = Files { client, ..files(dir.path(), "server", "s", &ca, None) };
-    let lives = Lives::new(vec![("peer", Plane::load(&files, &[]).unwrap())]);
+    let lives = CertificateExpiry::new(vec![("peer", Plane::load(&files, &[]).unwrap())]);
     let values: Vec<f64> =
         lives.collect().iter().map(|family| family.get_metric()[0].get_gauge().get_value()).collect();
     assert_eq!(values, [1_767_225_600.0, 1_798_761_600.0]);

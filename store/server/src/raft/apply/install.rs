@@ -72,7 +72,7 @@ impl Storage {
         store.read_waiters().applied(meta.index);
         store.notify_changes();
         (self.sweeper.swept, self.notes_peak) = (None, false);
-        self.pace = super::pace::Pace::default();
+        self.pace = super::backpressure::Pace::default();
         self.reports.push(Input::Installed { number, troubles: self.backend.troubles() });
         Ok(())
     }

@@ -8,11 +8,11 @@
 //! Invariant: a client gets its response only after the batch is in the database and the log entry is durable on a
 //! majority.
 
-mod apply;
+mod backpressure;
 mod describe;
+mod entries;
 mod install;
 mod key_count;
-mod pace;
 mod parts;
 mod sweep;
 mod thread;
@@ -71,8 +71,8 @@ pub struct Storage {
     /// Callers that wait until compacted rows are deleted, with the revision of each.
     asked: VecDeque<(i64, oneshot::Sender<()>)>,
     /// A batch that the database has not accepted yet. Invariant: the node hands over no further entries before it is written and reported.
-    held: Option<apply::Held>,
-    pace: pace::Pace,
+    held: Option<entries::Held>,
+    pace: backpressure::Pace,
     /// A snapshot is waiting to replace the database. Set when the driver submits it, so that work in progress can be
     /// aborted.
     snapshot_waits: Arc<AtomicBool>,
@@ -107,7 +107,7 @@ impl Storage {
             sweeper: sweep::Sweeper::default(),
             asked: VecDeque::new(),
             held: None,
-            pace: pace::Pace::default(),
+            pace: backpressure::Pace::default(),
             snapshot_waits: Arc::default(),
             may_wait: false,
             left: None,

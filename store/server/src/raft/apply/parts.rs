@@ -5,21 +5,21 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use quorate_core::apply::{Holds, Parts};
+use quorate_core::apply::{Parts, TurnMemoryLimits};
 use quorate_core::backend::{Error, WriteBatch};
 use quorate_core::node::Event;
 
 use super::Storage;
-use super::pace::Pace;
+use super::backpressure::Pace;
 use crate::peer::inbox::Input;
 use crate::state::store::Store;
-use crate::storage::rocksdb::{Backend, WRITE_AGAIN};
+use crate::storage::rocksdb::{Backend, WRITE_RETRY_INTERVAL};
 
 /// How much one turn may hold in memory before it writes a part. A usual turn is made of 1 MiB of entries and writes less than three times
 /// as much. The watchers' ring keeps no more events than this.
-pub(super) fn holds(budget_bytes: usize) -> Holds {
+pub(super) fn holds(budget_bytes: usize) -> TurnMemoryLimits {
     let rows_bytes = (budget_bytes / 8).clamp(8 << 20, 32 << 20);
-    Holds { rows_bytes, events_bytes: 2 * rows_bytes }
+    TurnMemoryLimits { rows_bytes, events_bytes: 2 * rows_bytes }
 }
 
 /// Why a turn was aborted.
@@ -87,12 +87,12 @@ impl Parts for Writer {
         while !self.began {
             self.began = self.backend.begin_parts();
             if !self.began {
-                self.wait(WRITE_AGAIN)?;
+                self.wait(WRITE_RETRY_INTERVAL)?;
             }
         }
         let mut tried = Instant::now();
         while !self.takes(&part)? {
-            self.wait(WRITE_AGAIN)?;
+            self.wait(WRITE_RETRY_INTERVAL)?;
             self.backend.flush_again(&mut tried)?;
         }
         self.store.inbox().push(Input::Event(Event::Applying));

@@ -11,8 +11,7 @@ use tokio::sync::oneshot;
 use super::Storage;
 use crate::peer::inbox::Input;
 use crate::raft::fatal::Fatal;
-use crate::state::store::Store;
-use crate::storage::rocksdb::{FLUSHED_FROM_DELETED_KEYS, WRITE_AGAIN};
+use crate::storage::rocksdb::{FLUSHED_FROM_DELETED_KEYS, WRITE_RETRY_INTERVAL};
 use crate::sys::clock::unix_seconds;
 
 /// Rows examined per step. No entry is applied during a step, so it must take well under a millisecond.
@@ -201,7 +200,7 @@ impl Storage {
             fail::fail_point!("sweep::before_write");
             if !self.backend.try_write(&step.batch)? {
                 // Nothing was written: the same step is repeated later.
-                self.sweeper.refused_until = Some(began + WRITE_AGAIN);
+                self.sweeper.refused_until = Some(began + WRITE_RETRY_INTERVAL);
                 return Ok(true);
             }
             fail::fail_point!("sweep::after_write");

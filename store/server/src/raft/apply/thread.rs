@@ -9,7 +9,7 @@ use std::time::Instant;
 use super::{Storage, Work};
 use crate::peer::inbox::{Inbox, Input};
 use crate::raft::fatal::Fatal;
-use crate::storage::rocksdb::WRITE_AGAIN;
+use crate::storage::rocksdb::WRITE_RETRY_INTERVAL;
 
 /// Length of the queue. It is never full: the node hands over one batch at a time and few snapshots, and requests of clients may fill only
 /// half of it.
@@ -137,7 +137,7 @@ fn perform(shared: &Shared, work: Work) -> Result<Option<Vec<Input>>, Fatal> {
             storage.give_held_back()?;
             break;
         }
-        let pause = storage.pause().unwrap_or(WRITE_AGAIN);
+        let pause = storage.pause().unwrap_or(WRITE_RETRY_INTERVAL);
         drop(storage);
         std::thread::sleep(pause);
         storage = shared.lock();

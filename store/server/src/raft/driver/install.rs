@@ -6,7 +6,7 @@ use quorate_core::node::Event;
 
 use super::{Fatal, Loop};
 use crate::raft::apply::{Install, Work};
-use crate::storage::rocksdb::Troubles;
+use crate::storage::rocksdb::BackgroundErrors;
 
 impl Loop {
     /// Records that a snapshot will be offered to Raft in the next turn.
@@ -48,7 +48,7 @@ impl Loop {
         Ok(())
     }
 
-    pub(super) fn installed(&mut self, number: u64, troubles: Troubles) {
+    pub(super) fn installed(&mut self, number: u64, troubles: BackgroundErrors) {
         self.driver.troubles = troubles;
         self.store.metrics().server.snapshot_applying.set(0);
         self.events.push(Event::Installed { number });

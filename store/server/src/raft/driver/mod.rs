@@ -5,13 +5,12 @@
 //! while they are idle, which saves four thread handoffs per put. While the driver waits, its thread serves the peer
 //! connections (`runtime`).
 
+mod downgrade;
 mod flush;
 mod full;
 mod install;
 mod live;
 mod log_reads;
-mod log_thread;
-mod older;
 mod pause;
 mod publish;
 mod rebuild;
@@ -19,11 +18,12 @@ mod removal;
 mod remover;
 mod runtime;
 mod trace;
+mod wal_thread;
 
 pub use flush::{Flusher, flush_policy};
 pub use log_reads::LogReads;
-pub use log_thread::LogThread;
 pub use runtime::DriverRuntime;
+pub use wal_thread::LogThread;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -43,7 +43,7 @@ use crate::raft::fatal::Fatal;
 use crate::state::store::{Inner, Store};
 use crate::state::waiters::Confirmed;
 use crate::storage::datadir::Directory;
-use crate::storage::rocksdb::Troubles;
+use crate::storage::rocksdb::BackgroundErrors;
 use crate::sys::clock::{millis, unix_millis};
 
 /// How long a stopping leader waits for its leadership transfer.
@@ -66,7 +66,7 @@ pub struct Driver {
     pub node: Node,
     pub storage: StorageThread,
     /// Errors that the database in use has reported.
-    pub troubles: Troubles,
+    pub troubles: BackgroundErrors,
     pub log: LogThread,
     pub log_reads: LogReads,
     pub stall: StallDetector,
@@ -96,7 +96,7 @@ struct Loop {
     began: Instant,
     full: full::Full,
     rebuild: rebuild::Rebuild,
-    older: older::Older,
+    older: downgrade::Older,
     /// Counts changes that must be published although no index moved.
     changes: u64,
 }
@@ -131,7 +131,7 @@ impl Driver {
                 began: Instant::now(),
                 full,
                 rebuild: rebuild::Rebuild::default(),
-                older: older::Older::default(),
+                older: downgrade::Older::default(),
                 changes: 0,
             };
             let ended = runtime.block_on(driver_loop.run()).unwrap_or_else(Ended::Failed);

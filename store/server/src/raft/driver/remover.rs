@@ -10,7 +10,7 @@ use std::thread::JoinHandle;
 use quorate_core::log::Index;
 
 use crate::peer::inbox::{Inbox, Input};
-use crate::storage::wal::Gone;
+use crate::storage::wal::ObsoleteSegments;
 
 /// Maximum number of queued truncations. There is about one per database flush, so the WAL thread blocks only if the
 /// disk stalls for minutes.
@@ -18,7 +18,7 @@ const CUTS_MAX: usize = 16;
 
 enum Job {
     /// Delete these segments. The log on disk then starts at this index.
-    Delete(Gone, Index),
+    Delete(ObsoleteSegments, Index),
     /// Drop this sender once all earlier deletions are done.
     Settle(SyncSender<()>),
 }
@@ -43,7 +43,7 @@ impl Remover {
 
     /// Queues the files of a truncation, after which `first` is the first entry. If the thread has exited, it has
     /// reported why, and the files stay.
-    pub fn delete(&self, gone: Gone, first: Index) {
+    pub fn delete(&self, gone: ObsoleteSegments, first: Index) {
         let _ = self.jobs.send(Job::Delete(gone, first));
     }
 

@@ -37,7 +37,7 @@ impl Loop {
     pub(super) fn trace_replication(&self) {
         let Some(traces) = self.store.traces().filter(|traces| traces.is_replicating()) else { return };
         for progress in self.driver.node.progress() {
-            traces.replicated(progress.id, progress.matched);
+            traces.replicated(progress.id, progress.match_index);
         }
     }
 }

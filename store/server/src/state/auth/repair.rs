@@ -4,7 +4,7 @@
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use super::{Credentials, draw};
+use super::{Credentials, draw, equal_in_constant_time};
 
 /// Whether the member needs repair, and its current repair token.
 #[derive(Default)]
@@ -44,7 +44,10 @@ impl Repair {
 
     pub fn knows(&self, credentials: &Credentials) -> bool {
         match &*self.lock() {
-            State::Needed(Some(token)) => credentials.token.as_deref() == Some(token.as_str()),
+            State::Needed(Some(token)) => credentials
+                .token
+                .as_deref()
+                .is_some_and(|given| equal_in_constant_time(given.as_bytes(), token.as_bytes())),
             _ => false,
         }
     }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use quorate_api::Error;
 use tokio::time::Instant;
 
-use super::overdue::Begun;
+use super::write_timeout::Begun;
 use super::{Status, Store};
 
 tokio::task_local! {
@@ -24,7 +24,7 @@ pub async fn within<F: Future>(timeout: Duration, call: F) -> Option<F::Output> 
 }
 
 /// The remaining timeout of the current request, if its client set one.
-pub fn patience_left() -> Option<Duration> {
+pub fn timeout_left() -> Option<Duration> {
     DEADLINE.try_with(|until| until.saturating_duration_since(Instant::now())).ok()
 }
 

@@ -24,12 +24,12 @@ use crate::config::Timers;
 use crate::peer::Peers;
 use crate::peer::inbox::{Inbox, Input, Offered};
 use crate::state::auth::Access;
-use crate::state::compaction_hashes::Witness;
+use crate::state::compaction_hashes::CompactionHashes;
 use crate::state::lease::Lessor;
 use crate::state::waiters::{Proposals, ReadWaiters};
 use crate::state::watch::WatchHub;
 use crate::storage::rocksdb::{Backend, Snapshot};
-use crate::sys::memory::{Budget, Room};
+use crate::sys::memory::{Budget, ReadAllowance};
 use crate::telemetry::metrics::Metrics;
 use crate::telemetry::write_traces::{TracedWrite, WriteTraces};
 
@@ -37,24 +37,24 @@ mod access;
 mod calls;
 mod cluster;
 mod confirm;
-mod damage;
+mod corruption;
 mod deadline;
 mod live;
 mod no_space;
-mod overdue;
 mod publish;
 mod quota;
 mod reclaim;
-mod standing;
-mod state;
+mod serving_state;
+mod status;
+mod write_timeout;
 
 pub use access::Permit;
-pub use deadline::{patience_left, within};
+pub use deadline::{timeout_left, within};
 pub use live::FENCED;
 pub use no_space::NoSpaceAlarm;
-use overdue::Begun;
-pub use standing::Standing;
-pub use state::{DiskFull, Identity, Limits, ReadView, Status};
+pub use serving_state::ServingState;
+pub use status::{DiskFull, Identity, Limits, ReadView, Status};
+use write_timeout::Begun;
 
 /// How much longer than two election timeouts a proposal may take (etcd's `ReqTimeout`).
 const REQUEST_TIMEOUT_BASE: Duration = Duration::from_secs(5);
@@ -71,7 +71,7 @@ pub struct Inner {
     pub status: ArcSwap<Status>,
     /// Notified when the role, leader, readiness or applied state changes (`tell_changes`).
     pub changed: watch::Sender<u64>,
-    pub standing: watch::Sender<Standing>,
+    pub standing: watch::Sender<ServingState>,
     pub membership: ArcSwap<Membership>,
     /// The hashes of the applied state, which members compare.
     pub integrity: ArcSwap<Report>,
@@ -94,7 +94,7 @@ pub struct Inner {
     pub strict_reconfig: bool,
     pub learners_max: u32,
     pub watch_hub: WatchHub,
-    pub witness: Witness,
+    pub witness: CompactionHashes,
     /// A view from just after each compaction, before its sweep. A change log stream that lags slightly continues from
     /// it.
     pub(crate) compacted_views: broadcast::Sender<Arc<Snapshot>>,
@@ -178,7 +178,7 @@ impl Store {
     }
 
     /// The hashes of the last compactions.
-    pub fn witness(&self) -> &Witness {
+    pub fn witness(&self) -> &CompactionHashes {
         &self.0.witness
     }
 
@@ -222,7 +222,7 @@ impl Store {
     pub fn view(&self) -> Result<ReadView, ApiError> {
         let snapshot = self.0.backend.load().snapshot();
         let state = snapshot.state().map_err(|error| ApiError::Unmapped(error.to_string()))?;
-        Ok(ReadView { snapshot, state, room: Room::new(&self.0.budget) })
+        Ok(ReadView { snapshot, state, room: ReadAllowance::new(&self.0.budget) })
     }
 
     /// Replicates a command for the current request's client, and waits until this member has applied it. The command

@@ -10,10 +10,10 @@ use quorate_core::alarms;
 use quorate_core::apply::NoSpace;
 use quorate_core::command::Request;
 use quorate_core::log::MemberId;
-use quorate_core::membership::{Answering, RoomAnswers};
+use quorate_core::membership::{ResponderState, SpaceResponder};
 
 use super::Store;
-use crate::peer::DiskRoom;
+use crate::peer::DiskSpaceReport;
 use crate::sys::clock::millis;
 
 /// Counts alarm proposals with an unknown outcome, which may still raise the alarm.
@@ -62,7 +62,7 @@ pub struct NoSpaceAlarm {
     proposed: Mutex<NoSpace>,
     unsettled: Unsettled,
     /// State for responding to other members whose disks are full.
-    answers: Mutex<RoomAnswers>,
+    answers: Mutex<SpaceResponder>,
 }
 
 impl Default for NoSpaceAlarm {
@@ -112,11 +112,11 @@ impl Store {
     }
 
     /// The response to a member that asks about disk space because its own disk is full.
-    pub async fn disk_room(&self, asker: MemberId) -> DiskRoom {
+    pub async fn disk_room(&self, asker: MemberId) -> DiskSpaceReport {
         // An error means that this member is stopping.
         let hears = if self.is_leader() { self.inspect().await.ok().map(|inspection| inspection.hears) } else { None };
         let (status, membership, state) = (self.status(), self.membership(), &self.0.no_space);
-        let this = Answering {
+        let this = ResponderState {
             is_full: status.disk_full.is_some(),
             is_fenced: self.is_fenced(),
             alarm_raised: status.alarms.lacks_space(asker),

@@ -8,7 +8,7 @@ use tokio::sync::oneshot;
 
 use super::Store;
 use crate::peer::inbox::Input;
-use crate::storage::rocksdb::Trouble;
+use crate::storage::rocksdb::BackgroundError;
 
 /// How often a waiting caller checks whether the database has run out of space.
 const SPACE_CHECK_INTERVAL: Duration = Duration::from_millis(200);
@@ -34,7 +34,7 @@ impl Store {
     /// Completes when RocksDB cannot write. Its compactions then wait for space indefinitely.
     async fn database_full(&self) -> String {
         loop {
-            if let Some(Trouble::Full(reason)) = self.backend().trouble() {
+            if let Some(BackgroundError::Full(reason)) = self.backend().trouble() {
                 return reason;
             }
             tokio::time::sleep(SPACE_CHECK_INTERVAL).await;

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use quorate_core::watch::Block;
 
 use super::lock;
-use crate::sys::per_thread::Places;
+use crate::sys::per_thread::PerThread;
 
 /// A revision is copied on this many requests for it on one thread.
 const ASKED_MIN: usize = 8;
@@ -15,7 +15,7 @@ const BYTES_MAX: usize = 16 << 10;
 
 /// Each thread's copy of the newest revision.
 #[derive(Default)]
-pub(super) struct Copies(Places<Mutex<Newest>>);
+pub(super) struct Copies(PerThread<Mutex<Newest>>);
 
 #[derive(Default)]
 struct Newest {

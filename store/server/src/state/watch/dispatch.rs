@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll, Waker};
 
-use quorate_core::watch::{IntervalIndex, KeyRange, Look, Wanted, Woken};
+use quorate_core::watch::{DispatchBatch, IntervalIndex, KeyRange, Wanted, Woken};
 use slab::Slab;
 use tokio::runtime::Handle;
 
@@ -72,7 +72,7 @@ impl Hub {
     /// the store cannot roll back to an earlier revision during the dispatch.
     pub(super) fn dispatch(&self, index: MutexGuard<'_, Index>) -> bool {
         let mut wake_ups = WakeUps::new(Waker::wake);
-        let look = Look::after(self.dispatched.load(Ordering::Acquire), self.feed().ring());
+        let look = DispatchBatch::after(self.dispatched.load(Ordering::Acquire), self.feed().ring());
         let mut want = |wake: &Wake, first, last| {
             let mut waiting = lock(&wake.waiting);
             waiting.wanted.add(first, last);

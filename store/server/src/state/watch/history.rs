@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use quorate_core::mvcc::Revision;
-use quorate_core::watch::{Stretch, Stretches};
+use quorate_core::watch::{EventChunk, EventChunkCache};
 use tokio::sync::Notify;
 
 use super::lock;
@@ -30,7 +30,7 @@ pub(super) struct History {
 struct Kept {
     /// See `Source::database`.
     database: u64,
-    stretches: Stretches,
+    stretches: EventChunkCache,
     charge: Charge,
     /// Whether the cache was used since the last `free_unused`.
     is_used: bool,
@@ -41,7 +41,7 @@ impl History {
         History { kept: Mutex::default(), budget, began: Notify::new() }
     }
 
-    pub fn find(&self, database: u64, revision: Revision) -> Option<Arc<Stretch>> {
+    pub fn find(&self, database: u64, revision: Revision) -> Option<Arc<EventChunk>> {
         let mut kept = lock(&self.kept);
         let kept = kept.as_mut().filter(|kept| kept.database == database)?;
         kept.is_used = true;
@@ -49,7 +49,7 @@ impl History {
     }
 
     /// Caches a chunk, unless the cache would then take more than half of the memory that requests have left.
-    pub fn keep(&self, database: u64, stretch: Arc<Stretch>) {
+    pub fn keep(&self, database: u64, stretch: Arc<EventChunk>) {
         let mut kept = lock(&self.kept);
         kept.take_if(|kept| kept.database != database);
         if self.budget.charged(Part::History) + stretch.bytes() > self.budget.left() {
@@ -57,7 +57,7 @@ impl History {
         }
         let kept = kept.get_or_insert_with(|| {
             self.began.notify_one();
-            let stretches = Stretches::new(BYTES_MAX.min(self.budget.bytes_max() / BUDGET_PART));
+            let stretches = EventChunkCache::new(BYTES_MAX.min(self.budget.bytes_max() / BUDGET_PART));
             Kept { database, stretches, charge: self.budget.charge(Part::History, 0), is_used: true }
         });
         kept.stretches.keep(stretch);
@@ -90,8 +90,8 @@ mod tests {
 
     const FIRST: Revision = Revision { main: 1, sub: 0 };
 
-    fn stretch() -> Arc<Stretch> {
-        Arc::new(Stretch::read(&Memory::default(), FIRST, 9).unwrap())
+    fn stretch() -> Arc<EventChunk> {
+        Arc::new(EventChunk::read(&Memory::default(), FIRST, 9).unwrap())
     }
 
     #[test]

@@ -9,13 +9,13 @@
 //! after that response starts above the revision.
 
 mod copies;
+mod debounce;
 mod dispatch;
 mod guard;
 mod history;
-mod lull;
 mod notices;
 mod outbox;
-mod seldom;
+mod poll_on_wake;
 mod shares;
 mod source;
 mod task;
@@ -33,7 +33,7 @@ use tokio::sync::{Notify, Semaphore};
 use tokio_util::sync::CancellationToken;
 
 use crate::sys::memory::{Budget, Charge, Part};
-use crate::sys::per_thread::{Apart, Places};
+use crate::sys::per_thread::{CachePadded, PerThread};
 use crate::telemetry::metrics::SendLoop;
 
 pub use outbox::Responses;
@@ -122,7 +122,7 @@ pub struct WatchHub(Arc<Hub>);
 struct Hub {
     settings: Settings,
     /// On a separate cache line, because streams lock it constantly but only read the neighboring fields.
-    feed: Apart<Mutex<Feed>>,
+    feed: CachePadded<Mutex<Feed>>,
     /// The cache of previous values. Empty while no watcher requests them. It has a separate lock, because streams
     /// contend for that of `feed`.
     recent: Mutex<Recent>,
@@ -153,7 +153,7 @@ struct Counters {
     slow_watchers: AtomicI64,
     /// Watchers that want previous values.
     with_previous: AtomicI64,
-    events: Places<Events>,
+    events: PerThread<Events>,
 }
 
 /// One thread's counters of events for clients.
@@ -176,7 +176,7 @@ impl WatchHub {
         let stopped = CancellationToken::new();
         let hub = Hub {
             settings,
-            feed: Apart(Mutex::new(Feed::new(revision, settings.ring))),
+            feed: CachePadded(Mutex::new(Feed::new(revision, settings.ring))),
             recent: Mutex::new(Recent::new(settings.recent_bytes_max)),
             recent_charge: budget.charge(Part::Versions, 0),
             copies: Copies::default(),

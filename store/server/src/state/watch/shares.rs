@@ -11,7 +11,7 @@ use quorate_core::watch::Message;
 
 use super::lock;
 use crate::sys::memory::{Budget, Charge, Part};
-use crate::sys::per_thread::Apart;
+use crate::sys::per_thread::CachePadded;
 
 /// A smaller message is charged as if it shared nothing. That is at most a few times what it takes anyway, and needs no lock.
 const MESSAGE_BYTES_MIN: usize = 1 << 10;
@@ -26,7 +26,7 @@ const CAPACITY_KEPT: usize = 64;
 
 /// Reference counts of the event bytes that queued messages share.
 pub(super) struct Shares {
-    shards: [Apart<Shard>; SHARDS],
+    shards: [CachePadded<Shard>; SHARDS],
     budget: Arc<Budget>,
     /// Large pieces that are held, by their [`fingerprint`]. Each stream that reads the log gets a separate copy at first.
     large: Mutex<HashMap<(usize, u32), Bytes>>,
@@ -59,7 +59,7 @@ fn fingerprint(piece: &Bytes) -> Option<(usize, u32)> {
 
 impl Shares {
     pub fn new(budget: &Arc<Budget>) -> Shares {
-        let shard = |_| Apart(Shard { holders: Mutex::default(), charge: budget.charge(Part::Watches, 0) });
+        let shard = |_| CachePadded(Shard { holders: Mutex::default(), charge: budget.charge(Part::Watches, 0) });
         Shares { shards: std::array::from_fn(shard), budget: Arc::clone(budget), large: Mutex::default() }
     }
 

@@ -8,12 +8,12 @@ use quorate_api::Error;
 use quorate_api::etcdserverpb::ResponseHeader;
 use quorate_core::backend::View;
 use quorate_core::mvcc;
-use quorate_core::watch::{Block, KeyRange, Port, Ring, Stretch};
+use quorate_core::watch::{Block, EventChunk, KeyRange, Port, Ring};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::Hub;
-use crate::sys::memory::Room;
+use crate::sys::memory::ReadAllowance;
 
 pub trait Source: Clone + Send + Sync + 'static {
     type View: View;
@@ -136,11 +136,11 @@ impl<S: Source> Port for Member<S> {
         self.source.view().map_err(Failed::Told)
     }
 
-    fn stretch(&self, view: &S::View, revision: mvcc::Revision) -> Option<Arc<Stretch>> {
+    fn stretch(&self, view: &S::View, revision: mvcc::Revision) -> Option<Arc<EventChunk>> {
         self.hub.history.find(self.source.database(view)?, revision)
     }
 
-    fn keep_stretch(&self, view: &S::View, stretch: Arc<Stretch>) {
+    fn keep_stretch(&self, view: &S::View, stretch: Arc<EventChunk>) {
         if let Some(database) = self.source.database(view) {
             self.hub.history.keep(database, stretch);
         }
@@ -151,7 +151,7 @@ impl<S: Source> Port for Member<S> {
     }
 
     fn room_bytes_max(&self) -> usize {
-        Room::bytes_max(&self.hub.budget)
+        ReadAllowance::bytes_max(&self.hub.budget)
     }
 
     fn is_memory_short(&self) -> bool {

@@ -16,12 +16,12 @@ use tokio::time::{Instant, Sleep};
 use tokio_stream::Stream;
 use tonic::Status;
 
+use super::debounce::Debounce;
 use super::dispatch::Wake;
 use super::guard::{self, Guard};
-use super::lull::Lull;
 use super::notices::Notices;
 use super::outbox::{Outbox, Responses, outbox};
-use super::seldom::Seldom;
+use super::poll_on_wake::PollOnWake;
 use super::source::{Failed, Member};
 use super::{Hub, Source, WatchHub, lock};
 use crate::sys::memory::{Part, Share, Watchers};
@@ -56,11 +56,11 @@ impl WatchHub {
             session,
             guard,
             others: Others { notices, progress: Box::pin(tokio::time::sleep_until(next_tick(&self.0))) },
-            seldom: Seldom::new(),
+            seldom: PollOnWake::new(),
             counted: Counted::default(),
             read_due: None,
             watchers: Share::current().map(Watchers::new),
-            lull: Lull::default(),
+            lull: Debounce::default(),
             turn: None,
         };
         // An async function's future stores its arguments twice, so this one only borrows them.
@@ -135,14 +135,14 @@ struct Task<S: Source> {
     guard: Guard,
     others: Others,
     /// Skips polling `others`, the outbox and the requests unless they woke the task.
-    seldom: Seldom,
+    seldom: PollOnWake,
     /// This stream's current contribution to the hub's counters.
     counted: Counted,
     /// This stream's contribution to its connection's watcher count.
     watchers: Option<Watchers>,
     /// The log is not read before this time.
     read_due: Option<Instant>,
-    lull: Lull,
+    lull: Debounce,
     /// Set while the stream waits to read the log.
     turn: Option<Turn>,
 }

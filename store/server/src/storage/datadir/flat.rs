@@ -76,7 +76,7 @@ fn is_newer_than_last_start(data: &Path) -> bool {
 pub(super) fn convert(data: &Path, log: Option<&Path>) -> Result<bool, Error> {
     if log.is_none() {
         // A failure shows up below, as a lack of space.
-        let _ = wal::make_room(&data.join(LOG), START_BYTES);
+        let _ = wal::free_spare_segments(&data.join(LOG), START_BYTES);
     }
     roll_back(data)?;
     if let Err(error) = stage(data, log).and_then(|()| commit(data)) {

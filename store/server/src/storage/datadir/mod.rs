@@ -148,7 +148,7 @@ impl Directory {
         }
         log::reject_other(path, &log, member.as_ref())?;
         if wal::share_volume(&log, &member_dir)
-            && let Err(error) = wal::make_room(&log, START_BYTES)
+            && let Err(error) = wal::free_spare_segments(&log, START_BYTES)
         {
             tracing::warn!(%error, log = %log.display(), "cannot free the WAL's spare segments");
         }

@@ -3,8 +3,10 @@
 //!
 //! Invariant: every column family holds the same applied row (`APPLIED_KEY`), in memory and on disk. Opening the database verifies this.
 
+mod background_error;
 mod counts;
-mod merges;
+mod key_cache;
+mod l0_trigger;
 mod metrics;
 mod options;
 mod parts;
@@ -12,10 +14,8 @@ mod pinned;
 mod shared;
 #[cfg(test)]
 mod tests;
-mod trouble;
-mod values;
+mod value_cache;
 mod view;
-mod written;
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -36,11 +36,11 @@ use rocksdb::{
 use crate::storage::datadir::Directory;
 use crate::sys::volume::Volume;
 
+pub use background_error::{BackgroundError, BackgroundErrors, is_corruption, is_no_space, remedy};
 pub use counts::Counts;
 pub use metrics::Metrics;
 pub(crate) use options::FLUSHED_FROM_DELETED_KEYS;
 pub use options::Options;
-pub use trouble::{Trouble, Troubles, is_corruption, is_no_space, remedy};
 pub use view::{Live, Newest, Snapshot};
 
 use options::{LEVEL0_FILES_MAX, MEMTABLES_MAX, Tuning};
@@ -52,7 +52,7 @@ const FLUSH_RETRY_FULL: Duration = Duration::from_secs(10);
 /// Poll interval for the completion of a flush. A flush takes longer than this.
 const FLUSH_POLL: Duration = Duration::from_millis(2);
 /// Retry interval for a stalled write.
-pub const WRITE_AGAIN: Duration = Duration::from_millis(5);
+pub const WRITE_RETRY_INTERVAL: Duration = Duration::from_millis(5);
 /// How long a restore waits for a disk that accepts no data.
 const STALL_MAX: Duration = Duration::from_secs(2);
 /// The amount of unflushed data is checked each time this many bytes were written. A memtable holds at least this much.
@@ -96,13 +96,13 @@ pub enum OpenError {
 impl OpenError {
     fn of(path: &Path, reason: String) -> OpenError {
         let path = path.to_owned();
-        if trouble::is_locked(&reason) {
+        if background_error::is_locked(&reason) {
             OpenError::Locked { path, reason }
-        } else if trouble::is_no_space(&reason) {
+        } else if background_error::is_no_space(&reason) {
             OpenError::NoSpace { path, reason }
-        } else if trouble::is_failing_disk(&reason) {
+        } else if background_error::is_failing_disk(&reason) {
             OpenError::Disk { path, reason }
-        } else if is_corruption(&reason) || trouble::is_missing(&reason) {
+        } else if is_corruption(&reason) || background_error::is_missing(&reason) {
             OpenError::Damaged { path, reason }
         } else {
             OpenError::RocksDb { path, reason }
@@ -142,11 +142,11 @@ pub(crate) struct Database {
     /// The count index.
     counts: Counts,
     /// Cache of recently written key rows, used by `Live`.
-    written: written::Written,
+    written: key_cache::Written,
     /// Cache of recently written values, used by readers.
-    values: values::Values,
+    values: value_cache::Values,
     /// Column families with a compaction backlog.
-    behind: merges::Behind,
+    behind: l0_trigger::Behind,
     rocks: DB,
     path: PathBuf,
     /// The number of databases that this process opened before this one.
@@ -212,7 +212,7 @@ impl Database {
             DB::open_cf_descriptors(&tuning.database(), directory, descriptors)
         };
         let rocks = opened.map_err(failed)?;
-        if let Some(reason) = trouble::missing_file(&rocks, directory).map_err(failed)? {
+        if let Some(reason) = background_error::missing_file(&rocks, directory).map_err(failed)? {
             return Err(OpenError::Damaged { path: directory.to_owned(), reason });
         }
         let mut write_options = WriteOptions::default();
@@ -224,9 +224,9 @@ impl Database {
             parts: parts::Parts::default(),
             shared: shared::Shared::default(),
             counts: Counts::default(),
-            written: written::Written::new(options.memory_bytes),
-            values: values::Values::new(options.memory_bytes),
-            behind: merges::Behind::default(),
+            written: key_cache::Written::new(options.memory_bytes),
+            values: value_cache::Values::new(options.memory_bytes),
+            behind: l0_trigger::Behind::default(),
             rocks,
             path,
             serial: OPENED.fetch_add(1, Ordering::Relaxed),
@@ -313,7 +313,7 @@ impl Backend {
     pub fn write(&self, batch: &WriteBatch) -> Result<(), Error> {
         while !self.try_write(batch)? {
             self.fail_if_abandoned("write")?;
-            std::thread::sleep(WRITE_AGAIN);
+            std::thread::sleep(WRITE_RETRY_INTERVAL);
         }
         Ok(())
     }
@@ -325,7 +325,7 @@ impl Backend {
             // Nothing else retries a failed flush.
             self.flush_or_fail()?;
             self.fail_if_stalled("write", began)?;
-            std::thread::sleep(WRITE_AGAIN);
+            std::thread::sleep(WRITE_RETRY_INTERVAL);
         }
         Ok(())
     }
@@ -338,11 +338,9 @@ impl Backend {
 
     fn fail_if_stalled(&self, operation: &'static str, began: Instant) -> Result<(), Error> {
         match self.trouble() {
-            Some(Trouble::Full(reason) | Trouble::Corrupt(reason) | Trouble::Failed(reason))
-                if began.elapsed() >= STALL_MAX =>
-            {
-                Err(Error { operation, family: "all", reason })
-            }
+            Some(
+                BackgroundError::Full(reason) | BackgroundError::Corrupt(reason) | BackgroundError::Failed(reason),
+            ) if began.elapsed() >= STALL_MAX => Err(Error { operation, family: "all", reason }),
             _ => Ok(()),
         }
     }
@@ -417,13 +415,13 @@ impl Backend {
     }
 
     /// The current error of background flushes and compactions, if any.
-    pub fn trouble(&self) -> Option<Trouble> {
+    pub fn trouble(&self) -> Option<BackgroundError> {
         self.database.tuning.troubles().current()
     }
 
     /// Whether writes are stalled until space is freed, because both the disk and the memtables are full.
     pub fn is_stuck(&self) -> bool {
-        matches!(self.trouble(), Some(Trouble::Full(_))) && self.unflushed_part() >= 1.0
+        matches!(self.trouble(), Some(BackgroundError::Full(_))) && self.unflushed_part() >= 1.0
     }
 
     /// Free bytes on the database's volume; `u64::MAX` if the system does not report them.
@@ -432,7 +430,7 @@ impl Backend {
     }
 
     /// A handle to the background error that does not keep the database open.
-    pub fn troubles(&self) -> Troubles {
+    pub fn troubles(&self) -> BackgroundErrors {
         self.database.tuning.troubles().clone()
     }
 
@@ -459,7 +457,7 @@ impl Backend {
         fail::fail_point!("backend::before_flush");
         let mut room = self.free_bytes();
         self.begin_flush()?;
-        self.database.order_merges(merges::BASE_BYTES);
+        self.database.order_merges(l0_trigger::BASE_BYTES);
         let mut began = Instant::now();
         let mut looked = began;
         // During a burst there is always an immutable memtable, so the flush also counts as done once the disk has a later log index. The loop is bounded by
@@ -475,7 +473,7 @@ impl Backend {
                 looked = Instant::now();
                 let free = self.free_bytes();
                 // Each attempt seals the active memtable, and the number of memtables is limited.
-                if matches!(trouble, Trouble::Full(_)) && free <= room && began.elapsed() < FLUSH_RETRY_FULL {
+                if matches!(trouble, BackgroundError::Full(_)) && free <= room && began.elapsed() < FLUSH_RETRY_FULL {
                     self.database.tuning.troubles().lasts();
                 } else {
                     self.begin_flush()?;
@@ -564,9 +562,9 @@ impl Backend {
         self.database.rocks.compact_range_cf_opt(handle, None::<&[u8]>, None::<&[u8]>, &options);
         match self.trouble() {
             None => Ok(()),
-            Some(Trouble::Full(reason) | Trouble::Corrupt(reason) | Trouble::Failed(reason)) => {
-                Err(Error { operation: "compaction", family: family.name(), reason })
-            }
+            Some(
+                BackgroundError::Full(reason) | BackgroundError::Corrupt(reason) | BackgroundError::Failed(reason),
+            ) => Err(Error { operation: "compaction", family: family.name(), reason }),
         }
     }
 

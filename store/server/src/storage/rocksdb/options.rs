@@ -6,8 +6,8 @@ use std::thread::Builder;
 use quorate_core::backend::Family;
 use rocksdb::{BlockBasedIndexType, BlockBasedOptions, Cache, DBCompressionType, Env, WriteBufferManager};
 
-use super::merges;
-use super::trouble::Troubles;
+use super::background_error::BackgroundErrors;
+use super::l0_trigger;
 use crate::sys::sched::on_thread_with_lower_priority;
 use crate::sys::{fd_limit, memory};
 
@@ -25,7 +25,7 @@ pub struct Options {
 const MEMORY_BYTES_MIN: usize = 16 << 20;
 
 /// Writes stall while unflushed data fills the memory budget, or a column family has this many immutable memtables or
-/// L0 files. `raft/apply/pace` throttles writers earlier. RocksDB could throttle too, but it counts a rejected write as if
+/// L0 files. `raft/apply/backpressure` throttles writers earlier. RocksDB could throttle too, but it counts a rejected write as if
 /// it had been accepted.
 pub(super) const MEMTABLES_MAX: i32 = 8;
 pub(super) const LEVEL0_FILES_MAX: i32 = 64;
@@ -83,7 +83,7 @@ pub(super) struct Tuning {
     cache: Cache,
     memtables: WriteBufferManager,
     environment: Env,
-    troubles: Troubles,
+    troubles: BackgroundErrors,
 }
 
 impl Tuning {
@@ -95,7 +95,7 @@ impl Tuning {
         let memtables =
             WriteBufferManager::new_write_buffer_manager_with_cache(options.memory_bytes / 2, false, cache.clone());
         let environment = Env::new().expect("the default environment is a static of RocksDB");
-        Tuning { options, cache, memtables, environment, troubles: Troubles::default() }
+        Tuning { options, cache, memtables, environment, troubles: BackgroundErrors::default() }
     }
 
     /// Starts the flush and compaction threads. They are process-wide, so only the active database may call this.
@@ -112,7 +112,7 @@ impl Tuning {
         Ok(())
     }
 
-    pub fn troubles(&self) -> &Troubles {
+    pub fn troubles(&self) -> &BackgroundErrors {
         &self.troubles
     }
 
@@ -169,8 +169,8 @@ impl Tuning {
         let mut options = text.expect("this version of RocksDB supports the option");
         options.set_write_buffer_size(self.write_buffer_bytes(family));
         options.set_max_write_buffer_number(ROCKSDB_MEMTABLES_MAX);
-        options.set_level_zero_file_num_compaction_trigger(merges::FILES_USUAL);
-        options.set_max_bytes_for_level_base(merges::BASE_BYTES);
+        options.set_level_zero_file_num_compaction_trigger(l0_trigger::FILES_USUAL);
+        options.set_max_bytes_for_level_base(l0_trigger::BASE_BYTES);
         options.set_level_zero_slowdown_writes_trigger(LEVEL0_FILES_MAX);
         options.set_level_zero_stop_writes_trigger(LEVEL0_FILES_MAX);
         // No limit: a database of hundreds of gigabytes may legitimately have that much pending compaction.

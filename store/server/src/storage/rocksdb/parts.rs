@@ -11,7 +11,7 @@ use quorate_core::apply::Unfinished;
 use quorate_core::backend::Error;
 
 use super::pinned::Pinned;
-use super::{Backend, OpenError, Trouble, WRITE_AGAIN};
+use super::{Backend, BackgroundError, OpenError, WRITE_RETRY_INTERVAL};
 
 /// The number of key changes rolled back in one batch.
 const ROLLBACK_BATCH_KEYS: usize = 4_096;
@@ -86,7 +86,7 @@ impl Backend {
         let add = |claims: i64| (claims != WRITTEN).then_some(claims + 1);
         while claims.fetch_update(Ordering::SeqCst, Ordering::SeqCst, add).is_err() {
             self.fail_if_abandoned("checkpoint")?;
-            std::thread::sleep(WRITE_AGAIN);
+            std::thread::sleep(WRITE_RETRY_INTERVAL);
         }
         Ok(Whole(claims))
     }
@@ -106,11 +106,11 @@ impl Backend {
         while let Some(batch) = unfinished.take_back(&self.live(), ROLLBACK_BATCH_KEYS).map_err(damaged)? {
             let mut tried = Instant::now();
             while !self.try_write(&batch)? {
-                if let Some(Trouble::Full(reason)) = self.trouble() {
+                if let Some(BackgroundError::Full(reason)) = self.trouble() {
                     return Err(OpenError::NoSpace { path: path.to_owned(), reason });
                 }
                 self.flush_again(&mut tried)?;
-                std::thread::sleep(WRITE_AGAIN);
+                std::thread::sleep(WRITE_RETRY_INTERVAL);
             }
             batches += 1;
         }

@@ -61,7 +61,7 @@ fn a_column_family_with_a_backlog_has_a_higher_l0_trigger_until_it_has_caught_up
     };
     let behind: Vec<u64> = (1..=6).map(|index| unmerged_after(index, 1)).collect();
     assert_eq!(behind, [1, 2, 3, 4, 5, 6]);
-    assert!(unmerged_after(7, merges::BASE_BYTES) <= 1);
+    assert!(unmerged_after(7, l0_trigger::BASE_BYTES) <= 1);
 }
 
 /// Startup reads the whole MANIFEST, and a snapshot copies it.

@@ -14,8 +14,8 @@ use super::*;
 use crate::storage::datadir::Directory;
 use crate::storage::wal::Wal;
 
-const DATABASE: backend::Options =
-    backend::Options { memory_bytes: 16 << 20, compaction_threads: 1, write_bytes_per_second: 1 << 30 };
+const DATABASE: crate::storage::rocksdb::Options =
+    crate::storage::rocksdb::Options { memory_bytes: 16 << 20, compaction_threads: 1, write_bytes_per_second: 1 << 30 };
 
 const TERM: u64 = 3;
 

@@ -6,7 +6,7 @@
 //! Invariant: a group is written only after the sync of the previous one has returned. After an error of a write or a sync the log accepts
 //! nothing more (`Failed`).
 
-mod gone;
+mod obsolete;
 mod open;
 mod reader;
 mod segment;
@@ -26,13 +26,13 @@ use quorate_core::wal_format::{
     self as format, Group, HINT_BYTES, Location, SEGMENT_START_BYTES, SegmentName, SegmentStart, Tail,
 };
 
-pub use gone::Gone;
+pub use obsolete::ObsoleteSegments;
 pub use open::LogState;
 pub use reader::{RaftReader, ReadError, WalReader};
-pub use spares::make_room;
+pub use spares::free_spare_segments;
 pub use volume::{share_volume, volume_bytes};
 
-use gone::Pending;
+use obsolete::Pending;
 use reader::Shared;
 use segment::SegmentFile;
 use spares::Spares;
@@ -333,7 +333,7 @@ impl Wal {
     ///
     /// # Errors
     /// A failing disk; final.
-    pub fn cut(&mut self, below: Index, wanted_from: Index) -> Result<Gone, Error> {
+    pub fn cut(&mut self, below: Index, wanted_from: Index) -> Result<ObsoleteSegments, Error> {
         self.failure()?;
         let Options { keep_bytes, keep_wanted_bytes, .. } = self.options;
         let is_released = self.shared.read().index.first() <= self.released;
@@ -376,7 +376,7 @@ impl Wal {
     }
 
     /// Recycles the oldest dropped segments as spares, as far as spares are needed. Returns the others for deletion.
-    fn discard(&mut self, dropped: Vec<Arc<SegmentFile>>) -> Result<Gone, Error> {
+    fn discard(&mut self, dropped: Vec<Arc<SegmentFile>>) -> Result<ObsoleteSegments, Error> {
         let (mut files, mut recycled) = (Vec::new(), Vec::new());
         for segment in dropped {
             let path = segment.path.clone();

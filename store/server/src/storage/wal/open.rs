@@ -13,7 +13,7 @@ use quorate_core::wal_format::{
     self as format, LogIndex, Scan, Scanned, SegmentName, SegmentStart, SnapshotMarker, TornTail,
 };
 
-use super::gone::Pending;
+use super::obsolete::Pending;
 use super::reader::{Contents, Shared};
 use super::segment::{self, SegmentFile};
 use super::spares::{Spares, classify};

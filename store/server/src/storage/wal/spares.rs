@@ -2,7 +2,6 @@
 //! the thread that syncs groups never waits for preallocation, and a full disk is detected before that thread hits it.
 
 use std::collections::VecDeque;
-use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
@@ -354,7 +353,7 @@ fn check_free_space(directory: &Path, bytes: u64, leave_bytes: u64) -> io::Resul
 ///
 /// # Errors
 /// The directory cannot be listed or changed.
-pub fn make_room(directory: &Path, needed: u64) -> io::Result<()> {
+pub fn free_spare_segments(directory: &Path, needed: u64) -> io::Result<()> {
     if !directory.exists() || check_free_space(directory, 0, needed).is_ok() {
         return Ok(());
     }

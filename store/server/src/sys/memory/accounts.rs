@@ -6,20 +6,20 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicIsize, Ordering};
 
 use super::Part;
-use crate::sys::per_thread::{Apart, PLACES, Places};
+use crate::sys::per_thread::{CachePadded, PerThread, THREAD_SLOTS};
 
 /// The unflushed changes of all accounts total at most this fraction of the budget.
 const UNFLUSHED_PART: usize = 16;
 /// Number of counters in all accounts.
-const COUNTERS: usize = PLACES * Part::ALL.len();
+const COUNTERS: usize = THREAD_SLOTS * Part::ALL.len();
 
 /// Bytes by part.
-type Counters = Apart<[AtomicIsize; Part::ALL.len()]>;
+type Counters = CachePadded<[AtomicIsize; Part::ALL.len()]>;
 
 #[derive(Debug)]
 pub(super) struct Accounts {
     totals: Arc<Counters>,
-    accounts: Places<Arc<Account>>,
+    accounts: PerThread<Arc<Account>>,
     step_bytes: usize,
 }
 
@@ -37,7 +37,7 @@ impl Accounts {
     pub fn new(bytes_max: usize) -> Accounts {
         let (totals, step_bytes) = (Arc::<Counters>::default(), bytes_max / UNFLUSHED_PART / COUNTERS);
         let account = || Arc::new(Account { unflushed: Counters::default(), totals: Arc::clone(&totals), step_bytes });
-        Accounts { accounts: Places::new(account), totals, step_bytes }
+        Accounts { accounts: PerThread::new(account), totals, step_bytes }
     }
 
     pub fn here(&self) -> &Arc<Account> {

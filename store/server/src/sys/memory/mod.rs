@@ -276,7 +276,7 @@ impl Drop for Charge {
 /// Above that, the read fails when the budget is full: unlike other work in flight, a response grows as much as its
 /// request asks for.
 #[derive(Debug)]
-pub struct Room {
+pub struct ReadAllowance {
     budget: Arc<Budget>,
     held: AtomicUsize,
     /// Created when the reader exceeds its first step.
@@ -297,9 +297,9 @@ const OTHERS_PART: usize = 16;
 /// Data that is read is held a second time while it is encoded.
 pub const HELD_TIMES: usize = 2;
 
-impl Room {
-    pub fn new(budget: &Arc<Budget>) -> Room {
-        Room {
+impl ReadAllowance {
+    pub fn new(budget: &Arc<Budget>) -> ReadAllowance {
+        ReadAllowance {
             budget: budget.clone(),
             held: AtomicUsize::new(0),
             charge: OnceLock::new(),
@@ -311,8 +311,8 @@ impl Room {
     }
 
     /// Creates another reader on the same budget.
-    pub(crate) fn fork(&self) -> Room {
-        Room::new(&self.budget)
+    pub(crate) fn fork(&self) -> ReadAllowance {
+        ReadAllowance::new(&self.budget)
     }
 
     /// Makes the read fail at its first step if large reads of its connection must wait. The caller retries it when its
@@ -331,8 +331,8 @@ impl Room {
     }
 
     /// Excludes the part of the budget that is reserved for requests.
-    pub fn for_watchers(self) -> Room {
-        Room { part: Part::Watches, ..self }
+    pub fn for_watchers(self) -> ReadAllowance {
+        ReadAllowance { part: Part::Watches, ..self }
     }
 
     /// The most that one reader may hold when the budget is otherwise unused.

@@ -45,8 +45,8 @@ fn watchers_cannot_use_the_quarter_reserved_for_requests() {
     let budget = Budget::new(64 * mib);
     let _watchers = [Part::Watches, Part::Versions].map(|part| budget.charge(part, 50 * mib));
     assert!(budget.is_short() && budget.admits());
-    let read = |room: Room| (0..100).take_while(|_| room.admits(mib)).count();
-    assert_eq!([read(Room::new(&budget)), read(Room::new(&budget).for_watchers())], [7, 2]);
+    let read = |room: ReadAllowance| (0..100).take_while(|_| room.admits(mib)).count();
+    assert_eq!([read(ReadAllowance::new(&budget)), read(ReadAllowance::new(&budget).for_watchers())], [7, 2]);
     let _requests = budget.charge(Part::Requests, 16 * mib);
     assert!(!budget.admits());
 }
@@ -55,7 +55,7 @@ fn watchers_cannot_use_the_quarter_reserved_for_requests() {
 fn memory_promised_before_a_write_is_available_when_it_is_applied() {
     let mib = 1 << 20;
     let budget = Budget::new(64 * mib);
-    let room = Room::new(&budget);
+    let room = ReadAllowance::new(&budget);
     assert!((0..30).all(|_| room.admits(mib)));
     let promised = room.promise();
     drop(room);
@@ -73,7 +73,7 @@ fn memory_promised_before_a_write_is_available_when_it_is_applied() {
 fn a_reader_may_always_hold_a_little_and_more_only_while_the_budget_is_not_full() {
     let mib = 1 << 20;
     let budget = Budget::new(64 * mib);
-    let (large, small) = (Room::new(&budget), Room::new(&budget));
+    let (large, small) = (ReadAllowance::new(&budget), ReadAllowance::new(&budget));
     assert!(small.admits(1_000));
     assert_eq!(budget.charged(Part::Answers), 0, "a small read is not charged");
     let read = (0..1_000).take_while(|_| large.admits(mib)).count();
@@ -83,7 +83,7 @@ fn a_reader_may_always_hold_a_little_and_more_only_while_the_budget_is_not_full(
     assert!(small.admits(mib) && !small.admits(2 * mib), "others still read a little");
     drop((large, small));
     assert_eq!(budget.charged(Part::Answers), 0);
-    let (_others, late) = (budget.charge(Part::Answers, 40 * mib), Room::new(&budget));
+    let (_others, late) = (budget.charge(Part::Answers, 40 * mib), ReadAllowance::new(&budget));
     assert_eq!((0..1_000).take_while(|_| late.admits(mib)).count(), 11);
     assert_eq!(late.needed(), Some(24 * mib), "it may fit when others are done");
 }

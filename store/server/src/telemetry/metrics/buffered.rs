@@ -6,10 +6,10 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use prometheus::Histogram;
 use prometheus::local::LocalHistogram;
 
-use crate::sys::per_thread::Places;
+use crate::sys::per_thread::PerThread;
 
 /// Per-thread buffers in front of a histogram.
-pub(super) struct BufferedHistogram(Places<Mutex<LocalHistogram>>);
+pub(super) struct BufferedHistogram(PerThread<Mutex<LocalHistogram>>);
 
 fn lock(slot: &Mutex<LocalHistogram>) -> MutexGuard<'_, LocalHistogram> {
     // The lock cannot be poisoned, because a panic aborts the process.
@@ -18,7 +18,7 @@ fn lock(slot: &Mutex<LocalHistogram>) -> MutexGuard<'_, LocalHistogram> {
 
 impl BufferedHistogram {
     pub fn new(histogram: &Histogram) -> BufferedHistogram {
-        BufferedHistogram(Places::new(|| Mutex::new(histogram.local())))
+        BufferedHistogram(PerThread::new(|| Mutex::new(histogram.local())))
     }
 
     pub fn observe(&self, value: f64) {

@@ -1,26 +1,16 @@
 //! Metrics of the WAL, the database and their volumes.
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;
-use prometheus::{Gauge, Histogram, HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts};
-use quorate_api::etcdserverpb::response_op::Response;
-use quorate_api::etcdserverpb::{self as pb};
-use quorate_core::apply::{Outcome, Response as Applied};
+use prometheus::{Histogram, IntCounter, IntGauge, IntGaugeVec, Opts};
 
-use super::buffered::BufferedHistogram;
 use super::registry::Registry;
-use super::requests::Clients;
-use super::requests::Outcomes;
-use super::{
-    DISTINCT, Keys, counter, counters, float_gauge, gauge, gauges, histogram, histograms, labelled_one, register,
-};
+use super::{DISTINCT, counter, gauge, histogram};
 use crate::storage::rocksdb::Metrics;
 use crate::sys::volume::Volume;
-use crate::version;
 
 /// From a millisecond to eight seconds, as etcd's disk histograms.
 pub(super) const DISK: (f64, f64, usize) = (0.001, 2.0, 14);

@@ -11,7 +11,7 @@ use prometheus::{Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterV
 
 use super::register;
 use super::registry::Registry;
-use crate::sys::per_thread::Places;
+use crate::sys::per_thread::PerThread;
 
 /// How a method streams.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -117,7 +117,7 @@ pub struct Grpc {
 pub struct Method {
     path: String,
     kind: Kind,
-    tallies: Places<Tally>,
+    tallies: PerThread<Tally>,
     started: IntCounter,
     /// By the number of the code.
     handled: [IntCounter; CODES.len()],

@@ -6,17 +6,15 @@ use std::time::{Duration, Instant};
 
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;
-use prometheus::{Gauge, Histogram, HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts};
+use prometheus::{Histogram, IntCounter, IntGauge};
 use quorate_api::etcdserverpb::response_op::Response;
 use quorate_api::etcdserverpb::{self as pb};
 use quorate_core::apply::{LeaseChange, Outcome, Response as Applied};
 
 use super::buffered::BufferedHistogram;
+use super::disk::DISK;
 use super::registry::Registry;
-use super::requests::Clients;
-use super::requests::Outcomes;
-use super::{DISTINCT, counter, counters, float_gauge, gauge, gauges, histogram, histograms, labelled_one, register};
-use crate::version;
+use super::{DISTINCT, counter, gauge, histogram, register};
 
 /// The key space. Counters are updated as operations execute; gauges are set at scrape time.
 pub struct Mvcc {

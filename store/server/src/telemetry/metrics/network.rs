@@ -1,23 +1,16 @@
 //! Metrics of the traffic with clients and peers, including Raft snapshots.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use prometheus::{Gauge, Histogram, HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts};
-use quorate_api::etcdserverpb::response_op::Response;
-use quorate_api::etcdserverpb::{self as pb};
-use quorate_core::apply::{Outcome, Response as Applied};
+use prometheus::{Histogram, HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec};
 use quorate_core::log::MemberId;
 
-use super::buffered::BufferedHistogram;
 use super::disk::DISK;
 use super::registry::Registry;
-use super::requests::Clients;
-use super::requests::Outcomes;
-use super::{Keys, counter, counters, float_gauge, gauge, gauges, histogram, histograms, labelled_one, register};
+use super::{counter, counters, gauge, gauges, histogram, histograms};
 use crate::telemetry::link::Link;
-use crate::version;
 
 /// Client traffic; updated by the listeners. Peer traffic has separate metrics.
 pub struct Network {

@@ -163,7 +163,7 @@ mod tests {
     use prometheus::HistogramOpts;
 
     use super::*;
-    use crate::sys::per_thread::PLACES;
+    use crate::sys::per_thread::THREAD_SLOTS;
     use crate::telemetry::metrics::Metrics;
 
     #[test]
@@ -172,13 +172,13 @@ mod tests {
         let outcomes = Outcomes::default();
         for round in 1..=2 {
             std::thread::scope(|scope| {
-                for _ in 0..2 * PLACES {
+                for _ in 0..2 * THREAD_SLOTS {
                     scope.spawn(|| outcomes.observe(true, 0.5, || succeeded.clone()));
                 }
             });
             outcomes.show();
             outcomes.show();
-            let threads = round * 2 * PLACES as u64;
+            let threads = round * 2 * THREAD_SLOTS as u64;
             assert_eq!((succeeded.get_sample_count(), succeeded.get_sample_sum()), (threads, threads as f64 / 2.0));
         }
     }

@@ -1,20 +1,19 @@
 //! Metrics of Raft, leadership, limits, alarms and health checks.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use prometheus::{Gauge, Histogram, HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts};
-use quorate_api::etcdserverpb::response_op::Response;
-use quorate_api::etcdserverpb::{self as pb, AlarmMember, AlarmType};
-use quorate_core::apply::{Outcome, Response as Applied};
+use quorate_api::etcdserverpb::{AlarmMember, AlarmType};
+use quorate_core::apply::Outcome;
 use quorate_core::log::MemberId;
 
-use super::buffered::BufferedHistogram;
+use super::disk::DISK;
 use super::registry::Registry;
 use super::requests::Clients;
 use super::requests::Outcomes;
-use super::{Keys, counter, counters, float_gauge, gauge, gauges, histogram, histograms, labelled_one, register};
+use super::{counter, counters, float_gauge, gauge, gauges, histograms, labelled_one, register};
 use crate::version;
 
 /// From a tenth of a millisecond to 52 s, as etcd's apply histograms.

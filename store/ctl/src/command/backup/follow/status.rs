@@ -16,7 +16,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use jiff::Timestamp;
 use quorate_api::admin::StateBegin;
-use quorate_backup::Place;
+use quorate_backup::Destination;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -56,7 +56,7 @@ pub async fn listen(address: &str) -> io::Result<TcpListener> {
 
 /// Keeps the inventory in the status current until the process exits. `cluster` identifies the followed cluster, once it has responded.
 pub(super) async fn list_backups(
-    place: Arc<Place>,
+    place: Arc<Destination>,
     shared: SharedLag,
     mut cluster: watch::Receiver<Option<StateBegin>>,
 ) {

@@ -6,12 +6,13 @@ use std::time::Duration;
 use jiff::Timestamp;
 use quorate_api::admin::state_block::Content;
 use quorate_api::admin::{ChangeBatch, Position, StateBegin, StateBlock};
+use quorate_api::backup::FailureReason;
 use quorate_backup::changes::merge::{delete_replaced, merge};
 use quorate_backup::changes::segment::Builder;
 use quorate_backup::changes::ship::{Lookup, Resume, audit, newest_backup, rolled_back};
 use quorate_backup::changes::timeline::Head;
 use quorate_backup::history::{archive_of, enter, note_disk};
-use quorate_backup::owner::{Sign, refuse_other};
+use quorate_backup::owner::{Heartbeat, check_ownership};
 use quorate_backup::{Archive, Error as Backup};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -22,7 +23,7 @@ use super::{
     shutdown_requested,
 };
 use crate::Error;
-use crate::client::{Client, may_pass, reconnect};
+use crate::client::{Client, is_transient, reconnect};
 use crate::command::backup::changes::{self, is_diverged, lookup};
 use crate::command::backup::create::{back_up, state};
 
@@ -51,7 +52,7 @@ impl Follower {
         }
         if !is_restorable {
             // The log of a cluster without a backup in the destination would never be pruned.
-            refuse_other(place, begin, None).await?;
+            check_ownership(place, begin, None).await?;
         }
         enter(&archive, begin).await?;
         if !is_restorable {
@@ -63,7 +64,7 @@ impl Follower {
         eprintln!("Following cluster {} from revision {after} on, timeline {}", archive.cluster(), head.timeline.id);
         *has_begun = true;
         let (stored, heads) = watch::channel(head);
-        let (sign, is_backed_up) = (Sign::new(&archive)?, Cell::new(is_restorable));
+        let (sign, is_backed_up) = (Heartbeat::new(&archive)?, Cell::new(is_restorable));
         let polling = poll_revision(self.client.clone(), self.options.clone(), self.shared.clone(), self.is_watched);
         let maintenance = async {
             let (heads, merges) = (store_heads(&archive, heads.clone()), merge_segments(&archive, head));
@@ -129,11 +130,11 @@ impl Follower {
                 Err(Error::Rpc(status)) if is_diverged(&status) => {
                     return Err(rolled_back(&self.place, builder.committed().into()).into());
                 }
-                Err(Error::Rpc(status)) if may_pass(&status) || status.code() == Code::ResourceExhausted => {
+                Err(Error::Rpc(status)) if is_transient(&status) || status.code() == Code::ResourceExhausted => {
                     if *ends.borrow() {
                         break;
                     }
-                    self.shared.lag().failed("NoAnswer", status.message());
+                    self.shared.lag().failed(FailureReason::NoAnswer, status.message());
                     sleep(PAUSE).await;
                     reconnect(&mut client, &mut options).await;
                 }

@@ -1,7 +1,7 @@
 //! The Watch service. Responses are encoded by hand, because an event is encoded once and shared by all the streams
 //! that receive it (`answers`). tonic decodes the requests.
 
-mod answers;
+mod responses;
 
 use std::convert::Infallible;
 use std::task::{Context, Poll};
@@ -22,7 +22,7 @@ use tonic::codec::{BufferSettings, CompressionEncoding, DecodeBuf, Decoder};
 use tonic::server::NamedService;
 use tonic::{Request, Status, Streaming};
 
-use self::answers::Answers;
+use self::responses::Answers;
 use super::bounded::message_bytes_max;
 use super::{GZIP, leader_loss};
 use crate::state::auth::Credentials;

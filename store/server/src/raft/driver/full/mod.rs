@@ -20,7 +20,7 @@ use super::{Fatal, Loop};
 use crate::peer::inbox::LogShortage;
 use crate::state::store::DiskFull;
 use crate::storage::datadir::Directory;
-use crate::storage::rocksdb::{self, Trouble};
+use crate::storage::rocksdb::{self, BackgroundError};
 use others::Others;
 
 /// How long this member waits before it proposes again to disarm its alarm.
@@ -154,13 +154,13 @@ impl Loop {
     fn database_shortage(&self) -> Result<Option<String>, Fatal> {
         match self.driver.troubles.current() {
             None => Ok(None),
-            Some(Trouble::Full(reason)) => Ok(Some(format!("the database cannot write: {reason}"))),
+            Some(BackgroundError::Full(reason)) => Ok(Some(format!("the database cannot write: {reason}"))),
             // The repair replaces this database. Until then the member serves no data and compacts nothing.
-            Some(Trouble::Corrupt(reason)) => {
+            Some(BackgroundError::Corrupt(reason)) => {
                 self.store.clone().report_damage(&reason);
                 Ok(None)
             }
-            Some(Trouble::Failed(reason)) => {
+            Some(BackgroundError::Failed(reason)) => {
                 let remedy = rocksdb::remedy(&reason);
                 // RocksDB does not name the file when the sync of a directory fails.
                 let database = self.store.backend();
@@ -274,7 +274,7 @@ impl Loop {
             );
         }
         self.full.raised = raised;
-        self.full.mark.want(raised, &self.driver.directory, &self.store.runtime());
+        self.full.mark.want(raised, &self.driver.directory, self.store.runtime());
     }
 
     fn disk_changed(&mut self, was_full: bool) {

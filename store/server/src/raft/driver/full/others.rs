@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use quorate_core::log::MemberId;
-use quorate_core::membership::{Membership, OthersRoom};
+use quorate_core::membership::{Membership, PeerSpacePoll};
 
 use crate::peer::{Call, Reply};
 use crate::state::store::Store;
@@ -20,11 +20,11 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// The responses since the disk became full.
 #[derive(Debug, Default)]
 pub(super) struct Others {
-    heard: Arc<Mutex<OthersRoom>>,
+    heard: Arc<Mutex<PeerSpacePoll>>,
     asked: Option<Instant>,
 }
 
-fn lock(heard: &Mutex<OthersRoom>) -> MutexGuard<'_, OthersRoom> {
+fn lock(heard: &Mutex<PeerSpacePoll>) -> MutexGuard<'_, PeerSpacePoll> {
     heard.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -62,7 +62,7 @@ impl Others {
     }
 }
 
-async fn ask_one(store: &Store, id: MemberId, heard: &Mutex<OthersRoom>) {
+async fn ask_one(store: &Store, id: MemberId, heard: &Mutex<PeerSpacePoll>) {
     if let Ok(Reply::DiskRoom(room)) = store.peers().call(id, Call::DiskRoom, CALL_TIMEOUT).await {
         lock(heard).answered(id, room);
     }

@@ -20,7 +20,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
 use crate::state::watch::{Counts, Responses, Settings, Source, WatchHub};
-use crate::sys::memory::{Budget, Room};
+use crate::sys::memory::{Budget, ReadAllowance};
 use crate::telemetry::metrics::Metrics;
 
 /// Nothing in these tests is slow, so anything that takes longer has failed.
@@ -35,7 +35,7 @@ pub struct Store {
 }
 
 /// A snapshot of the rows, the memory allowance for reading them, and the threads that have read them.
-pub struct Rows(Memory, Room, Arc<Mutex<HashSet<ThreadId>>>);
+pub struct Rows(Memory, ReadAllowance, Arc<Mutex<HashSet<ThreadId>>>);
 
 impl View for Rows {
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, backend::Error> {
@@ -67,7 +67,7 @@ impl Source for Store {
 
     fn view(&self) -> Result<(Rows, mvcc::State), Error> {
         let state = self.state.lock().unwrap();
-        let rows = Rows(state.rows.clone(), Room::new(&self.budget).for_watchers(), self.readers.clone());
+        let rows = Rows(state.rows.clone(), ReadAllowance::new(&self.budget).for_watchers(), self.readers.clone());
         Ok((rows, state.machine.state()))
     }
 

@@ -450,7 +450,7 @@ async fn settle() {
 async fn await_debounce() {
     settle().await;
     // This timer is set after the stream's and in the same runtime, so it never ends before it.
-    tokio::time::sleep(super::lull::LULL).await;
+    tokio::time::sleep(super::debounce::DEBOUNCE_INTERVAL).await;
     settle().await;
 }
 

@@ -1,6 +1,7 @@
 //! Tests the log in a real directory: reopening, new segments, recycling, torn and corrupt files, and readers during writes.
 
 mod folios;
+#[cfg(feature = "system-tests")]
 mod full;
 
 use std::os::unix::fs::{FileExt, MetadataExt};

@@ -1,0 +1,25 @@
+//! Starts Quorate and etcd members as child processes of a test. Every function panics on failure, and a member that does
+//! not become ready shows its log.
+//!
+//! - [`Server`] is one Quorate or etcd member that is ready when it is created, for tests of its responses.
+//! - [`Cluster`] is a static cluster that is ready when it is created. Its members can be killed, paused and restarted.
+//! - [`Member`] has an admin listener and is started by the test, for tests of bootstrap, membership and recovery.
+
+mod cluster;
+mod flags;
+mod member;
+mod paths;
+mod ports;
+mod process;
+mod server;
+mod small_disk;
+
+pub use cluster::Cluster;
+pub use flags::{PEER, STEADY, single_member_flags};
+pub use member::{Member, authorized};
+pub use paths::{binary, cached, etcd_path, quorate_path, repository, target_tmpdir, tool_path};
+pub use ports::{Port, free_address, free_port};
+pub use process::{PATIENCE, Process};
+pub use quorate_harness::member_flags;
+pub use server::Server;
+pub use small_disk::SmallDisk;

@@ -1,0 +1,64 @@
+//! A child process that does not outlive its test.
+
+use std::ops::{Deref, DerefMut};
+use std::process::{Child, Command};
+use std::time::Duration;
+
+use nix::sys::signal::Signal;
+use nix::unistd::Pid;
+
+/// Startup, an election and replay together take far less, even on a machine that is ten times slower than usual.
+pub const PATIENCE: Duration = Duration::from_secs(180);
+/// Quorate and etcd log this when they start to serve.
+pub(crate) const READY: &str = "ready to serve client requests";
+
+/// A [`Child`] that is killed when this value is dropped. In a struct, declare it before the directory that it writes to.
+pub struct Process(Child);
+
+impl Process {
+    /// Starts the command.
+    #[track_caller]
+    pub fn spawn(command: &mut Command) -> Process {
+        match command.spawn() {
+            Ok(child) => Process(child),
+            Err(error) => panic!("cannot start {command:?}: {error}"),
+        }
+    }
+
+    /// Sends SIGKILL, and waits until the process has exited.
+    pub fn kill(&mut self) {
+        self.0.kill().expect("a child can be killed");
+        self.exit_code();
+    }
+
+    /// Sends a signal. After SIGSTOP, waits until all threads have stopped.
+    pub fn signal(&self, signal: Signal) {
+        quorate_harness::signal(Pid::from_raw(self.id().cast_signed()), signal).expect("the process takes the signal");
+    }
+
+    /// Waits until the process exits. Returns `None` if a signal killed it.
+    pub fn exit_code(&mut self) -> Option<i32> {
+        self.0.wait().expect("a child can be awaited").code()
+    }
+}
+
+impl Deref for Process {
+    type Target = Child;
+
+    fn deref(&self) -> &Child {
+        &self.0
+    }
+}
+
+impl DerefMut for Process {
+    fn deref_mut(&mut self) -> &mut Child {
+        &mut self.0
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}

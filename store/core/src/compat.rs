@@ -1,0 +1,47 @@
+//! Former names and paths of public items, so that code written for earlier releases still compiles. Code in this
+//! repository does not use them.
+
+/// Re-exported by `apply`.
+pub(crate) mod in_apply {
+    pub use crate::apply::TurnMemoryLimits as Holds;
+    pub use crate::apply::admit_response as admit_answer;
+}
+
+/// Re-exported by `feature`.
+pub(crate) mod in_feature {
+    pub use crate::feature::BASE_LEVEL as FOUNDING;
+}
+
+/// Re-exported by `integrity`.
+pub(crate) mod in_integrity {
+    pub use crate::integrity::CLUSTER_WIDE_ALARM_ID as NOBODY;
+    pub use crate::integrity::CorruptionReport as Confession;
+}
+
+/// Re-exported by `membership`.
+pub(crate) mod in_membership {
+    pub use crate::membership::BootstrapIds as Founding;
+    pub use crate::membership::DiskSpaceReport as DiskRoom;
+    pub use crate::membership::PeerAnnouncement as Word;
+    pub use crate::membership::PeerConnections as Lines;
+    pub use crate::membership::PeerSpacePoll as OthersRoom;
+    pub use crate::membership::ResponderState as Answering;
+    pub use crate::membership::SpaceResponder as RoomAnswers;
+}
+
+/// Re-exported by `mvcc`.
+pub(crate) mod in_mvcc {
+    pub use crate::mvcc::CompactionHashes as Witness;
+}
+
+/// Re-exported by `replica`.
+pub(crate) mod in_replica {
+    pub use crate::replica::bootstrap_entry_data as founding_entry_data;
+}
+
+/// Re-exported by `watch`.
+pub(crate) mod in_watch {
+    pub use crate::watch::DispatchBatch as Look;
+    pub use crate::watch::EventChunk as Stretch;
+    pub use crate::watch::EventChunkCache as Stretches;
+}

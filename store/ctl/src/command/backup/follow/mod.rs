@@ -1,0 +1,559 @@
+//! `backup follow`: continuous backup. Uploads every change soon after it is committed, which enables point-in-time
+//! recovery.
+//!
+//! [`timeline`] reads the members' change log. Below feature level 6 there is none, and this file assembles the legacy
+//! log from a watch on all keys. A slow or unreachable destination delays only the log, because the member keeps the
+//! missing changes until they are compacted. [`lag`] tracks how far the destination is behind, and [`status`] reports
+//! that.
+
+mod lag;
+mod status;
+mod timeline;
+
+use std::cell::Cell;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::TryStreamExt;
+use jiff::Timestamp;
+use quorate_api::Error as Api;
+use quorate_api::admin::StateBegin;
+use quorate_api::admin::state_block::Content;
+use quorate_api::backup::FailureReason;
+use quorate_api::etcdserverpb::{RangeRequest, WatchResponse};
+use quorate_backup::follow::{Change, Shipper, check_no_gap, reached};
+use quorate_backup::history::{archive_of, enter, note_disk};
+use quorate_backup::log::SmallBuckets;
+use quorate_backup::owner::{Heartbeat, check_ownership};
+use quorate_backup::{Archive, Destination, Error as Backup, Key, destination};
+use tokio::sync::{mpsc, watch};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tonic::{Code, Status};
+
+use super::create::{back_up, state};
+use super::{Context, connect, opened, report};
+use crate::Error;
+use crate::client::events::Events;
+use crate::client::{self, Client, Options, is_transient, reconnect};
+use crate::command::signals::Signals;
+use crate::flags::{Flag, Kind, flag};
+use status::SharedLag;
+
+const INTERVAL: Flag = flag("interval", Kind::Duration(2), "how long to batch changes before uploading them");
+
+const STATUS_ADDRESS: Flag = flag(
+    "status-address",
+    Kind::Text(""),
+    "report the backup lag at /status, /metrics and /readyz on this HTTP address, such as 127.0.0.1:2381",
+);
+const SUPERVISED: Flag = flag(
+    "supervised",
+    Kind::Bool(false),
+    "exit when the destination rejects the credentials, so that a supervisor can restart with new ones; retry all transient errors",
+);
+
+pub const FLAGS: &[Flag] = &[INTERVAL, STATUS_ADDRESS, SUPERVISED];
+
+pub const DETAILS: &str = "\
+Uploads every change, which enables point-in-time recovery with `backup restore`. Run it continuously, in addition to a scheduled `backup create`.
+The RPO is normally a few seconds, and grows while the destination is slow or unavailable.
+It takes a backup if there is none to resume from, or if changes were compacted before it read them. Running two instances is safe.
+On SIGTERM or SIGINT, it uploads the pending changes and exits.";
+
+/// Maximum size of the changes in one segment.
+const SEGMENT_BYTES_MAX: usize = 4 << 20;
+/// Minimum batching time, however long the changes have already waited. Otherwise a slow destination would get many
+/// small objects.
+const COLLECTED_MIN: Duration = Duration::from_secs(1);
+/// If a slow destination keeps the watch from being read for this long, the changes committed in that time count as
+/// late.
+const UNREAD_MAX: Duration = Duration::from_secs(5);
+/// Capacity of the queue of watch responses. When it is full, backpressure makes the member wait.
+const WAITING_MAX: usize = 4;
+/// Delay before retrying a member that does not respond.
+const PAUSE: Duration = Duration::from_millis(200);
+/// Delay before restarting after an error.
+const RESTART_DELAY: Duration = Duration::from_secs(2);
+/// Interval between checks of leases and users while no key changes. They are also checked with every batch of key
+/// changes.
+const IDLE: Duration = Duration::from_secs(5);
+/// How long key changes wait for the matching leases and users. A cluster that has just failed no longer sends them.
+const SMALL_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long an exiting process waits for the cluster's newest revision. The cluster may be shutting down too.
+const LAST_REVISION_TIMEOUT: Duration = Duration::from_secs(3);
+/// Minimum interval between identical messages, so that a long outage does not fill a log.
+const LOG_INTERVAL: Duration = Duration::from_secs(600);
+/// Interval and timeout for polling the cluster's newest revision.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+const POLL_TIMEOUT: Duration = Duration::from_secs(5);
+/// Interval between checks that the destination still has the stored objects. Each check lists the log since the last
+/// backup, and buckets charge for that.
+const AUDIT_INTERVAL: Duration = Duration::from_secs(300);
+/// Time allowed for uploading the last changes before exiting. The grace periods of Kubernetes and systemd are longer.
+/// The next `follow` uploads any remaining changes.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(25);
+
+struct Follower {
+    options: Options,
+    client: Client,
+    place: Arc<Destination>,
+    key: Option<Key>,
+    interval: Duration,
+    is_supervised: bool,
+    shared: SharedLag,
+    /// Whether the status endpoint is enabled.
+    is_watched: bool,
+    /// Whether shutdown has been requested.
+    ends: watch::Receiver<bool>,
+    /// Identifies the followed cluster to the task that lists the backups.
+    cluster: watch::Sender<Option<StateBegin>>,
+}
+
+/// The state of a cluster apart from its keys.
+struct State {
+    begin: StateBegin,
+    small: SmallBuckets,
+}
+
+pub async fn run(context: &Context) -> Result<(), Error> {
+    let (place, key) = opened(context)?;
+    let (parsed, shared) = (&context.parsed, SharedLag::default());
+    let address = parsed.text(&STATUS_ADDRESS);
+    let is_watched = !address.is_empty();
+    let cluster = watch::Sender::new(None);
+    if is_watched {
+        tokio::spawn(status::serve(status::listen(address).await?, shared.clone()));
+        tokio::spawn(status::list_backups(place.clone(), shared.clone(), cluster.subscribe()));
+    }
+    let options = context.settings.client.clone();
+    let mut signals = Signals::listen()?;
+    let client = tokio::select! {
+        client = connect(&options, Instant::now() + context.settings.command_timeout) => client?,
+        () = signals.received() => return Err(Error::Interrupted),
+    };
+    let (interval, is_supervised) = (parsed.duration(&INTERVAL), parsed.bool(&SUPERVISED));
+    let (end, ends) = watch::channel(false);
+    let follower = Follower { options, client, place, key, interval, is_supervised, shared, is_watched, ends, cluster };
+    let mut following = pin!(follower.run());
+    tokio::select! {
+        ended = &mut following => return ended,
+        () = signals.received() => {}
+    }
+    // The follower itself is the receiver.
+    let _ = end.send(true);
+    tokio::select! {
+        ended = timeout(SHUTDOWN_TIMEOUT, &mut following) => ended.unwrap_or(Err(Error::NotShipped)),
+        () = signals.received() => Err(Error::NotShipped),
+    }
+}
+
+/// Whether another attempt may succeed, perhaps with another member.
+fn is_retryable(error: &Error, has_user: bool) -> bool {
+    match error {
+        // Authentication was disabled when the process started.
+        Error::Rpc(status) if status.message() == Api::UserEmpty.message() => has_user,
+        // A restarted member no longer knows our token, and cancels the watch. If one member's data is corrupt, another
+        // member may work.
+        Error::Rpc(status) => {
+            is_transient(status) || matches!(status.code(), Code::Unauthenticated | Code::Cancelled | Code::DataLoss)
+        }
+        Error::Backup(error) => {
+            matches!(
+                error,
+                Backup::Place(_)
+                    | Backup::Source(_)
+                    | Backup::Unfinished
+                    | Backup::Vanished { .. }
+                    | Backup::Gap { .. }
+                    | Backup::StreamHash { .. }
+            )
+        }
+        // The other cluster gets its own archive.
+        Error::OtherCluster | Error::TimelineEnded => true,
+        _ => false,
+    }
+}
+
+/// Whether other credentials would help.
+fn is_refusal(error: &Backup) -> bool {
+    matches!(error, Backup::Place(destination::Error::Refused { .. }))
+}
+
+impl Follower {
+    /// Runs until shutdown is requested: the log must continue after any outage.
+    async fn run(mut self) -> Result<(), Error> {
+        let (mut resumes, mut has_begun) = (true, self.is_supervised);
+        loop {
+            match self.follow(resumes, &mut has_begun).await {
+                Err(Error::Rpc(status)) if status.code() == Code::OutOfRange => {
+                    eprintln!("Changes were compacted before they could be read: restarting with another backup");
+                    resumes = false;
+                }
+                Err(Error::Backup(error @ Backup::EntryTooLarge { .. })) => {
+                    eprintln!("Restarting with another backup: {error}");
+                    resumes = false;
+                }
+                Err(Error::Backup(error)) if self.is_supervised && is_refusal(&error) => return Err(error.into()),
+                // Without a supervisor, a failure at startup is fatal, so that the user can correct it.
+                Err(error) if has_begun && is_retryable(&error, self.options.credentials.is_some()) => {
+                    eprintln!("Restarting: {error}");
+                    if matches!(error, Error::Backup(Backup::Gap { .. })) {
+                        self.shared.lag().lost();
+                    }
+                    self.shared.lag().failed(report::reason(&error), &error.to_string());
+                    sleep(RESTART_DELAY).await;
+                    self.log_in().await?;
+                    resumes = true;
+                }
+                ended => return ended,
+            }
+        }
+    }
+
+    /// Resumes where the archive ends, or starts with a backup.
+    async fn follow(&mut self, resumes: bool, has_begun: &mut bool) -> Result<(), Error> {
+        let state = self.state().await?;
+        let (now, time) = (state.begin.revision, Timestamp::now());
+        self.shared.lag().found(now);
+        self.cluster.send_replace(Some(state.begin.clone()));
+        if state.begin.position.is_some() {
+            return self.follow_timeline(&state.begin, resumes, has_begun).await;
+        }
+        let archive = archive_of(&self.place, self.key.as_ref(), &state.begin, time).await?;
+        let reached = if resumes { reached(&archive).await? } else { None };
+        if reached.is_none() {
+            // Check before shipping anything: the log of a cluster without a backup in the destination would never be
+            // pruned.
+            check_ownership(&self.place, &state.begin, None).await?;
+        }
+        enter(&archive, &state.begin).await?;
+        // Another `follow` may be ahead by now.
+        let after = reached.map_or(now, |reached| reached.min(now));
+        self.shared.lag().begin(after, reached.is_some());
+        // After an outage, the cluster is ahead of the log.
+        self.shared.lag().found(now);
+        if let Some(reached) = reached
+            && let Some(last) = Change::last(&archive, reached).await?
+        {
+            reject_diverged_history(&self.client, self.place.url(), &last).await?;
+        }
+        eprintln!("Following cluster {} from revision {after} on", archive.cluster());
+        *has_begun = true;
+        let mut shipper = Shipper::new(archive.clone(), after);
+        let merger = shipper.merger();
+        let (client, place, key, shared) =
+            (self.client.clone(), self.place.clone(), self.key.clone(), self.shared.clone());
+        let options = self.options.clone();
+        let polling = poll_revision(client.clone(), options.clone(), shared.clone(), self.is_watched);
+        // Segments that are unmerged at exit are merged by the next `follow`.
+        let sign = Heartbeat::new(&archive)?;
+        let background = async { tokio::join!(polling, merger.run(), sign.renew()) };
+        // Take the backup concurrently with shipping, because the log needs a backup to start from.
+        let is_backed_up = Cell::new(false);
+        let begin = async {
+            let mut revision = reached.unwrap_or(0);
+            while revision < after {
+                let created = back_up((&client, &options), &place, key.as_ref(), None).await?;
+                eprintln!("Made backup {}", created.name);
+                revision = created.manifest.revision;
+            }
+            is_backed_up.set(true);
+            shared.lag().backed_up();
+            Err::<(), Error>(loss(&archive, &shared).await.into())
+        };
+        let shipped = tokio::select! {
+            shipped = self.ship(&archive, shipper, state) => shipped,
+            failed = begin => failed,
+            // These tasks never finish.
+            _ = background => Ok(()),
+        };
+        sign.remove().await;
+        // Without an earlier backup the log is useless.
+        if is_backed_up.get() { shipped } else { shipped.and(Err(Error::NotShipped)) }
+    }
+
+    /// Ships the changes after the shipper's revision, until the member no longer has the next ones.
+    async fn ship(&mut self, archive: &Archive, mut shipper: Shipper, mut known: State) -> Result<(), Error> {
+        let all = || Bytes::from_static(&[0]);
+        let mut watch = Events::new(&self.client, &self.options, all(), all(), shipper.last() + 1);
+        let (sender, mut waiting) = mpsc::channel(WAITING_MAX);
+        let (client, url) = (self.client.clone(), self.place.url().to_owned());
+        let read = async move {
+            // The last change, and the number of the stream that delivered it.
+            let mut last: Option<(u64, Change)> = None;
+            loop {
+                let mut next = watch.next().await.map_err(Error::from);
+                if let Some((_, change)) = last.as_ref().filter(|(stream, _)| next.is_ok() && *stream != watch.stream())
+                    && let Err(error) = reject_diverged_history(&client, &url, change).await
+                {
+                    next = Err(error);
+                }
+                let (heard, is_over) = (Instant::now(), next.is_err());
+                let next = next.map(|response| {
+                    last = response.events.last().and_then(Change::of).map(|change| (watch.stream(), change));
+                    Received { at: Timestamp::now(), is_late: watch.is_late(&response), response }
+                });
+                if sender.send((heard, next)).await.is_err() || is_over {
+                    break;
+                }
+                if heard.elapsed() >= UNREAD_MAX {
+                    watch.reopen();
+                }
+            }
+            // The writer still stores the queued changes, and then returns.
+            drop(sender);
+            std::future::pending::<()>().await;
+        };
+        let mut ends = self.ends.clone();
+        let (shared, is_supervised) = (self.shared.clone(), self.is_supervised);
+        let write = async {
+            // The last revision to wait for.
+            let mut last: Option<i64> = None;
+            loop {
+                let first = tokio::select! {
+                    () = shutdown_requested(&mut ends), if last.is_none() => {
+                        last = Some(0);
+                        if let Ok(Ok(state)) = timeout(LAST_REVISION_TIMEOUT, self.state()).await
+                            && is_same(&known.begin, &state.begin, shipper.last())
+                        {
+                            last = Some(state.begin.revision);
+                            known = state;
+                        }
+                        continue;
+                    }
+                    first = timeout(IDLE, waiting.recv()), if last.is_none_or(|last| shipper.last() < last) => first,
+                    else => {
+                        if has_small_changes_only(&shipper, &known) {
+                            ship(&mut shipper, &known, &shared, is_supervised).await?;
+                        }
+                        eprintln!("Everything up to revision {} is shipped", shipper.last());
+                        return Ok(());
+                    }
+                };
+                let (heard, mut ended) = match first {
+                    Ok(Some((heard, first))) => (heard, take(&mut shipper, known.begin.cluster_id, first)),
+                    Ok(None) => return Ok(()),
+                    Err(_) => (Instant::now(), Ok(())),
+                };
+                // Count the interval from when the change arrived, which may have been during the previous upload.
+                let due = (heard + self.interval).max(Instant::now() + self.interval.min(COLLECTED_MIN));
+                while ended.is_ok()
+                    && !shipper.is_empty()
+                    && shipper.bytes() < SEGMENT_BYTES_MAX
+                    && last.is_none_or(|last| shipper.last() < last)
+                {
+                    let next = tokio::select! {
+                        next = timeout_at(due, waiting.recv()) => next,
+                        () = shutdown_requested(&mut ends), if last.is_none() => break,
+                    };
+                    match next {
+                        Ok(Some((_, next))) => ended = take(&mut shipper, known.begin.cluster_id, next),
+                        Ok(None) | Err(_) => break,
+                    }
+                }
+                let read = match timeout(SMALL_TIMEOUT, self.state()).await {
+                    Ok(Ok(state)) if !is_same(&known.begin, &state.begin, shipper.last()) => {
+                        return Err(Error::OtherCluster);
+                    }
+                    // The cluster has reached feature level 6.
+                    Ok(Ok(state)) if state.begin.position.is_some() => Err(Error::TimelineEnded),
+                    Ok(Ok(state)) => {
+                        // Members are replaced one at a time. If this fails, the next backup records their disk ids.
+                        for disk in state.begin.disks.iter().filter(|disk| !known.begin.disks.contains(disk)) {
+                            let _ = note_disk(archive, disk).await;
+                        }
+                        known = state;
+                        Ok(())
+                    }
+                    Ok(Err(error)) => Err(error),
+                    Err(_) => Ok(()),
+                };
+                if !shipper.is_empty() || has_small_changes_only(&shipper, &known) {
+                    ship(&mut shipper, &known, &shared, is_supervised).await?;
+                }
+                ended.and(read)?;
+            }
+        };
+        tokio::select! {
+            written = write => written,
+            () = read => Ok(()),
+        }
+    }
+
+    /// Reads the state without the keys, retrying indefinitely.
+    async fn state(&mut self) -> Result<State, Error> {
+        let mut has_logged_in = false;
+        loop {
+            match state_of(&self.client).await {
+                // An expired token must not interrupt a running backup.
+                Err(Error::Rpc(status)) if status.code() == Code::Unauthenticated && !has_logged_in => {
+                    has_logged_in = true;
+                    self.log_in().await?;
+                }
+                // The member may be busy sending its state to others.
+                Err(Error::Rpc(status)) if is_transient(&status) || status.code() == Code::ResourceExhausted => {
+                    self.shared.lag().failed(FailureReason::NoAnswer, status.message());
+                    sleep(PAUSE).await;
+                    reconnect(&mut self.client, &mut self.options).await;
+                }
+                done => return done,
+            }
+        }
+    }
+
+    /// Connects to the next member, and authenticates again.
+    ///
+    /// # Errors
+    /// The credentials are no longer accepted.
+    async fn log_in(&mut self) -> Result<(), Error> {
+        self.options.endpoints.rotate_left(1);
+        match Client::connect(&self.options).await {
+            Ok(client) => self.client = client,
+            Err(client::Error::Authenticate(status)) if !is_transient(&status) => {
+                return Err(client::Error::Authenticate(status).into());
+            }
+            // Keep the old connection: its next request reports the problem.
+            Err(_) => {}
+        }
+        Ok(())
+    }
+}
+
+/// Returns when shutdown is requested.
+async fn shutdown_requested(ends: &mut watch::Receiver<bool>) {
+    // An error means that the command has finished.
+    let _ = ends.wait_for(|ends| *ends).await;
+}
+
+/// Returns when stored objects have disappeared from the destination.
+async fn loss(archive: &Archive, shared: &SharedLag) -> Backup {
+    loop {
+        let stored = shared.lag().stored();
+        sleep(AUDIT_INTERVAL).await;
+        // Other errors are left to the shipper, which reports them and buffers the changes until the destination
+        // recovers.
+        if let Err(error @ Backup::Gap { .. }) = check_no_gap(archive, stored).await {
+            return error;
+        }
+    }
+}
+
+/// Whether leases or users have changed while no key has. A segment with only those also asserts that no key has
+/// changed by now, so the watch must have delivered all changes.
+fn has_small_changes_only(shipper: &Shipper, known: &State) -> bool {
+    shipper.last() >= known.begin.revision && shipper.is_news(&known.small)
+}
+
+async fn ship(shipper: &mut Shipper, known: &State, shared: &SharedLag, is_supervised: bool) -> Result<(), Error> {
+    let mut outage = Outage::new(shared, is_supervised);
+    let stretch = shipper.ship(known.small.clone(), |error| outage.retries(error)).await?;
+    outage.end(stretch.last);
+    Ok(())
+}
+
+/// Reports the failed attempts to store one segment.
+struct Outage<'a> {
+    shared: &'a SharedLag,
+    is_supervised: bool,
+    /// The last error that was logged, and when.
+    logged: Option<(String, Instant)>,
+}
+
+impl Outage<'_> {
+    fn new(shared: &SharedLag, is_supervised: bool) -> Outage<'_> {
+        Outage { shared, is_supervised, logged: None }
+    }
+
+    /// Whether another attempt follows this error.
+    fn retries(&mut self, error: &Backup) -> bool {
+        let text = error.to_string();
+        self.shared.lag().failed(report::reason_of_backup(error), &text);
+        if self.logged.as_ref().is_none_or(|(before, at)| *before != text || at.elapsed() >= LOG_INTERVAL) {
+            eprintln!("Changes are waiting for the destination: {text}");
+            self.logged = Some((text, Instant::now()));
+        }
+        !(self.is_supervised && is_refusal(error))
+    }
+
+    /// Records that the segment was stored, up to this revision.
+    fn end(self, revision: i64) {
+        if self.logged.is_some() {
+            eprintln!("The destination accepts changes again");
+        }
+        self.shared.lag().shipped(revision);
+    }
+}
+
+/// Polls the cluster's newest revision, which the watch may not have delivered yet.
+async fn poll_revision(mut client: Client, mut options: Options, shared: SharedLag, is_watched: bool) {
+    if !is_watched {
+        std::future::pending::<()>().await;
+    }
+    // No key has this name. Only the response header matters.
+    let request = || RangeRequest { key: Bytes::from_static(&[0]), count_only: true, ..RangeRequest::default() };
+    loop {
+        // Every write acknowledged by now has at most the response's revision.
+        let at = Timestamp::now();
+        let reply = timeout(POLL_TIMEOUT, async { client.kv().range(request()).await }).await;
+        match reply.ok().and_then(Result::ok).and_then(|reply| reply.into_inner().header) {
+            Some(header) => shared.lag().saw(at, header.revision),
+            // The shipper gets the same error, and reports it.
+            None => reconnect(&mut client, &mut options).await,
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Whether this is still the same cluster. Another cluster with the same flags has the same id, but different disk ids,
+/// and lacks the revisions that were received.
+fn is_same(before: &StateBegin, now: &StateBegin, heard: i64) -> bool {
+    let is_disk_left = now.disks.iter().any(|disk| before.disks.contains(disk));
+    before.cluster_id == now.cluster_id && is_disk_left && now.revision >= heard
+}
+
+/// Fails if the cluster no longer has this change: its data directories were rolled back, and it may since have reused
+/// the same revisions.
+async fn reject_diverged_history(client: &Client, url: &str, change: &Change) -> Result<(), Error> {
+    let Change { key, revision, kv } = change;
+    let request = RangeRequest { key: key.clone(), revision: *revision, ..RangeRequest::default() };
+    let is_there = match client.kv().range(request).await {
+        Ok(reply) => reply.into_inner().kvs.first() == kv.as_ref(),
+        Err(status) if status.message() == Api::FutureRev.message() => false,
+        // The history is compacted, so the change can no longer be checked.
+        Err(status) if status.message() == Api::Compacted.message() => true,
+        Err(status) => return Err(status.into()),
+    };
+    if is_there { Ok(()) } else { Err(Backup::OtherHistory { url: url.to_owned(), revision: *revision }.into()) }
+}
+
+async fn state_of(client: &Client) -> Result<State, Error> {
+    let mut blocks = state(client, true).await?;
+    let mut found = State { begin: StateBegin::default(), small: SmallBuckets::default() };
+    while let Some(block) = blocks.try_next().await? {
+        match block.content {
+            Some(Content::Begin(begin)) => found.begin = begin,
+            Some(Content::Rows(rows)) => found.small.take(rows),
+            Some(Content::End(_)) => return Ok(found),
+            None => {}
+        }
+    }
+    Err(Status::unavailable("the member stopped before it had sent its whole state").into())
+}
+
+/// A watch response with its arrival time.
+struct Received {
+    response: WatchResponse,
+    at: Timestamp,
+    is_late: bool,
+}
+
+fn take(shipper: &mut Shipper, cluster_id: u64, next: Result<Received, Error>) -> Result<(), Error> {
+    let Received { response, at, is_late } = next?;
+    if response.header.is_some_and(|header| header.cluster_id != cluster_id) {
+        return Err(Error::OtherCluster);
+    }
+    shipper.add(response.events, at, is_late);
+    Ok(())
+}

@@ -1,0 +1,184 @@
+//! Static bootstrap, as in etcd: every member starts with the same `--initial-cluster` and an empty data directory, and
+//! writes the same first entries to its log, so no consensus is needed.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+use quorate_api::admin;
+use quorate_core::log::MemberId;
+use quorate_core::membership::{self, Membership};
+
+use super::{Error, discovery, lifecycle, query_peers};
+use crate::config::{BootstrapMode, Config, InitialMember, Url, url::Scheme};
+use crate::net::tls::Plane;
+use crate::storage::datadir::Directory;
+
+/// How long to wait for other members to report that they already know this member, as in etcd. A member that is not
+/// running yet refuses the connection immediately.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long to wait for a host name to resolve, as in etcd. Kubernetes publishes a pod's address some time after the
+/// pod starts.
+const RESOLVE_TIMEOUT: Duration = Duration::from_secs(30);
+/// Interval between DNS lookups.
+const RESOLVE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Whether this member's URLs in `--initial-cluster` resolve to the addresses that it advertises, even though the URLs
+/// differ: one may use a host name and the other an IP address. As in etcd, the other members use the URLs from the
+/// list.
+pub async fn resolves_to_advertised(config: &Config) -> bool {
+    let BootstrapMode::New { members, .. } = &config.founding else { return false };
+    let Some(own) = members.iter().find(|member| member.name == config.name) else { return false };
+    if own.peer_urls.len() != config.advertise_peer_urls.len() {
+        return false;
+    }
+    let until = Instant::now() + RESOLVE_TIMEOUT;
+    let mut advertised = Vec::new();
+    for url in &config.advertise_peer_urls {
+        advertised.extend(places(url, until).await);
+    }
+    for url in &own.peer_urls {
+        if !places(url, until).await.iter().any(|address| advertised.contains(address)) {
+            return false;
+        }
+    }
+    true
+}
+
+/// Resolves a URL to its addresses, retrying until `until`.
+async fn places(url: &Url, until: Instant) -> Vec<(Scheme, SocketAddr)> {
+    match url.host_port() {
+        Some(_) => poll_until_found(until, RESOLVE_INTERVAL, async || discovery::places(url).await).await,
+        None => Vec::new(),
+    }
+}
+
+/// Repeats `look` every `pause` until it finds something or `until` is reached.
+async fn poll_until_found<T>(until: Instant, pause: Duration, look: impl AsyncFn() -> Vec<T>) -> Vec<T> {
+    loop {
+        let found = look().await;
+        if !found.is_empty() || Instant::now() + pause > until {
+            return found;
+        }
+        tokio::time::sleep(pause).await;
+    }
+}
+
+/// Binds an empty data directory to the cluster that the flags describe.
+///
+/// # Errors
+/// This member has already run with another data directory, the others expect it in another cluster, or a disk error
+/// occurred.
+pub async fn found(
+    config: &Config,
+    members: &[InitialMember],
+    token: &str,
+    tls: Option<&Plane>,
+    directory: &Directory,
+) -> Result<(), Error> {
+    let named: Vec<_> = members
+        .iter()
+        .map(|member| (member.name.clone(), member.peer_urls.iter().map(ToString::to_string).collect(), String::new()))
+        .collect();
+    let founding = membership::founding(&named, token);
+    let own = founding.by_name(&config.name).expect("validation ensures that this member is in the list");
+    // After a power failure, a member with data starts listening later than members that lost their data.
+    let deadline = tokio::time::Instant::now() + QUERY_TIMEOUT;
+    let answers = loop {
+        let answers = query_peers::ask(config, members, tls, QUERY_TIMEOUT).await;
+        query_peers::refuse_second_start(config, directory, &answers, own.id)?;
+        if answers.failures.is_empty() || tokio::time::Instant::now() >= deadline {
+            break answers;
+        }
+        tokio::time::sleep(QUERY_TIMEOUT / 10).await;
+    };
+    if let Some(cluster) = expecting(&answers.configurations, (founding.cluster_id, own.id), &own.peer_urls) {
+        return Err(Error::Expected { cluster, urls: own.peer_urls.join(",") });
+    }
+    lifecycle::bind_bootstrapped(directory, &named, token, &config.name, None)?;
+    Ok(())
+}
+
+/// Warns if the member forms a single-member cluster although its flags list others. As in etcd, these flags are
+/// ignored once the data directory has data, so several such members would each look healthy while holding different
+/// data.
+pub fn warn_if_alone(founding: &BootstrapMode, membership: &Membership) {
+    let (BootstrapMode::New { members, .. } | BootstrapMode::Existing { members, .. }) = founding else { return };
+    if members.len() > 1 && membership.members().count() == 1 {
+        tracing::warn!(
+            "--initial-cluster lists {} members, but according to its data directory this member is a \
+             single-member cluster. To make it one of the listed members, stop it, then delete its data or \
+             restore it with that list. Otherwise, remove the other members from the list",
+            members.len()
+        );
+    }
+}
+
+/// Finds a running cluster that has a member with these URLs other than the member being bootstrapped: either it is a
+/// different cluster, or it has re-added the member. A data directory keeps its cluster and member ids, so a wrong flag
+/// must be detected before bootstrap. A cluster that has never had a quorum is ignored, because its own flags may be
+/// the wrong ones.
+fn expecting(configurations: &[admin::Configuration], founded: (u64, MemberId), peer_urls: &[String]) -> Option<u64> {
+    let urls = |urls: &[String]| urls.iter().cloned().collect::<BTreeSet<String>>();
+    let expects = |configuration: &&admin::Configuration| {
+        let members = &configuration.members;
+        let is_another = |member: &admin::Member| (configuration.cluster_id, member.id) != founded;
+        members.iter().any(|member| !member.client_urls.is_empty())
+            && members.iter().any(|member| urls(&member.peer_urls) == urls(peer_urls) && is_another(member))
+    };
+    configurations.iter().find(expects).map(|configuration| configuration.cluster_id)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use super::*;
+    use crate::config::{Request, read};
+
+    #[tokio::test]
+    async fn a_member_may_be_listed_by_host_name() {
+        for (advertised, expected) in [
+            ("http://127.0.0.1:2380", true),
+            ("http://127.0.0.1:2381", false),
+            ("https://127.0.0.1:2380", false),
+            ("http://127.0.0.1:2380,http://127.0.0.1:2381", false),
+        ] {
+            let advertise = format!("--initial-advertise-peer-urls={advertised}");
+            let flags = ["--name=a".to_owned(), "--initial-cluster=a=http://localhost:2380".to_owned(), advertise];
+            let Request::Serve(config) = read(flags, []).unwrap() else { panic!("it prints") };
+            assert_eq!(resolves_to_advertised(&config).await, expected, "{advertised}");
+        }
+    }
+
+    #[tokio::test]
+    async fn resolution_is_retried_until_the_host_has_an_address() {
+        let (asked, now, pause) = (Cell::new(0), Instant::now(), Duration::from_millis(1));
+        let look = async || {
+            asked.set(asked.get() + 1);
+            if asked.get() < 3 { Vec::new() } else { vec![asked.get()] }
+        };
+        assert_eq!(poll_until_found(now + Duration::from_secs(60), pause, look).await, [3]);
+        assert!(poll_until_found(now, pause, async || Vec::<u32>::new()).await.is_empty());
+    }
+
+    #[test]
+    fn only_a_cluster_that_has_had_a_quorum_shows_that_the_flags_of_a_member_are_wrong() {
+        let member = |peer: &str, client: &[&str]| admin::Member {
+            id: 3,
+            peer_urls: vec![peer.to_owned()],
+            client_urls: client.iter().map(|url| (*url).to_owned()).collect(),
+            ..Default::default()
+        };
+        let cluster =
+            |members: Vec<admin::Member>| admin::Configuration { cluster_id: 7, members, ..Default::default() };
+        let own = ["http://a:1".to_owned()];
+        let runs = cluster(vec![member("http://a:1", &[]), member("http://b:1", &["http://b:2"])]);
+        let alone = cluster(vec![member("http://a:1", &[]), member("http://b:1", &[])]);
+        let others = cluster(vec![member("http://b:1", &["http://b:2"])]);
+        assert_eq!(expecting(&[alone.clone(), others, runs.clone()], (8, 3), &own), Some(7));
+        assert_eq!(expecting(&[alone], (8, 3), &own), None);
+        assert_eq!(expecting(std::slice::from_ref(&runs), (7, 3), &own), None, "it is the same cluster");
+        assert_eq!(expecting(&[runs], (7, 2), &own), Some(7), "the member was removed, and added anew");
+    }
+}

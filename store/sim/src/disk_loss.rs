@@ -1,0 +1,167 @@
+//! Disk loss: a member is restarted with its old flags and an empty data directory, while others are down or lagging.
+//! It must not rejoin under its old identity, because the cluster relies on what it acknowledged. The operator replaces
+//! it.
+//!
+//! Two kinds of disks are never lost here, because the next start would look like a first start: a disk that some other
+//! voter does not know of (even a voter that was removed and has not learned that), and the disk of a member that
+//! bootstrapped the cluster alone, whose flags name no peer to ask.
+
+use quorate_core::command;
+use quorate_core::log::{EntryKind, MemberId};
+use quorate_core::membership::{Change, Member, Membership};
+use quorate_core::memory::Memory;
+use quorate_core::replica::LogReader;
+
+use crate::chance::Chance;
+use crate::cluster::{Cluster, What};
+use crate::host::{Host, open_machine};
+use crate::log::{Log, SharedLog};
+use crate::loss::LastGroupDamage;
+use crate::options::Bug;
+
+/// Share of disk losses during which another member is also down.
+const OTHER_AWAY_PERCENT: u64 = 60;
+/// Interval between attempts to remove a member that lost its disk, once the faults have ended.
+const REMOVE_MICROS: u64 = 500_000;
+
+/// Whether a member has run before, on a different disk.
+fn has_run(known: &Member, disk_id: &str) -> bool {
+    !known.client_urls.is_empty() || !(known.disk_id.is_empty() || known.disk_id == disk_id)
+}
+
+impl Host {
+    /// The id of the machine's current disk.
+    pub fn disk_id(&self) -> String {
+        format!("disk-{}-{}", self.id, self.disks)
+    }
+
+    /// Replaces the disk with an empty one. The machine restarts with its original flags.
+    fn lose_disk(&mut self, seed: u64) {
+        self.disks += 1;
+        self.lost = true;
+        self.log = SharedLog::new(Log::new(self.id, seed ^ self.disks.rotate_left(9)));
+        (self.name, self.database) = (self.take_name(), Memory::default());
+        (self.received, self.marked, self.backup, self.alarmed) = (None, Vec::new(), None, None);
+        (self.last_group_fails, self.last_group, self.dropped) = (None, LastGroupDamage::None, 0);
+    }
+
+    /// Whether it knows another member's disk id, and would still know it after a restart.
+    fn has_heard_of_disk(&self, id: MemberId) -> bool {
+        let is_known = |known: &Membership| known.get(id).is_some_and(|known| !known.disk_id.is_empty());
+        match &self.process {
+            Some(process) => is_known(process.machine.membership()),
+            None => open_machine(&self.database).is_ok_and(|machine| is_known(machine.membership())),
+        }
+    }
+
+    /// Registers the disk ids that are in the log but not applied, like the server's `member/open.rs`.
+    pub fn note_disks(&self, applied: u64, known: &mut Membership) {
+        let last = self.log.lock().index().last();
+        for entry in self.log.entries(applied + 1, last + 1, u64::MAX).unwrap_or_default() {
+            if entry.kind == EntryKind::Normal {
+                for (member, disk_id) in command::registered_disks(entry.data) {
+                    known.register_disk(member, disk_id);
+                }
+            }
+        }
+    }
+
+    /// Whether its log has a membership change after this index.
+    pub fn holds_change_after(&self, applied: u64) -> bool {
+        let last = self.log.lock().index().last();
+        let entries = self.log.entries((applied + 1).min(last + 1), last + 1, u64::MAX);
+        entries.is_ok_and(|entries| entries.iter().any(|entry| entry.kind == EntryKind::Membership))
+    }
+}
+
+impl Cluster {
+    pub(crate) fn lose_disk(&mut self, id: MemberId, chance: &mut Chance) {
+        if !self.may_lose_disk(id) {
+            return;
+        }
+        let others: Vec<MemberId> =
+            self.hosts.values().filter(|host| host.id != id && host.process.is_some()).map(|host| host.id).collect();
+        if chance.percent(OTHER_AWAY_PERCENT) && !others.is_empty() {
+            let other = chance.pick(&others);
+            self.with(other, |cluster, host| cluster.crash(host, false));
+        }
+        let seed = chance.next();
+        self.with(id, |cluster, host| {
+            cluster.world.counts.add("disks lost");
+            cluster.crash(host, true);
+            host.lose_disk(seed);
+        });
+    }
+
+    /// Only one disk is lost at a time, and only if the cluster tolerates it: all others are sound and know the disk,
+    /// and no membership change is in progress.
+    fn may_lose_disk(&self, id: MemberId) -> bool {
+        let Some(leader) = self.leader().and_then(|host| host.process.as_ref()) else { return false };
+        let (applied, membership) = (leader.machine.applied().index, leader.machine.membership());
+        let mut others = membership.members().filter(|member| member.id != id);
+        let knows = |host: &Host| !host.holds_change_after(applied) && host.has_heard_of_disk(id);
+        let mut strays = self.hosts.values().filter(|host| !host.removed && membership.get(host.id).is_none());
+        self.hosts[&id].seeds.members().nth(1).is_some()
+            && self.may_be_wrong(id, 3)
+            && !self.hosts[&id].holds_change_after(applied)
+            && others.all(|member| member.learner || self.hosts.get(&member.id).is_some_and(knows))
+            && strays.all(|host| host.has_heard_of_disk(id))
+    }
+
+    /// Asks the peers whether a member with an empty data directory has run before, like the server's `member/query_peers.rs`.
+    /// `None` if no peer responds.
+    pub(crate) fn has_run_before(&self, host: &Host) -> Option<bool> {
+        if matches!(self.options.bug, Some(Bug::AcceptOtherDisk | Bug::EmptyDisk)) {
+            return Some(false);
+        }
+        let answers = |peer: &&Host| {
+            let is_cut = self.blocked.contains(&(host.id, peer.id)) || self.blocked.contains(&(peer.id, host.id));
+            let listed = host.seeds.get(peer.id).is_some_and(|listed| listed.peer_urls.contains(&peer.url));
+            listed && !is_cut && peer.paused_until <= self.now
+        };
+        let known = self.hosts.values().filter(answers).filter_map(|peer| Some(&peer.process.as_ref()?.lines.known));
+        let has_been_there =
+            |known: &Membership| known.get(host.id).is_some_and(|known| has_run(known, &host.disk_id()));
+        known.map(has_been_there).reduce(|one, other| one || other)
+    }
+
+    /// Handles a report that the member had a different disk. If the peers that it asks at startup report this, it
+    /// exits. If a peer that it dials does, it exits unless a majority remains without the rejecting peers.
+    pub(crate) fn other_disk(&mut self, host: &mut Host, by: Option<MemberId>) {
+        if !host.lost {
+            return self
+                .world
+                .violate(format!("member {} is refused for its disk, which is the one that it had", host.id));
+        }
+        if let (Some(by), Some(process)) = (by, &mut host.process)
+            && process.lines.goes_on_without(by)
+        {
+            return;
+        }
+        self.world.counts.add("empty disks refused");
+        self.mark(host.id, "is told that it had another disk, and ends", [0, 0, 0]);
+        self.crash(host, false);
+        host.broken = Some("its disk was lost".to_owned());
+    }
+
+    /// The operator removes members that lost their disk, even after the faults have ended.
+    pub(crate) fn remove_lost(&mut self) {
+        let Some(id) = self.hosts.values().find(|host| host.lost && !host.removed).map(|host| host.id) else { return };
+        if let Some(seen) = self.see() {
+            self.propose_change(&seen, Change::Remove(id));
+        }
+        self.at(self.now + REMOVE_MICROS, What::RemoveLost);
+    }
+
+    /// Abandons the run if a change that was decided before a disk loss leaves no quorum of intact disks.
+    pub(crate) fn check_disks_left(&mut self, membership: &Membership) {
+        let is_left = |id: &&MemberId| self.hosts.get(id).is_none_or(|host| !host.lost);
+        let has_quorum =
+            |voters: &[MemberId]| voters.is_empty() || 2 * voters.iter().filter(is_left).count() > voters.len();
+        let (configuration, is_any_lost) = (membership.conf_state(), self.hosts.values().any(|host| host.lost));
+        if is_any_lost && !(has_quorum(&configuration.voters) && has_quorum(&configuration.outgoing)) {
+            self.mark(0, "too few disks are left: the run is given up", [0, 0, 0]);
+            self.world.give_up();
+        }
+    }
+}

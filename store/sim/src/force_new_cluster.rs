@@ -1,0 +1,56 @@
+//! Scenario: a member is started with `--force-new-cluster` while the others are still running. Its configuration
+//! contains only itself, so it tells every peer that connects that the peer was removed. The others still have a quorum
+//! and must keep running, as in the server's `raft/driver/removal.rs`. The split-off member itself is not simulated further.
+
+use quorate_core::log::MemberId;
+
+use crate::cluster::Cluster;
+use crate::host::Host;
+use crate::options::Bug;
+
+/// How long the others receive the removal claim, before and after a leadership transfer. They would believe it only
+/// after a minute without a leader.
+const CLAIM_MICROS: u64 = 2_000_000;
+
+impl Cluster {
+    pub(crate) fn one_goes_on_alone(&mut self) {
+        let Some((leader, voters)) = self.voters_at_rest() else { return };
+        let followers: Vec<MemberId> = voters.iter().copied().filter(|id| *id != leader).collect();
+        let [alone, next, ..] = followers[..] else { return };
+        let others: Vec<MemberId> = voters.into_iter().filter(|id| *id != alone).collect();
+        let before = self.boots(&others);
+        self.world.counts.add("members that went on alone by mistake");
+        self.mark(alone, "is started with --force-new-cluster by mistake", [0, 0, 0]);
+        self.with(alone, |cluster, host| {
+            cluster.crash(host, false);
+            host.broken = Some("it goes on alone".to_owned());
+        });
+        self.alone = Some(alone);
+        self.run_until(self.now + CLAIM_MICROS);
+        // The transfer leaves the cluster briefly without a leader.
+        self.hand_over(next);
+        self.run_until(self.now + CLAIM_MICROS);
+        if self.boots(&others) != before {
+            self.world.violate(format!("not all of {others:?} go on when member {alone} says that they were removed"));
+        } else if self.leader().is_none() {
+            self.world.violate(format!("nobody leads {others:?} when member {alone} says that they were removed"));
+        }
+    }
+
+    /// The boot numbers of these members' running processes.
+    fn boots(&self, ids: &[MemberId]) -> Vec<Option<u64>> {
+        let process = |id: &MemberId| self.hosts.get(id).and_then(|host| host.process.as_ref());
+        ids.iter().map(|id| process(id).map(|process| process.boot)).collect()
+    }
+
+    /// The split-off member claims that this member was removed. A member that believes it exits, and asks again after
+    /// its restart.
+    pub(crate) fn said_removed(&mut self, host: &mut Host, by: MemberId) {
+        let Some(process) = &host.process else { return };
+        if process.lines.doubts(by) && self.options.bug != Some(Bug::BelieveAnybody) {
+            return self.world.counts.add("members that were said to be removed, and went on");
+        }
+        self.mark(host.id, "is told by {} that it was removed, and ends", [by, 0, 0]);
+        self.crash(host, false);
+    }
+}

@@ -1,0 +1,164 @@
+//! A member with a full disk, like the server's `raft/driver/full`. It asks its peers whether they can continue without it.
+//! It raises NOSPACE only if no majority has free space, and disarms the alarm when there is space again. Otherwise it
+//! stays silent while it cannot store anything, and the others leave it behind.
+
+use std::collections::BTreeSet;
+
+use quorate_api::etcdserverpb::{self as pb, alarm_request::AlarmAction};
+use quorate_core::command::Request;
+use quorate_core::log::MemberId;
+use quorate_core::membership::{DiskSpaceReport, PeerSpacePoll, ResponderState};
+use quorate_core::node::Event;
+use quorate_core::replica::Role;
+
+use crate::cluster::Cluster;
+use crate::host::{Host, Process};
+use crate::leases::propose;
+use crate::network::Packet;
+use crate::options::Bug;
+use crate::plan::Kind;
+use crate::world::quota_cut_bytes;
+
+/// Interval between two queries, which is also the response timeout.
+const ASK_AGAIN_MS: u64 = 1_000;
+/// Interval after which disarming the alarm is proposed again.
+const ASK_BACK_AGAIN_MS: u64 = 5_000;
+/// How long after its proposal the alarm may still take effect.
+const MAY_COME_MICROS: u64 = 9_000_000;
+/// Without other faults, a member that has had free space for this long has reported it to every peer that asked.
+const REPORTED_MICROS: u64 = 6_000_000;
+
+/// The full-disk state of a process. Reset whenever its disk has free space again.
+#[derive(Debug, Default)]
+pub struct FullDisk {
+    others: PeerSpacePoll,
+    asked_ms: Option<u64>,
+    left_behind: bool,
+    may_lead: bool,
+}
+
+fn knows_alarm(process: &Process, member: MemberId) -> bool {
+    let no_space = i32::from(pb::AlarmType::Nospace);
+    process.machine.alarms().iter().any(|alarm| alarm.member_id == member && alarm.alarm == no_space)
+}
+
+impl Host {
+    /// Whether the database rejects writes until the disk has free space.
+    pub fn database_is_full(&self) -> bool {
+        self.takes_nothing && self.log.lock().is_full()
+    }
+}
+
+impl Cluster {
+    /// Checks for a full disk. Called on every tick.
+    pub(crate) fn watch_disk(&mut self, host: &mut Host) {
+        if !self.falls_behind {
+            return;
+        }
+        if !host.log.lock().is_full() {
+            return self.disarm_alarm(host);
+        }
+        let database_is_full = host.database_is_full();
+        let Some(process) = &mut host.process else { return };
+        let now_ms = process.lessor.now_ms(self.now);
+        let is_due = process.disk.asked_ms.is_none_or(|at| now_ms >= at + ASK_AGAIN_MS);
+        if is_due {
+            let voters: Vec<MemberId> = process.lines.known.voter_ids().collect();
+            process.disk.asked_ms = Some(now_ms);
+            process.disk.others.asked(voters.iter().copied());
+            let (id, boot) = (host.id, host.boot);
+            for to in voters.into_iter().filter(|to| *to != id) {
+                self.post(host, to, Packet::AskRoom { boot });
+            }
+        }
+        let Some(process) = &mut host.process else { return };
+        let go_on = match self.options.bug {
+            Some(Bug::AlarmAlone) => Some(false),
+            _ => process.disk.others.go_on(&process.lines.known, host.id),
+        };
+        let log_waits = !process.jobs.is_empty() && process.syncing.is_none();
+        let is_stuck = log_waits || (database_is_full && process.held.is_some());
+        let may_lead = go_on.map_or(process.disk.may_lead, |go_on| !go_on) && !is_stuck;
+        if std::mem::replace(&mut process.disk.may_lead, may_lead) != may_lead {
+            process.events.push(Event::MayLead { may_lead });
+        }
+        let left_behind = is_stuck && (process.disk.left_behind || go_on == Some(true));
+        if std::mem::replace(&mut process.disk.left_behind, left_behind) != left_behind {
+            process.events.push(Event::LeftBehind { left_behind });
+            if left_behind {
+                self.world.counts.add("members left behind by a full disk");
+                self.mark(host.id, "is left behind until its disk has room", [0, 0, 0]);
+            }
+        }
+        match go_on {
+            Some(false) => self.alarm_for_disk(host),
+            Some(true) => self.disarm_alarm(host),
+            None => {}
+        }
+    }
+
+    fn alarm_for_disk(&mut self, host: &mut Host) {
+        let Some(process) = &host.process else { return };
+        if knows_alarm(process, host.id) {
+            return;
+        }
+        if self.others_could_tell(host, process) {
+            self.world.violate(format!("member {} raises NOSPACE for its disk, and the others go on", host.id));
+        }
+        host.alarmed = Some(self.now);
+        self.world.counts.add("alarms for full disks");
+        self.propose_no_space(host);
+    }
+
+    /// Whether a majority without this member has had free space for a while. Always false in runs with other kinds of
+    /// faults.
+    fn others_could_tell(&self, host: &Host, process: &Process) -> bool {
+        let tells = |id: &MemberId| {
+            let other = self.hosts.get(id).filter(|other| other.process.is_some() && !other.log.lock().is_full());
+            other.is_some_and(|other| self.now >= other.has_room_since + REPORTED_MICROS)
+        };
+        let membership = &process.lines.known;
+        let silent: BTreeSet<MemberId> = membership.voter_ids().filter(|id| *id == host.id || !tells(id)).collect();
+        let is_harmless = |kind: &Kind| matches!(kind, Kind::FullDisk | Kind::HandOver);
+        self.options.kinds.iter().all(is_harmless) && membership.can_do_without(&silent)
+    }
+
+    /// Disarms this member's alarm, unless the quota would raise it again immediately.
+    fn disarm_alarm(&mut self, host: &mut Host) {
+        let Some(alarmed) = host.alarmed else { return };
+        let Some(process) = &mut host.process else { return };
+        if !process.doors.is_open() {
+            return;
+        }
+        let now_ms = process.lessor.now_ms(self.now);
+        let quota = self.world.quota_bytes.map(|quota| quota - quota_cut_bytes(host.id));
+        let is_over_quota = quota.is_some_and(|quota| process.machine.size_in_use_bytes() >= quota);
+        let is_raised = knows_alarm(process, host.id);
+        if is_over_quota || (!is_raised && self.now >= alarmed + MAY_COME_MICROS) {
+            host.alarmed = None;
+        } else if is_raised && process.asked_back_ms.is_none_or(|at| now_ms >= at + ASK_BACK_AGAIN_MS) {
+            process.asked_back_ms = Some(now_ms);
+            let (action, alarm) = (AlarmAction::Deactivate.into(), pb::AlarmType::Nospace.into());
+            propose(process, host.id, Request::Alarm(pb::AlarmRequest { action, member_id: host.id, alarm }));
+        }
+    }
+
+    /// Responds to a query from a member whose disk is full.
+    pub(crate) fn tell_room(&mut self, host: &mut Host, to: MemberId, boot: u64) {
+        let is_full = host.log.lock().is_full();
+        let Some(process) = &mut host.process else { return };
+        let (now_ms, leads) = (process.lessor.now_ms(self.now), process.node.status().role == Role::Leader);
+        let hears = leads.then(|| process.node.hears());
+        let alarm_raised = knows_alarm(process, to);
+        let membership = &process.lines.known;
+        let this = ResponderState { is_full, is_fenced: false, alarm_raised, membership, hears: hears.as_ref() };
+        let room = process.answers.answer(now_ms, to, this);
+        self.post(host, to, Packet::Room { boot, room });
+    }
+
+    /// Receives a response to such a query.
+    pub(crate) fn take_room(&mut self, host: &mut Host, from: MemberId, room: DiskSpaceReport) {
+        let Some(process) = &mut host.process else { return };
+        process.disk.others.answered(from, room);
+    }
+}

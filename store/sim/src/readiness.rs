@@ -1,0 +1,178 @@
+//! Readiness of a started member, like the server's `member/ready.rs`. It serves clients once it has joined the cluster
+//! or, if so configured, after a timeout without a quorum. A restarted member has an old state and knows no leader,
+//! while its clients may have seen a newer state.
+
+use quorate_core::command::Request;
+use quorate_core::feature;
+use quorate_core::log::Index;
+use quorate_core::node::Event;
+use quorate_core::replica::Role;
+
+use crate::cluster::Cluster;
+use crate::host::{Host, Process};
+use crate::leases::propose;
+use crate::options::Bug;
+use crate::world::Floor;
+
+/// How long a member waits for a quorum before it serves requests that need none, if enabled
+/// (`--wait-cluster-ready-timeout`).
+const READY_TIMEOUT_MICROS: u64 = 5_000_000;
+/// Interval after which a member publishes its attributes again, if the proposal had no effect.
+const REPUBLISH_MICROS: u64 = 1_000_000;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Stage {
+    /// Applying the entries that it may have responded to before the restart.
+    CatchingUp,
+    /// Waiting for a quorum to confirm this read.
+    Confirming(u64),
+    /// Waiting for this index to be applied.
+    Applying(Index),
+    /// Publishing its attributes to the cluster.
+    Publishing,
+    Joined,
+}
+
+/// The readiness state of one process.
+#[derive(Debug)]
+pub struct Readiness {
+    stage: Stage,
+    is_open: bool,
+    /// The member started serving without a quorum.
+    alone: bool,
+    /// The highest index that this member may have responded to before the restart.
+    serve_from: Index,
+    began: u64,
+    /// The newest state that any client had seen when the process started.
+    floor: Floor,
+    has_known_leader: bool,
+    /// When the member last published its attributes.
+    published: u64,
+}
+
+impl Readiness {
+    pub fn new(serve_from: Index) -> Readiness {
+        let (stage, floor) = (Stage::CatchingUp, Floor::default());
+        Readiness {
+            stage,
+            is_open: false,
+            alone: false,
+            serve_from,
+            began: 0,
+            floor,
+            has_known_leader: false,
+            published: 0,
+        }
+    }
+
+    pub fn begin(&mut self, now: u64, floor: Floor) {
+        (self.began, self.floor) = (now, floor);
+    }
+
+    /// Whether clients are served.
+    pub fn is_open(&self) -> bool {
+        self.is_open
+    }
+
+    /// Reads up to `token` are confirmed at `index`.
+    pub fn confirmed(&mut self, token: u64, index: Index) {
+        if matches!(self.stage, Stage::Confirming(waiting) if waiting <= token) {
+            self.stage = Stage::Applying(index);
+        }
+    }
+
+    /// Checks that a client may be served from the state at this revision.
+    pub fn judge(&self, revision: i64) -> Result<(), String> {
+        let Floor { revision: floor, .. } = self.floor;
+        if !self.alone && revision < floor {
+            return Err(format!("serves revision {revision}, but {floor} had been answered when it was started"));
+        }
+        Ok(())
+    }
+
+    /// Checks that a client that requires a leader may be rejected here for lack of one.
+    pub fn judge_leaderless(&self) -> Result<(), String> {
+        if !self.alone && !self.has_known_leader {
+            return Err("ends the watch of a client that wants a leader: it serves and has not heard of one".to_owned());
+        }
+        Ok(())
+    }
+}
+
+/// The next request with which the member must publish its attributes, if any.
+fn unpublished(host: &Host, process: &Process) -> Option<Request> {
+    let member = host.id;
+    let level = process.machine.feature_level();
+    if level == 0 {
+        let leads = process.node.status().role == Role::Leader;
+        return leads.then_some(Request::FeatureLevel(feature::BASE_LEVEL));
+    }
+    let known = process.machine.membership().get(member)?;
+    if level >= feature::MEMBER_DISKS && known.disk_id.is_empty() {
+        return Some(Request::MemberDisk { member, disk_id: host.disk_id() });
+    }
+    let client_urls = vec![format!("http://client-{member}:2379")];
+    (known.client_urls != client_urls).then(|| {
+        let name = format!("m{member}");
+        Request::MemberAttributes { member, name, client_urls }
+    })
+}
+
+impl Cluster {
+    /// Advances the member's readiness. Called on every tick.
+    pub(crate) fn open_doors(&mut self, host: &mut Host) {
+        let Some(process) = &host.process else { return };
+        let (status, applied) = (process.node.status(), process.machine.applied().index);
+        let membership = process.machine.membership();
+        let votes = membership.get(host.id).is_some_and(|member| !member.learner);
+        let waits_to_lead = votes && membership.voters() == 1 && status.role != Role::Leader;
+        let caught_up = applied >= process.doors.serve_from && !waits_to_lead;
+        let known = membership.get(host.id).is_some() && process.machine.feature_level() > 0;
+        let request = unpublished(host, process);
+        let now = self.now;
+        let Some(process) = &mut host.process else { return };
+        let doors = &mut process.doors;
+        doors.has_known_leader |= status.leader != 0;
+        match doors.stage {
+            Stage::CatchingUp if caught_up => {
+                process.next_token += 1;
+                let token = process.next_token;
+                doors.stage = Stage::Confirming(token);
+                doors.is_open |= self.options.bug == Some(Bug::ServeEarly);
+                process.events.push(Event::Read { token });
+            }
+            Stage::Applying(index) if applied >= index => doors.stage = Stage::Publishing,
+            _ => {}
+        }
+        let doors = &mut process.doors;
+        match (doors.stage, request) {
+            (Stage::Publishing, None) if known && status.leader != 0 => {
+                (doors.stage, doors.is_open, doors.alone) = (Stage::Joined, true, false);
+                self.world.counts.add("members that joined before they served");
+            }
+            // Also after joining: the cluster may since have reached the feature level that records disk ids.
+            (Stage::Publishing | Stage::Joined, Some(request))
+                if status.leader != 0 && now >= doors.published + REPUBLISH_MICROS =>
+            {
+                doors.published = now;
+                propose(process, host.id, request);
+            }
+            _ => {}
+        }
+        let doors = &mut process.doors;
+        let is_asked_for = self.seed & 8 == 0;
+        if is_asked_for
+            && !doors.is_open
+            && caught_up
+            && now >= doors.began + READY_TIMEOUT_MICROS
+            && status.leader == 0
+        {
+            (doors.is_open, doors.alone) = (true, true);
+            self.world.counts.add("members that served without a quorum");
+        }
+        if self.options.bug == Some(Bug::EarlyTerm) && applied >= doors.serve_from {
+            // This bug only shows when requests are waiting for the term.
+            (doors.is_open, doors.alone) = (true, true);
+        }
+    }
+}
