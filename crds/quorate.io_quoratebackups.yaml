@@ -76,7 +76,7 @@ spec:
                         minLength: 1
                         type: string
                         x-kubernetes-validations:
-                        - message: the name of a bucket holds letters, digits, '.', '_' and '-' only
+                        - message: a bucket or container name may contain only letters, digits, '.', '_' and '-'
                           rule: self.matches('^[A-Za-z0-9][A-Za-z0-9._-]*$')
                       endpoint:
                         description: Blob service URL of the storage account. Defaults to its URL in Azure's public cloud.
@@ -84,7 +84,7 @@ spec:
                         minLength: 1
                         type: string
                         x-kubernetes-validations:
-                        - message: azure.endpoint must be the URL of the account's blobs, such as https://main.blob.core.chinacloudapi.cn
+                        - message: azure.endpoint must be the Blob service URL of the storage account, such as https://main.blob.core.chinacloudapi.cn
                           rule: self.matches('^https?://[^/]+(/[^/]+)?/?$')
                       prefix:
                         description: Prefix of all object names, such as team/main. Defaults to no prefix.
@@ -92,7 +92,7 @@ spec:
                         minLength: 1
                         type: string
                         x-kubernetes-validations:
-                        - message: prefix must be parts of letters, digits, '.', '_', '=' and '-' with '/' between them, such as team/main; omit it for the whole bucket
+                        - message: prefix must consist of segments of letters, digits, '.', '_', '=' and '-', separated by '/', such as team/main; omit it to use the whole bucket
                           rule: self.matches('^/?[A-Za-z0-9._=-]+(/[A-Za-z0-9._=-]+)*/?$')
                     required:
                     - account
@@ -121,7 +121,7 @@ spec:
                         minLength: 1
                         type: string
                         x-kubernetes-validations:
-                        - message: the name of a bucket holds letters, digits, '.', '_' and '-' only
+                        - message: a bucket or container name may contain only letters, digits, '.', '_' and '-'
                           rule: self.matches('^[A-Za-z0-9][A-Za-z0-9._-]*$')
                       caSecret:
                         description: Name of a Secret whose entry `ca.crt` holds a private CA for the endpoint. By default, only the system's CAs are trusted.
@@ -142,7 +142,7 @@ spec:
                         minLength: 1
                         type: string
                         x-kubernetes-validations:
-                        - message: prefix must be parts of letters, digits, '.', '_', '=' and '-' with '/' between them, such as team/main; omit it for the whole bucket
+                        - message: prefix must consist of segments of letters, digits, '.', '_', '=' and '-', separated by '/', such as team/main; omit it to use the whole bucket
                           rule: self.matches('^/?[A-Za-z0-9._=-]+(/[A-Za-z0-9._=-]+)*/?$')
                     required:
                     - bucket
@@ -166,7 +166,7 @@ spec:
                         maxProperties: 32
                         type: object
                         x-kubernetes-validations:
-                        - message: destination.pods.annotations must not begin with quorate.io/, which the operator sets
+                        - message: destination.pods.annotations must not start with quorate.io/, which the operator sets
                           rule: self.all(key, !key.startsWith('quorate.io/'))
                       env:
                         description: Environment variables, such as HTTPS_PROXY or QUORATECTL_USER. They override credentialsSecret, but not fields such as s3.region.
@@ -239,7 +239,7 @@ spec:
                         maxProperties: 32
                         type: object
                         x-kubernetes-validations:
-                        - message: destination.pods.labels must not begin with quorate.io/ or be app.kubernetes.io/managed-by or app.kubernetes.io/component, which the operator sets
+                        - message: destination.pods.labels must not start with quorate.io/ or be app.kubernetes.io/managed-by or app.kubernetes.io/component, which the operator sets
                           rule: self.all(key, !key.startsWith('quorate.io/') && !(key in ['app.kubernetes.io/managed-by', 'app.kubernetes.io/component']))
                       resources:
                         default:
@@ -266,18 +266,18 @@ spec:
                                 maxLength: 32
                                 x-kubernetes-int-or-string: true
                                 x-kubernetes-validations:
-                                - message: 'pods.resources.limits must hold quantities such as ephemeral-storage: 1Gi'
+                                - message: 'pods.resources.limits must contain quantities such as ephemeral-storage: 1Gi'
                                   rule: isQuantity(string(self))
-                                - message: 'pods.resources.limits.ephemeral-storage must be 0 at least: m means thousandths, and Mi means mebibytes'
+                                - message: 'pods.resources.limits.ephemeral-storage must be at least 0: m means thousandths, and Mi means mebibytes'
                                   rule: '!isQuantity(string(self)) || quantity(string(self)).compareTo(quantity(''0'')) >= 0'
                               memory:
                                 description: Bytes, such as 1Gi.
                                 maxLength: 32
                                 x-kubernetes-int-or-string: true
                                 x-kubernetes-validations:
-                                - message: 'pods.resources.limits must hold quantities such as memory: 1Gi'
+                                - message: 'pods.resources.limits must contain quantities such as memory: 1Gi'
                                   rule: isQuantity(string(self))
-                                - message: 'pods.resources.limits.memory must be 1Mi at least: m means thousandths, and Mi means mebibytes'
+                                - message: 'pods.resources.limits.memory must be at least 1Mi: m means thousandths, and Mi means mebibytes'
                                   rule: '!isQuantity(string(self)) || quantity(string(self)).compareTo(quantity(''1Mi'')) >= 0'
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
@@ -297,18 +297,18 @@ spec:
                                 maxLength: 32
                                 x-kubernetes-int-or-string: true
                                 x-kubernetes-validations:
-                                - message: 'pods.resources.requests must hold quantities such as ephemeral-storage: 1Gi'
+                                - message: 'pods.resources.requests must contain quantities such as ephemeral-storage: 1Gi'
                                   rule: isQuantity(string(self))
-                                - message: 'pods.resources.requests.ephemeral-storage must be 0 at least: m means thousandths, and Mi means mebibytes'
+                                - message: 'pods.resources.requests.ephemeral-storage must be at least 0: m means thousandths, and Mi means mebibytes'
                                   rule: '!isQuantity(string(self)) || quantity(string(self)).compareTo(quantity(''0'')) >= 0'
                               memory:
                                 description: Bytes, such as 1Gi.
                                 maxLength: 32
                                 x-kubernetes-int-or-string: true
                                 x-kubernetes-validations:
-                                - message: 'pods.resources.requests must hold quantities such as memory: 1Gi'
+                                - message: 'pods.resources.requests must contain quantities such as memory: 1Gi'
                                   rule: isQuantity(string(self))
-                                - message: 'pods.resources.requests.memory must be 1Mi at least: m means thousandths, and Mi means mebibytes'
+                                - message: 'pods.resources.requests.memory must be at least 1Mi: m means thousandths, and Mi means mebibytes'
                                   rule: '!isQuantity(string(self)) || quantity(string(self)).compareTo(quantity(''1Mi'')) >= 0'
                             type: object
                             x-kubernetes-preserve-unknown-fields: true
@@ -328,7 +328,7 @@ spec:
                         minLength: 1
                         type: string
                         x-kubernetes-validations:
-                        - message: the name of a bucket holds letters, digits, '.', '_' and '-' only
+                        - message: a bucket or container name may contain only letters, digits, '.', '_' and '-'
                           rule: self.matches('^[A-Za-z0-9][A-Za-z0-9._-]*$')
                       caSecret:
                         description: Name of a Secret whose entry `ca.crt` holds a private CA for the endpoint. By default, only the system's CAs are trusted.
@@ -349,7 +349,7 @@ spec:
                         minLength: 1
                         type: string
                         x-kubernetes-validations:
-                        - message: prefix must be parts of letters, digits, '.', '_', '=' and '-' with '/' between them, such as team/main; omit it for the whole bucket
+                        - message: prefix must consist of segments of letters, digits, '.', '_', '=' and '-', separated by '/', such as team/main; omit it to use the whole bucket
                           rule: self.matches('^/?[A-Za-z0-9._=-]+(/[A-Za-z0-9._=-]+)*/?$')
                       region:
                         description: Region of the bucket. Defaults to AWS_REGION in the credentials Secret or the environment, and then to us-east-1.
@@ -372,7 +372,7 @@ spec:
                     type: object
                 type: object
                 x-kubernetes-validations:
-                - message: destination must hold exactly one of s3, gcs, azure and volumeClaim
+                - message: destination must set exactly one of s3, gcs, azure and volumeClaim
                   rule: '[has(self.s3), has(self.gcs), has(self.azure), has(self.volumeClaim)].exists_one(one, one)'
               etcdSnapshot:
                 default: false
@@ -559,11 +559,11 @@ spec:
         title: QuorateBackup
         type: object
         x-kubernetes-validations:
-        - message: metadata.name must have at most 56 characters, lower-case letters, digits and '-', because Jobs are named after it
+        - message: metadata.name must have at most 56 characters and contain only lower-case letters, digits and '-', because Jobs are named after it
           rule: size(self.metadata.name) <= 56 && self.metadata.name.matches('^[a-z0-9]([-a-z0-9]*[a-z0-9])?$')
         - message: 'spec cannot be changed after creation: create another QuorateBackup'
           rule: self.spec == oldSelf.spec
-        - message: 'etcdSnapshot cannot go with destination.encryptionKeySecret: etcd''s tools read no encrypted snapshot'
+        - message: 'etcdSnapshot cannot be combined with destination.encryptionKeySecret: etcd''s tools cannot read an encrypted snapshot'
           rule: '!self.spec.etcdSnapshot || !has(self.spec.destination) || !has(self.spec.destination.encryptionKeySecret)'
     selectableFields:
     - jsonPath: .spec.cluster

@@ -94,7 +94,7 @@ spec:
                             minLength: 1
                             type: string
                             x-kubernetes-validations:
-                            - message: the name of a bucket holds letters, digits, '.', '_' and '-' only
+                            - message: a bucket or container name may contain only letters, digits, '.', '_' and '-'
                               rule: self.matches('^[A-Za-z0-9][A-Za-z0-9._-]*$')
                           endpoint:
                             description: Blob service URL of the storage account. Defaults to its URL in Azure's public cloud.
@@ -102,7 +102,7 @@ spec:
                             minLength: 1
                             type: string
                             x-kubernetes-validations:
-                            - message: azure.endpoint must be the URL of the account's blobs, such as https://main.blob.core.chinacloudapi.cn
+                            - message: azure.endpoint must be the Blob service URL of the storage account, such as https://main.blob.core.chinacloudapi.cn
                               rule: self.matches('^https?://[^/]+(/[^/]+)?/?$')
                           prefix:
                             description: Prefix of all object names, such as team/main. Defaults to no prefix.
@@ -110,7 +110,7 @@ spec:
                             minLength: 1
                             type: string
                             x-kubernetes-validations:
-                            - message: prefix must be parts of letters, digits, '.', '_', '=' and '-' with '/' between them, such as team/main; omit it for the whole bucket
+                            - message: prefix must consist of segments of letters, digits, '.', '_', '=' and '-', separated by '/', such as team/main; omit it to use the whole bucket
                               rule: self.matches('^/?[A-Za-z0-9._=-]+(/[A-Za-z0-9._=-]+)*/?$')
                         required:
                         - account
@@ -139,7 +139,7 @@ spec:
                             minLength: 1
                             type: string
                             x-kubernetes-validations:
-                            - message: the name of a bucket holds letters, digits, '.', '_' and '-' only
+                            - message: a bucket or container name may contain only letters, digits, '.', '_' and '-'
                               rule: self.matches('^[A-Za-z0-9][A-Za-z0-9._-]*$')
                           caSecret:
                             description: Name of a Secret whose entry `ca.crt` holds a private CA for the endpoint. By default, only the system's CAs are trusted.
@@ -160,7 +160,7 @@ spec:
                             minLength: 1
                             type: string
                             x-kubernetes-validations:
-                            - message: prefix must be parts of letters, digits, '.', '_', '=' and '-' with '/' between them, such as team/main; omit it for the whole bucket
+                            - message: prefix must consist of segments of letters, digits, '.', '_', '=' and '-', separated by '/', such as team/main; omit it to use the whole bucket
                               rule: self.matches('^/?[A-Za-z0-9._=-]+(/[A-Za-z0-9._=-]+)*/?$')
                         required:
                         - bucket
@@ -184,7 +184,7 @@ spec:
                             maxProperties: 32
                             type: object
                             x-kubernetes-validations:
-                            - message: destination.pods.annotations must not begin with quorate.io/, which the operator sets
+                            - message: destination.pods.annotations must not start with quorate.io/, which the operator sets
                               rule: self.all(key, !key.startsWith('quorate.io/'))
                           env:
                             description: Environment variables, such as HTTPS_PROXY or QUORATECTL_USER. They override credentialsSecret, but not fields such as s3.region.
@@ -257,7 +257,7 @@ spec:
                             maxProperties: 32
                             type: object
                             x-kubernetes-validations:
-                            - message: destination.pods.labels must not begin with quorate.io/ or be app.kubernetes.io/managed-by or app.kubernetes.io/component, which the operator sets
+                            - message: destination.pods.labels must not start with quorate.io/ or be app.kubernetes.io/managed-by or app.kubernetes.io/component, which the operator sets
                               rule: self.all(key, !key.startsWith('quorate.io/') && !(key in ['app.kubernetes.io/managed-by', 'app.kubernetes.io/component']))
                           resources:
                             default:
@@ -284,18 +284,18 @@ spec:
                                     maxLength: 32
                                     x-kubernetes-int-or-string: true
                                     x-kubernetes-validations:
-                                    - message: 'pods.resources.limits must hold quantities such as ephemeral-storage: 1Gi'
+                                    - message: 'pods.resources.limits must contain quantities such as ephemeral-storage: 1Gi'
                                       rule: isQuantity(string(self))
-                                    - message: 'pods.resources.limits.ephemeral-storage must be 0 at least: m means thousandths, and Mi means mebibytes'
+                                    - message: 'pods.resources.limits.ephemeral-storage must be at least 0: m means thousandths, and Mi means mebibytes'
                                       rule: '!isQuantity(string(self)) || quantity(string(self)).compareTo(quantity(''0'')) >= 0'
                                   memory:
                                     description: Bytes, such as 1Gi.
                                     maxLength: 32
                                     x-kubernetes-int-or-string: true
                                     x-kubernetes-validations:
-                                    - message: 'pods.resources.limits must hold quantities such as memory: 1Gi'
+                                    - message: 'pods.resources.limits must contain quantities such as memory: 1Gi'
                                       rule: isQuantity(string(self))
-                                    - message: 'pods.resources.limits.memory must be 1Mi at least: m means thousandths, and Mi means mebibytes'
+                                    - message: 'pods.resources.limits.memory must be at least 1Mi: m means thousandths, and Mi means mebibytes'
                                       rule: '!isQuantity(string(self)) || quantity(string(self)).compareTo(quantity(''1Mi'')) >= 0'
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
@@ -315,18 +315,18 @@ spec:
                                     maxLength: 32
                                     x-kubernetes-int-or-string: true
                                     x-kubernetes-validations:
-                                    - message: 'pods.resources.requests must hold quantities such as ephemeral-storage: 1Gi'
+                                    - message: 'pods.resources.requests must contain quantities such as ephemeral-storage: 1Gi'
                                       rule: isQuantity(string(self))
-                                    - message: 'pods.resources.requests.ephemeral-storage must be 0 at least: m means thousandths, and Mi means mebibytes'
+                                    - message: 'pods.resources.requests.ephemeral-storage must be at least 0: m means thousandths, and Mi means mebibytes'
                                       rule: '!isQuantity(string(self)) || quantity(string(self)).compareTo(quantity(''0'')) >= 0'
                                   memory:
                                     description: Bytes, such as 1Gi.
                                     maxLength: 32
                                     x-kubernetes-int-or-string: true
                                     x-kubernetes-validations:
-                                    - message: 'pods.resources.requests must hold quantities such as memory: 1Gi'
+                                    - message: 'pods.resources.requests must contain quantities such as memory: 1Gi'
                                       rule: isQuantity(string(self))
-                                    - message: 'pods.resources.requests.memory must be 1Mi at least: m means thousandths, and Mi means mebibytes'
+                                    - message: 'pods.resources.requests.memory must be at least 1Mi: m means thousandths, and Mi means mebibytes'
                                       rule: '!isQuantity(string(self)) || quantity(string(self)).compareTo(quantity(''1Mi'')) >= 0'
                                 type: object
                                 x-kubernetes-preserve-unknown-fields: true
@@ -346,7 +346,7 @@ spec:
                             minLength: 1
                             type: string
                             x-kubernetes-validations:
-                            - message: the name of a bucket holds letters, digits, '.', '_' and '-' only
+                            - message: a bucket or container name may contain only letters, digits, '.', '_' and '-'
                               rule: self.matches('^[A-Za-z0-9][A-Za-z0-9._-]*$')
                           caSecret:
                             description: Name of a Secret whose entry `ca.crt` holds a private CA for the endpoint. By default, only the system's CAs are trusted.
@@ -367,7 +367,7 @@ spec:
                             minLength: 1
                             type: string
                             x-kubernetes-validations:
-                            - message: prefix must be parts of letters, digits, '.', '_', '=' and '-' with '/' between them, such as team/main; omit it for the whole bucket
+                            - message: prefix must consist of segments of letters, digits, '.', '_', '=' and '-', separated by '/', such as team/main; omit it to use the whole bucket
                               rule: self.matches('^/?[A-Za-z0-9._=-]+(/[A-Za-z0-9._=-]+)*/?$')
                           region:
                             description: Region of the bucket. Defaults to AWS_REGION in the credentials Secret or the environment, and then to us-east-1.
@@ -390,7 +390,7 @@ spec:
                         type: object
                     type: object
                     x-kubernetes-validations:
-                    - message: destination must hold exactly one of s3, gcs, azure and volumeClaim
+                    - message: destination must set exactly one of s3, gcs, azure and volumeClaim
                       rule: '[has(self.s3), has(self.gcs), has(self.azure), has(self.volumeClaim)].exists_one(one, one)'
                   etcdSnapshot:
                     default: false
@@ -479,7 +479,7 @@ spec:
                 - destination
                 type: object
                 x-kubernetes-validations:
-                - message: 'backup.etcdSnapshot cannot go with backup.destination.encryptionKeySecret: etcd''s tools read no encrypted snapshot'
+                - message: 'backup.etcdSnapshot cannot be combined with backup.destination.encryptionKeySecret: etcd''s tools cannot read an encrypted snapshot'
                   rule: '!self.etcdSnapshot || !has(self.destination.encryptionKeySecret)'
               bootstrap:
                 description: |-
@@ -514,7 +514,7 @@ spec:
                                 minLength: 1
                                 type: string
                                 x-kubernetes-validations:
-                                - message: the name of a bucket holds letters, digits, '.', '_' and '-' only
+                                - message: a bucket or container name may contain only letters, digits, '.', '_' and '-'
                                   rule: self.matches('^[A-Za-z0-9][A-Za-z0-9._-]*$')
                               endpoint:
                                 description: Blob service URL of the storage account. Defaults to its URL in Azure's public cloud.
@@ -522,7 +522,7 @@ spec:
                                 minLength: 1
                                 type: string
                                 x-kubernetes-validations:
-                                - message: azure.endpoint must be the URL of the account's blobs, such as https://main.blob.core.chinacloudapi.cn
+                                - message: azure.endpoint must be the Blob service URL of the storage account, such as https://main.blob.core.chinacloudapi.cn
                                   rule: self.matches('^https?://[^/]+(/[^/]+)?/?$')
                               prefix:
                                 description: Prefix of all object names, such as team/main. Defaults to no prefix.
@@ -530,7 +530,7 @@ spec:
                                 minLength: 1
                                 type: string
                                 x-kubernetes-validations:
-                                - message: prefix must be parts of letters, digits, '.', '_', '=' and '-' with '/' between them, such as team/main; omit it for the whole bucket
+                                - message: prefix must consist of segments of letters, digits, '.', '_', '=' and '-', separated by '/', such as team/main; omit it to use the whole bucket
                                   rule: self.matches('^/?[A-Za-z0-9._=-]+(/[A-Za-z0-9._=-]+)*/?$')
                             required:
                             - account
@@ -559,7 +559,7 @@ spec:
                                 minLength: 1
                                 type: string
                                 x-kubernetes-validations:
-                                - message: the name of a bucket holds letters, digits, '.', '_' and '-' only
+                                - message: a bucket or container name may contain only letters, digits, '.', '_' and '-'
                                   rule: self.matches('^[A-Za-z0-9][A-Za-z0-9._-]*$')
                               caSecret:
                                 description: Name of a Secret whose entry `ca.crt` holds a private CA for the endpoint. By default, only the system's CAs are trusted.
@@ -580,7 +580,7 @@ spec:
                                 minLength: 1
                                 type: string
                                 x-kubernetes-validations:
-                                - message: prefix must be parts of letters, digits, '.', '_', '=' and '-' with '/' between them, such as team/main; omit it for the whole bucket
+                                - message: prefix must consist of segments of letters, digits, '.', '_', '=' and '-', separated by '/', such as team/main; omit it to use the whole bucket
                                   rule: self.matches('^/?[A-Za-z0-9._=-]+(/[A-Za-z0-9._=-]+)*/?$')
                             required:
                             - bucket
@@ -604,7 +604,7 @@ spec:
                                 maxProperties: 32
                                 type: object
                                 x-kubernetes-validations:
-                                - message: destination.pods.annotations must not begin with quorate.io/, which the operator sets
+                                - message: destination.pods.annotations must not start with quorate.io/, which the operator sets
                                   rule: self.all(key, !key.startsWith('quorate.io/'))
                               env:
                                 description: Environment variables, such as HTTPS_PROXY or QUORATECTL_USER. They override credentialsSecret, but not fields such as s3.region.
@@ -677,7 +677,7 @@ spec:
                                 maxProperties: 32
                                 type: object
                                 x-kubernetes-validations:
-                                - message: destination.pods.labels must not begin with quorate.io/ or be app.kubernetes.io/managed-by or app.kubernetes.io/component, which the operator sets
+                                - message: destination.pods.labels must not start with quorate.io/ or be app.kubernetes.io/managed-by or app.kubernetes.io/component, which the operator sets
                                   rule: self.all(key, !key.startsWith('quorate.io/') && !(key in ['app.kubernetes.io/managed-by', 'app.kubernetes.io/component']))
                               resources:
                                 default:
@@ -704,18 +704,18 @@ spec:
                                         maxLength: 32
                                         x-kubernetes-int-or-string: true
                                         x-kubernetes-validations:
-                                        - message: 'pods.resources.limits must hold quantities such as ephemeral-storage: 1Gi'
+                                        - message: 'pods.resources.limits must contain quantities such as ephemeral-storage: 1Gi'
                                           rule: isQuantity(string(self))
-                                        - message: 'pods.resources.limits.ephemeral-storage must be 0 at least: m means thousandths, and Mi means mebibytes'
+                                        - message: 'pods.resources.limits.ephemeral-storage must be at least 0: m means thousandths, and Mi means mebibytes'
                                           rule: '!isQuantity(string(self)) || quantity(string(self)).compareTo(quantity(''0'')) >= 0'
                                       memory:
                                         description: Bytes, such as 1Gi.
                                         maxLength: 32
                                         x-kubernetes-int-or-string: true
                                         x-kubernetes-validations:
-                                        - message: 'pods.resources.limits must hold quantities such as memory: 1Gi'
+                                        - message: 'pods.resources.limits must contain quantities such as memory: 1Gi'
                                           rule: isQuantity(string(self))
-                                        - message: 'pods.resources.limits.memory must be 1Mi at least: m means thousandths, and Mi means mebibytes'
+                                        - message: 'pods.resources.limits.memory must be at least 1Mi: m means thousandths, and Mi means mebibytes'
                                           rule: '!isQuantity(string(self)) || quantity(string(self)).compareTo(quantity(''1Mi'')) >= 0'
                                     type: object
                                     x-kubernetes-preserve-unknown-fields: true
@@ -735,18 +735,18 @@ spec:
                                         maxLength: 32
                                         x-kubernetes-int-or-string: true
                                         x-kubernetes-validations:
-                                        - message: 'pods.resources.requests must hold quantities such as ephemeral-storage: 1Gi'
+                                        - message: 'pods.resources.requests must contain quantities such as ephemeral-storage: 1Gi'
                                           rule: isQuantity(string(self))
-                                        - message: 'pods.resources.requests.ephemeral-storage must be 0 at least: m means thousandths, and Mi means mebibytes'
+                                        - message: 'pods.resources.requests.ephemeral-storage must be at least 0: m means thousandths, and Mi means mebibytes'
                                           rule: '!isQuantity(string(self)) || quantity(string(self)).compareTo(quantity(''0'')) >= 0'
                                       memory:
                                         description: Bytes, such as 1Gi.
                                         maxLength: 32
                                         x-kubernetes-int-or-string: true
                                         x-kubernetes-validations:
-                                        - message: 'pods.resources.requests must hold quantities such as memory: 1Gi'
+                                        - message: 'pods.resources.requests must contain quantities such as memory: 1Gi'
                                           rule: isQuantity(string(self))
-                                        - message: 'pods.resources.requests.memory must be 1Mi at least: m means thousandths, and Mi means mebibytes'
+                                        - message: 'pods.resources.requests.memory must be at least 1Mi: m means thousandths, and Mi means mebibytes'
                                           rule: '!isQuantity(string(self)) || quantity(string(self)).compareTo(quantity(''1Mi'')) >= 0'
                                     type: object
                                     x-kubernetes-preserve-unknown-fields: true
@@ -766,7 +766,7 @@ spec:
                                 minLength: 1
                                 type: string
                                 x-kubernetes-validations:
-                                - message: the name of a bucket holds letters, digits, '.', '_' and '-' only
+                                - message: a bucket or container name may contain only letters, digits, '.', '_' and '-'
                                   rule: self.matches('^[A-Za-z0-9][A-Za-z0-9._-]*$')
                               caSecret:
                                 description: Name of a Secret whose entry `ca.crt` holds a private CA for the endpoint. By default, only the system's CAs are trusted.
@@ -787,7 +787,7 @@ spec:
                                 minLength: 1
                                 type: string
                                 x-kubernetes-validations:
-                                - message: prefix must be parts of letters, digits, '.', '_', '=' and '-' with '/' between them, such as team/main; omit it for the whole bucket
+                                - message: prefix must consist of segments of letters, digits, '.', '_', '=' and '-', separated by '/', such as team/main; omit it to use the whole bucket
                                   rule: self.matches('^/?[A-Za-z0-9._=-]+(/[A-Za-z0-9._=-]+)*/?$')
                               region:
                                 description: Region of the bucket. Defaults to AWS_REGION in the credentials Secret or the environment, and then to us-east-1.
@@ -810,7 +810,7 @@ spec:
                             type: object
                         type: object
                         x-kubernetes-validations:
-                        - message: destination must hold exactly one of s3, gcs, azure and volumeClaim
+                        - message: destination must set exactly one of s3, gcs, azure and volumeClaim
                           rule: '[has(self.s3), has(self.gcs), has(self.azure), has(self.volumeClaim)].exists_one(one, one)'
                       name:
                         description: Name of the backup in the destination, such as 20261224T020000Z-r91. This is a QuorateBackup's status.name, not its metadata.name.
@@ -818,7 +818,7 @@ spec:
                         minLength: 1
                         type: string
                         x-kubernetes-validations:
-                        - message: bootstrap.backup.name must be the name under which it is stored, such as 20261224T020000Z-r91, and not that of its QuorateBackup; kubectl get qb shows both
+                        - message: bootstrap.backup.name must be the name of the backup in the destination, such as 20261224T020000Z-r91, not the name of its QuorateBackup; kubectl get qb shows both
                           rule: self.matches('^[0-9]{8}T[0-9]{6}Z-r[0-9]+$')
                       revision:
                         description: Target revision. Restores the state just before the next revision was committed.
@@ -839,7 +839,7 @@ spec:
                         type: string
                     type: object
                     x-kubernetes-validations:
-                    - message: bootstrap.backup must hold at most one of name, time and revision
+                    - message: bootstrap.backup must set at most one of name, time and revision
                       rule: '[has(self.name), has(self.time), has(self.revision)].exists_one(one, one) || !(has(self.name) || has(self.time) || has(self.revision))'
                   etcdSnapshot:
                     description: Restores a file written by `etcdctl snapshot save`, from etcd or Quorate.
@@ -866,7 +866,7 @@ spec:
                                 minLength: 1
                                 type: string
                                 x-kubernetes-validations:
-                                - message: the name of a bucket holds letters, digits, '.', '_' and '-' only
+                                - message: a bucket or container name may contain only letters, digits, '.', '_' and '-'
                                   rule: self.matches('^[A-Za-z0-9][A-Za-z0-9._-]*$')
                               endpoint:
                                 description: Blob service URL of the storage account. Defaults to its URL in Azure's public cloud.
@@ -874,7 +874,7 @@ spec:
                                 minLength: 1
                                 type: string
                                 x-kubernetes-validations:
-                                - message: azure.endpoint must be the URL of the account's blobs, such as https://main.blob.core.chinacloudapi.cn
+                                - message: azure.endpoint must be the Blob service URL of the storage account, such as https://main.blob.core.chinacloudapi.cn
                                   rule: self.matches('^https?://[^/]+(/[^/]+)?/?$')
                               prefix:
                                 description: Prefix of all object names, such as team/main. Defaults to no prefix.
@@ -882,7 +882,7 @@ spec:
                                 minLength: 1
                                 type: string
                                 x-kubernetes-validations:
-                                - message: prefix must be parts of letters, digits, '.', '_', '=' and '-' with '/' between them, such as team/main; omit it for the whole bucket
+                                - message: prefix must consist of segments of letters, digits, '.', '_', '=' and '-', separated by '/', such as team/main; omit it to use the whole bucket
                                   rule: self.matches('^/?[A-Za-z0-9._=-]+(/[A-Za-z0-9._=-]+)*/?$')
                             required:
                             - account
@@ -911,7 +911,7 @@ spec:
                                 minLength: 1
                                 type: string
                                 x-kubernetes-validations:
-                                - message: the name of a bucket holds letters, digits, '.', '_' and '-' only
+                                - message: a bucket or container name may contain only letters, digits, '.', '_' and '-'
                                   rule: self.matches('^[A-Za-z0-9][A-Za-z0-9._-]*$')
                               caSecret:
                                 description: Name of a Secret whose entry `ca.crt` holds a private CA for the endpoint. By default, only the system's CAs are trusted.
@@ -932,7 +932,7 @@ spec:
                                 minLength: 1
                                 type: string
                                 x-kubernetes-validations:
-                                - message: prefix must be parts of letters, digits, '.', '_', '=' and '-' with '/' between them, such as team/main; omit it for the whole bucket
+                                - message: prefix must consist of segments of letters, digits, '.', '_', '=' and '-', separated by '/', such as team/main; omit it to use the whole bucket
                                   rule: self.matches('^/?[A-Za-z0-9._=-]+(/[A-Za-z0-9._=-]+)*/?$')
                             required:
                             - bucket
@@ -956,7 +956,7 @@ spec:
                                 maxProperties: 32
                                 type: object
                                 x-kubernetes-validations:
-                                - message: destination.pods.annotations must not begin with quorate.io/, which the operator sets
+                                - message: destination.pods.annotations must not start with quorate.io/, which the operator sets
                                   rule: self.all(key, !key.startsWith('quorate.io/'))
                               env:
                                 description: Environment variables, such as HTTPS_PROXY or QUORATECTL_USER. They override credentialsSecret, but not fields such as s3.region.
@@ -1029,7 +1029,7 @@ spec:
                                 maxProperties: 32
                                 type: object
                                 x-kubernetes-validations:
-                                - message: destination.pods.labels must not begin with quorate.io/ or be app.kubernetes.io/managed-by or app.kubernetes.io/component, which the operator sets
+                                - message: destination.pods.labels must not start with quorate.io/ or be app.kubernetes.io/managed-by or app.kubernetes.io/component, which the operator sets
                                   rule: self.all(key, !key.startsWith('quorate.io/') && !(key in ['app.kubernetes.io/managed-by', 'app.kubernetes.io/component']))
                               resources:
                                 default:
@@ -1056,18 +1056,18 @@ spec:
                                         maxLength: 32
                                         x-kubernetes-int-or-string: true
                                         x-kubernetes-validations:
-                                        - message: 'pods.resources.limits must hold quantities such as ephemeral-storage: 1Gi'
+                                        - message: 'pods.resources.limits must contain quantities such as ephemeral-storage: 1Gi'
                                           rule: isQuantity(string(self))
-                                        - message: 'pods.resources.limits.ephemeral-storage must be 0 at least: m means thousandths, and Mi means mebibytes'
+                                        - message: 'pods.resources.limits.ephemeral-storage must be at least 0: m means thousandths, and Mi means mebibytes'
                                           rule: '!isQuantity(string(self)) || quantity(string(self)).compareTo(quantity(''0'')) >= 0'
                                       memory:
                                         description: Bytes, such as 1Gi.
                                         maxLength: 32
                                         x-kubernetes-int-or-string: true
                                         x-kubernetes-validations:
-                                        - message: 'pods.resources.limits must hold quantities such as memory: 1Gi'
+                                        - message: 'pods.resources.limits must contain quantities such as memory: 1Gi'
                                           rule: isQuantity(string(self))
-                                        - message: 'pods.resources.limits.memory must be 1Mi at least: m means thousandths, and Mi means mebibytes'
+                                        - message: 'pods.resources.limits.memory must be at least 1Mi: m means thousandths, and Mi means mebibytes'
                                           rule: '!isQuantity(string(self)) || quantity(string(self)).compareTo(quantity(''1Mi'')) >= 0'
                                     type: object
                                     x-kubernetes-preserve-unknown-fields: true
@@ -1087,18 +1087,18 @@ spec:
                                         maxLength: 32
                                         x-kubernetes-int-or-string: true
                                         x-kubernetes-validations:
-                                        - message: 'pods.resources.requests must hold quantities such as ephemeral-storage: 1Gi'
+                                        - message: 'pods.resources.requests must contain quantities such as ephemeral-storage: 1Gi'
                                           rule: isQuantity(string(self))
-                                        - message: 'pods.resources.requests.ephemeral-storage must be 0 at least: m means thousandths, and Mi means mebibytes'
+                                        - message: 'pods.resources.requests.ephemeral-storage must be at least 0: m means thousandths, and Mi means mebibytes'
                                           rule: '!isQuantity(string(self)) || quantity(string(self)).compareTo(quantity(''0'')) >= 0'
                                       memory:
                                         description: Bytes, such as 1Gi.
                                         maxLength: 32
                                         x-kubernetes-int-or-string: true
                                         x-kubernetes-validations:
-                                        - message: 'pods.resources.requests must hold quantities such as memory: 1Gi'
+                                        - message: 'pods.resources.requests must contain quantities such as memory: 1Gi'
                                           rule: isQuantity(string(self))
-                                        - message: 'pods.resources.requests.memory must be 1Mi at least: m means thousandths, and Mi means mebibytes'
+                                        - message: 'pods.resources.requests.memory must be at least 1Mi: m means thousandths, and Mi means mebibytes'
                                           rule: '!isQuantity(string(self)) || quantity(string(self)).compareTo(quantity(''1Mi'')) >= 0'
                                     type: object
                                     x-kubernetes-preserve-unknown-fields: true
@@ -1118,7 +1118,7 @@ spec:
                                 minLength: 1
                                 type: string
                                 x-kubernetes-validations:
-                                - message: the name of a bucket holds letters, digits, '.', '_' and '-' only
+                                - message: a bucket or container name may contain only letters, digits, '.', '_' and '-'
                                   rule: self.matches('^[A-Za-z0-9][A-Za-z0-9._-]*$')
                               caSecret:
                                 description: Name of a Secret whose entry `ca.crt` holds a private CA for the endpoint. By default, only the system's CAs are trusted.
@@ -1139,7 +1139,7 @@ spec:
                                 minLength: 1
                                 type: string
                                 x-kubernetes-validations:
-                                - message: prefix must be parts of letters, digits, '.', '_', '=' and '-' with '/' between them, such as team/main; omit it for the whole bucket
+                                - message: prefix must consist of segments of letters, digits, '.', '_', '=' and '-', separated by '/', such as team/main; omit it to use the whole bucket
                                   rule: self.matches('^/?[A-Za-z0-9._=-]+(/[A-Za-z0-9._=-]+)*/?$')
                               region:
                                 description: Region of the bucket. Defaults to AWS_REGION in the credentials Secret or the environment, and then to us-east-1.
@@ -1162,7 +1162,7 @@ spec:
                             type: object
                         type: object
                         x-kubernetes-validations:
-                        - message: destination must hold exactly one of s3, gcs, azure and volumeClaim
+                        - message: destination must set exactly one of s3, gcs, azure and volumeClaim
                           rule: '[has(self.s3), has(self.gcs), has(self.azure), has(self.volumeClaim)].exists_one(one, one)'
                       path:
                         description: Path of the snapshot under the destination's prefix, such as etcd/snapshot.db.
@@ -1177,7 +1177,7 @@ spec:
                     type: object
                 type: object
                 x-kubernetes-validations:
-                - message: bootstrap must hold exactly one of backup and etcdSnapshot
+                - message: bootstrap must set exactly one of backup and etcdSnapshot
                   rule: has(self.backup) != has(self.etcdSnapshot)
               deletionProtection:
                 default: false
@@ -1230,7 +1230,7 @@ spec:
                     minLength: 1
                     type: string
                     x-kubernetes-validations:
-                    - message: 'image.repository must not hold a tag or a digest: the tag is spec.version'
+                    - message: 'image.repository must not contain a tag or a digest: the tag is spec.version'
                       rule: '!self.matches(''(@|:[^/]*$)'')'
                 type: object
               limits:
@@ -1330,6 +1330,33 @@ spec:
                       type: object
                     maxItems: 16
                     type: array
+                type: object
+              observability:
+                description: Tracing of the members. Disabled by default.
+                properties:
+                  tracing:
+                    description: Exports the members' traces to an OpenTelemetry collector. Changing it starts a rolling update. Disabled by default.
+                    properties:
+                      address:
+                        description: Address of the collector as host:port, such as otel-collector.monitoring:4317. It must accept OTLP over gRPC without TLS.
+                        maxLength: 260
+                        type: string
+                        x-kubernetes-validations:
+                        - message: observability.tracing.address must be host:port without a scheme, such as otel-collector.monitoring:4317
+                          rule: self.matches('^([A-Za-z0-9][-A-Za-z0-9.]*|\\[[0-9A-Fa-f:.]+\\]):([1-9][0-9]{0,3}|[1-5][0-9]{4}|6[0-4][0-9]{3}|65[0-4][0-9]{2}|655[0-2][0-9]|6553[0-5])$')
+                      samplingRatePerMillion:
+                        default: 0
+                        description: |-
+                          Number of requests per million that start a trace, from 0 to 1000000. A request whose caller sends a trace context follows the
+                          caller's sampling decision. Defaults to 0.
+                        format: int64
+                        type: integer
+                        x-kubernetes-validations:
+                        - message: observability.tracing.samplingRatePerMillion must be from 0 to 1000000
+                          rule: self >= 0 && self <= 1000000
+                    required:
+                    - address
+                    type: object
                 type: object
               pods:
                 default:
@@ -1983,9 +2010,9 @@ spec:
                     - name
                     x-kubernetes-list-type: map
                     x-kubernetes-validations:
-                    - message: pods.env must not hold POD_NAME or TMPDIR, which the operator sets
+                    - message: pods.env must not contain POD_NAME or TMPDIR, which the operator sets
                       rule: self.all(one, one.name != 'POD_NAME' && one.name != 'TMPDIR')
-                    - message: 'pods.env must not hold variables of flags that belong to the operator: names, directories, URLs, certificates and bootstrap (such as ETCD_INITIAL_CLUSTER, ETCD_FORCE_NEW_CLUSTER and ETCD_CONFIG_FILE). Use spec.limits instead of ETCD_QUOTA_BACKEND_BYTES and the other limits, and spec.raft for timers'
+                    - message: 'pods.env must not set flags that the operator manages: names, directories, URLs, certificates and bootstrap (such as ETCD_INITIAL_CLUSTER, ETCD_FORCE_NEW_CLUSTER and ETCD_CONFIG_FILE). Use spec.limits instead of ETCD_QUOTA_BACKEND_BYTES and the other limits, and spec.raft for timers'
                       rule: self.all(one, !one.name.matches('^(ETCD_|QUORATE_)((ADMIN_|DISCOVERY_|OWNER_).*|ADVERTISE_CLIENT_URLS|AUTO_TLS|CERT_FILE|CLIENT_CERT_AUTH|CONFIG_FILE|DATA_DIR|ELECTION_TIMEOUT|FORCE_NEW_CLUSTER|HEARTBEAT_INTERVAL|INITIAL_ADVERTISE_PEER_URLS|INITIAL_CLUSTER|INITIAL_CLUSTER_STATE|INITIAL_CLUSTER_TOKEN|KEY_FILE|LISTEN_ADMIN_URLS|LISTEN_CLIENT_HTTP_URLS|LISTEN_CLIENT_URLS|LISTEN_METRICS_URLS|LISTEN_PEER_URLS|LOG_FORMAT|MAX_REQUEST_BYTES|MAX_TXN_OPS|NAME|PEER_AUTO_TLS|PEER_CERT_FILE|PEER_CLIENT_CERT_AUTH|PEER_CLIENT_CERT_FILE|PEER_CLIENT_KEY_FILE|PEER_KEY_FILE|PEER_TRUSTED_CA_FILE|PRE_VOTE|QUOTA_BACKEND_BYTES|RAISE_FEATURE_LEVEL|SNAPSHOT_CATCHUP_ENTRIES|TRUSTED_CA_FILE|WAL_DIR)$'))
                   metadata:
                     default:
@@ -2002,7 +2029,7 @@ spec:
                         maxProperties: 32
                         type: object
                         x-kubernetes-validations:
-                        - message: pods.metadata.annotations must not begin with quorate.io/, which the operator sets
+                        - message: pods.metadata.annotations must not start with quorate.io/, which the operator sets
                           rule: self.all(key, !key.startsWith('quorate.io/'))
                       labels:
                         additionalProperties:
@@ -2013,7 +2040,7 @@ spec:
                         maxProperties: 32
                         type: object
                         x-kubernetes-validations:
-                        - message: pods.metadata.labels must not begin with quorate.io/ or be app.kubernetes.io/managed-by, which the operator sets
+                        - message: pods.metadata.labels must not start with quorate.io/ or be app.kubernetes.io/managed-by, which the operator sets
                           rule: self.all(key, !key.startsWith('quorate.io/') && key != 'app.kubernetes.io/managed-by')
                     type: object
                   nodeSelector:
@@ -2051,18 +2078,18 @@ spec:
                             maxLength: 32
                             x-kubernetes-int-or-string: true
                             x-kubernetes-validations:
-                            - message: 'pods.resources.limits must hold quantities such as ephemeral-storage: 1Gi'
+                            - message: 'pods.resources.limits must contain quantities such as ephemeral-storage: 1Gi'
                               rule: isQuantity(string(self))
-                            - message: 'pods.resources.limits.ephemeral-storage must be 0 at least: m means thousandths, and Mi means mebibytes'
+                            - message: 'pods.resources.limits.ephemeral-storage must be at least 0: m means thousandths, and Mi means mebibytes'
                               rule: '!isQuantity(string(self)) || quantity(string(self)).compareTo(quantity(''0'')) >= 0'
                           memory:
                             description: Bytes, such as 1Gi.
                             maxLength: 32
                             x-kubernetes-int-or-string: true
                             x-kubernetes-validations:
-                            - message: 'pods.resources.limits must hold quantities such as memory: 1Gi'
+                            - message: 'pods.resources.limits must contain quantities such as memory: 1Gi'
                               rule: isQuantity(string(self))
-                            - message: 'pods.resources.limits.memory must be 1Mi at least: m means thousandths, and Mi means mebibytes'
+                            - message: 'pods.resources.limits.memory must be at least 1Mi: m means thousandths, and Mi means mebibytes'
                               rule: '!isQuantity(string(self)) || quantity(string(self)).compareTo(quantity(''1Mi'')) >= 0'
                         type: object
                         x-kubernetes-preserve-unknown-fields: true
@@ -2082,18 +2109,18 @@ spec:
                             maxLength: 32
                             x-kubernetes-int-or-string: true
                             x-kubernetes-validations:
-                            - message: 'pods.resources.requests must hold quantities such as ephemeral-storage: 1Gi'
+                            - message: 'pods.resources.requests must contain quantities such as ephemeral-storage: 1Gi'
                               rule: isQuantity(string(self))
-                            - message: 'pods.resources.requests.ephemeral-storage must be 0 at least: m means thousandths, and Mi means mebibytes'
+                            - message: 'pods.resources.requests.ephemeral-storage must be at least 0: m means thousandths, and Mi means mebibytes'
                               rule: '!isQuantity(string(self)) || quantity(string(self)).compareTo(quantity(''0'')) >= 0'
                           memory:
                             description: Bytes, such as 1Gi.
                             maxLength: 32
                             x-kubernetes-int-or-string: true
                             x-kubernetes-validations:
-                            - message: 'pods.resources.requests must hold quantities such as memory: 1Gi'
+                            - message: 'pods.resources.requests must contain quantities such as memory: 1Gi'
                               rule: isQuantity(string(self))
-                            - message: 'pods.resources.requests.memory must be 1Mi at least: m means thousandths, and Mi means mebibytes'
+                            - message: 'pods.resources.requests.memory must be at least 1Mi: m means thousandths, and Mi means mebibytes'
                               rule: '!isQuantity(string(self)) || quantity(string(self)).compareTo(quantity(''1Mi'')) >= 0'
                         type: object
                         x-kubernetes-preserve-unknown-fields: true
@@ -2289,7 +2316,7 @@ spec:
                       rule: self >= 100 && self <= 1000000
                 type: object
                 x-kubernetes-validations:
-                - message: profile Custom needs heartbeatIntervalMilliseconds and electionTimeoutMilliseconds, the election timeout at least 5 times the heartbeat; the other profiles (Auto, LowLatency, CrossZone, WAN) allow neither
+                - message: profile Custom needs heartbeatIntervalMilliseconds and electionTimeoutMilliseconds, with an election timeout of at least 5 times the heartbeat; the other profiles (Auto, LowLatency, CrossZone, WAN) allow neither
                   rule: 'self.profile == ''Custom'' ? has(self.heartbeatIntervalMilliseconds) && has(self.electionTimeoutMilliseconds) && self.electionTimeoutMilliseconds >= 5 * self.heartbeatIntervalMilliseconds : !has(self.heartbeatIntervalMilliseconds) && !has(self.electionTimeoutMilliseconds)'
               repair:
                 default: {}
@@ -2397,7 +2424,7 @@ spec:
                 x-kubernetes-validations:
                 - message: 'storage.storageClassName cannot be changed or set later: create a new cluster with the other class'
                   rule: has(self.storageClassName) == has(oldSelf.storageClassName) && (!has(self.storageClassName) || self.storageClassName == oldSelf.storageClassName)
-                - message: 'storage.walStorage cannot be added or removed later, and its storageClassName cannot be changed: keep it as it was when the cluster was created, or create a new cluster with the other'
+                - message: 'storage.walStorage cannot be added or removed later, and its storageClassName cannot be changed: keep it as it was when the cluster was created, or create a new cluster with the other settings'
                   rule: has(self.walStorage) == has(oldSelf.walStorage) && (!has(self.walStorage) || has(self.walStorage.storageClassName) == has(oldSelf.walStorage.storageClassName) && (!has(self.walStorage.storageClassName) || self.walStorage.storageClassName == oldSelf.walStorage.storageClassName))
                 - message: storage.maxSize must not be smaller than storage.size
                   rule: '!has(self.maxSize) || !isQuantity(string(self.maxSize)) || !isQuantity(string(self.size)) || quantity(string(self.maxSize)).compareTo(quantity(string(self.size))) >= 0'
@@ -2460,7 +2487,7 @@ spec:
                     maxItems: 32
                     type: array
                     x-kubernetes-validations:
-                    - message: tls.serverNames must hold DNS names in lower case, or IP addresses, such as etcd.example.org and 192.0.2.7
+                    - message: tls.serverNames must contain lower-case DNS names or IP addresses, such as etcd.example.org and 192.0.2.7
                       rule: self.all(one, one.matches('^(([*][.])?[a-z0-9]([a-z0-9-]*[a-z0-9])?([.][a-z0-9]([a-z0-9-]*[a-z0-9])?)*|[0-9a-f]*:[0-9a-f]*:[0-9a-f:.]*)$'))
                 type: object
               update:
@@ -2890,14 +2917,16 @@ spec:
         x-kubernetes-validations:
         - message: metadata.name must have at most 40 characters, so that pod names and their labels fit into 63
           rule: size(self.metadata.name) <= 40
-        - message: metadata.name must start with a letter and hold only lower-case letters, digits and '-', because Services are named after it
+        - message: metadata.name must start with a letter and contain only lower-case letters, digits and '-', because Services are named after it
           rule: self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$')
-        - message: 'spec.storage.size cannot be made smaller than status.storage.minCapacity, which volumes were given: volumes do not shrink'
+        - message: 'spec.storage.size cannot be less than status.storage.minCapacity, the capacity already provisioned: volumes cannot shrink'
           rule: self.spec.storage.size == oldSelf.spec.storage.size || !has(self.status) || !has(self.status.storage) || quantity(string(self.spec.storage.size)).compareTo(quantity(self.status.storage.minCapacity)) >= 0
-        - message: 'spec.version must be of one of the minor versions in status.versions: members change by one minor version at a time, and none goes back behind features that are in use'
+        - message: 'spec.version must belong to one of the minor versions in status.versions: the version changes by one minor version at a time, and cannot go below that of the features in use'
           rule: self.spec.version == oldSelf.spec.version || !has(self.status) || !has(self.status.versions) || self.status.versions.exists(one, self.spec.version.startsWith(one + '.'))
-        - message: 'spec.storage.walStorage.size cannot be made smaller than status.storage.minWalCapacity, which volumes were given: volumes do not shrink'
+        - message: 'spec.storage.walStorage.size cannot be less than status.storage.minWalCapacity, the capacity already provisioned: volumes cannot shrink'
           rule: '!has(self.spec.storage.walStorage) || !has(oldSelf.spec.storage.walStorage) || self.spec.storage.walStorage.size == oldSelf.spec.storage.walStorage.size || !has(self.status) || !has(self.status.storage) || !has(self.status.storage.minWalCapacity) || quantity(string(self.spec.storage.walStorage.size)).compareTo(quantity(self.status.storage.minWalCapacity)) >= 0'
+        - message: 'spec.pods.env sets a tracing flag that spec.observability.tracing also sets: remove the variable'
+          rule: '!has(self.spec.observability) || !has(self.spec.observability.tracing) || !has(self.spec.pods) || !has(self.spec.pods.env) || self.spec.pods.env.all(one, !one.name.matches(''^(ETCD|QUORATE)_(ENABLE_DISTRIBUTED_TRACING|DISTRIBUTED_TRACING_(ADDRESS|INSTANCE_ID|SAMPLING_RATE))$''))'
     served: true
     storage: true
     subresources:

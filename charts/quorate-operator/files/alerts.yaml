@@ -1,11 +1,11 @@
-# Alerts for Quorate, as Prometheus loads them (`rule_files`). The job that scrapes the members is named "quorate", and the label "cluster"
-# tells clusters apart: docs/monitoring.md shows how, and has a section for each alert. `make generate` makes of this file the
-# PrometheusRule beside it, and that of the Helm chart.
+# Prometheus alerting rules for Quorate (`rule_files`). The job that scrapes the members must be named "quorate", and the label "cluster"
+# identifies the cluster. docs/monitoring.md shows the setup and has a runbook for each alert. `make generate` derives from this file the
+# PrometheusRule in this directory and the one in the Helm chart.
 groups:
 - name: quorate-etcd
   rules:
   - alert: etcdMembersDown
-    # Members that restart one after the other, as in an update, are each away for less than the three minutes.
+    # During a rolling update, each member is down for less than the three-minute window.
     expr: |-
       max by (namespace, cluster) (
           count by (namespace, cluster) (max_over_time(up{job="quorate"}[3m]) == 0)
@@ -16,11 +16,11 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: Members are down.
-      description: 'Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }}: members that are down, or that the others do not reach: {{ $value }}.'
+      description: 'Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }}: members that are down or unreachable from their peers: {{ $value }}.'
       runbook_url: https://github.com/quorate/quorate/blob/main/docs/monitoring.md#etcdmembersdown
   - alert: etcdInsufficientMembers
-    # Learners do not vote, nor do pods that wait on an empty disk, which know of no voters. Pods that run on no node are not scraped, but the
-    # operator misses them.
+    # Learners do not vote, nor do pods that wait with an empty data directory, which report 0 voters. Unscheduled pods are not scraped, but the
+    # operator's metrics account for them.
     expr: |-
       (
           sum by (namespace, cluster) (
@@ -45,8 +45,8 @@ groups:
     for: 3m
     labels: {severity: critical}
     annotations:
-      summary: Too few members are up to write.
-      description: 'Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }}: members that are up: {{ $value }}, which is no majority.'
+      summary: Too few members are up for a quorum.
+      description: 'Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }}: members that are up: {{ $value }}, which is less than a quorum.'
       runbook_url: https://github.com/quorate/quorate/blob/main/docs/monitoring.md#etcdinsufficientmembers
   - alert: etcdNoLeader
     expr: |-
@@ -58,7 +58,7 @@ groups:
     labels: {severity: critical}
     annotations:
       summary: The cluster has no leader.
-      description: 'Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }}: {{ $labels.instance }} knows no leader, and no majority does, so nothing can be written.'
+      description: 'Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }}: {{ $labels.instance }} has no leader, and neither has a majority of the members, so all writes fail.'
       runbook_url: https://github.com/quorate/quorate/blob/main/docs/monitoring.md#etcdnoleader
   - alert: etcdNoLeader
     expr: etcd_server_has_leader{job="quorate"} == 0
@@ -66,18 +66,18 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: A member has no leader.
-      description: 'Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }}: {{ $labels.instance }} knows no leader, so it takes no writes.'
+      description: 'Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }}: {{ $labels.instance }} has no leader, so it cannot accept writes.'
       runbook_url: https://github.com/quorate/quorate/blob/main/docs/monitoring.md#etcdnoleader
   - alert: etcdHighNumberOfLeaderChanges
     expr: max by (namespace, cluster) (increase(etcd_server_leader_changes_seen_total{job="quorate"}[15m])) >= 4
     for: 5m
     labels: {severity: warning}
     annotations:
-      summary: The leader changes often.
-      description: 'Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }}: {{ $value | humanize }} changes of the leader within 15 minutes.'
+      summary: The leader changes frequently.
+      description: 'Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }}: {{ $value | humanize }} leader changes in the last 15 minutes.'
       runbook_url: https://github.com/quorate/quorate/blob/main/docs/monitoring.md#etcdhighnumberofleaderchanges
   - alert: etcdHighNumberOfFailedGRPCRequests
-    # Who waits for a lock or a change until its time is over, and begins anew, meets no failure.
+    # A client that waits for a lock or an event until its deadline and then retries does not count as a failure.
     expr: |-
       100
         * sum by (namespace, cluster, instance, grpc_service, grpc_method) (
@@ -90,11 +90,11 @@ groups:
     for: 10m
     labels: {severity: warning}
     annotations:
-      summary: Requests fail.
-      description: 'Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }}: {{ $value | humanize }} % of the {{ $labels.grpc_method }} requests to {{ $labels.instance }} fail.'
+      summary: Requests are failing.
+      description: 'Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }}: {{ $value | humanize }} % of the {{ $labels.grpc_method }} requests to {{ $labels.instance }} are failing.'
       runbook_url: https://github.com/quorate/quorate/blob/main/docs/monitoring.md#etcdhighnumberoffailedgrpcrequests
   - alert: etcdHighNumberOfFailedGRPCRequests
-    # A stream counts when it ends. With a longer window, one that broke would fire long after the trouble.
+    # A stream is counted when it ends. With a longer window, one broken stream would fire the alert long after the incident.
     expr: |-
       100
         * sum by (namespace, cluster, instance, grpc_service, grpc_method) (
@@ -107,8 +107,8 @@ groups:
     for: 5m
     labels: {severity: critical}
     annotations:
-      summary: Many requests fail.
-      description: 'Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }}: {{ $value | humanize }} % of the {{ $labels.grpc_method }} requests to {{ $labels.instance }} fail.'
+      summary: Many requests are failing.
+      description: 'Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }}: {{ $value | humanize }} % of the {{ $labels.grpc_method }} requests to {{ $labels.instance }} are failing.'
       runbook_url: https://github.com/quorate/quorate/blob/main/docs/monitoring.md#etcdhighnumberoffailedgrpcrequests
   - alert: etcdGRPCRequestsSlow
     expr: |-
@@ -119,7 +119,7 @@ groups:
     labels: {severity: critical}
     annotations:
       summary: Requests are slow.
-      description: 'Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }}: one in a hundred {{ $labels.type }} requests to {{ $labels.instance }} takes {{ $value | humanizeDuration }} or longer.'
+      description: 'Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }}: the p99 latency of {{ $labels.type }} requests to {{ $labels.instance }} is {{ $value | humanizeDuration }}.'
       runbook_url: https://github.com/quorate/quorate/blob/main/docs/monitoring.md#etcdgrpcrequestsslow
   - alert: etcdMemberCommunicationSlow
     expr: |-
@@ -129,16 +129,16 @@ groups:
     for: 10m
     labels: {severity: warning}
     annotations:
-      summary: The way between members is slow.
-      description: 'Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }}: from {{ $labels.instance }} to member {{ $labels.To }} and back takes {{ $value | humanizeDuration }}.'
+      summary: Communication between members is slow.
+      description: 'Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }}: the p99 round-trip time from {{ $labels.instance }} to member {{ $labels.To }} is {{ $value | humanizeDuration }}.'
       runbook_url: https://github.com/quorate/quorate/blob/main/docs/monitoring.md#etcdmembercommunicationslow
   - alert: etcdHighNumberOfFailedProposals
     expr: 60 * rate(etcd_server_proposals_failed_total{job="quorate"}[15m]) > 5
     for: 15m
     labels: {severity: warning}
     annotations:
-      summary: Writes fail.
-      description: 'Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }}: {{ $value | humanize }} writes a minute fail on {{ $labels.instance }}.'
+      summary: Proposals are failing.
+      description: 'Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }}: {{ $value | humanize }} proposals per minute are failing on {{ $labels.instance }}.'
       runbook_url: https://github.com/quorate/quorate/blob/main/docs/monitoring.md#etcdhighnumberoffailedproposals
   - alert: etcdHighFsyncDurations
     expr: |-
@@ -148,8 +148,8 @@ groups:
     for: 10m
     labels: {severity: warning}
     annotations:
-      summary: A disk is slow.
-      description: 'Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }}: one in a hundred syncs of the log of {{ $labels.instance }} takes {{ $value | humanizeDuration }} or longer.'
+      summary: WAL fsync is slow.
+      description: 'Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }}: the p99 WAL fsync duration on {{ $labels.instance }} is {{ $value | humanizeDuration }}.'
       runbook_url: https://github.com/quorate/quorate/blob/main/docs/monitoring.md#etcdhighfsyncdurations
   - alert: etcdHighFsyncDurations
     expr: |-
@@ -159,8 +159,8 @@ groups:
     for: 10m
     labels: {severity: critical}
     annotations:
-      summary: A disk is very slow.
-      description: 'Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }}: one in a hundred syncs of the log of {{ $labels.instance }} takes {{ $value | humanizeDuration }} or longer.'
+      summary: WAL fsync is very slow.
+      description: 'Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }}: the p99 WAL fsync duration on {{ $labels.instance }} is {{ $value | humanizeDuration }}.'
       runbook_url: https://github.com/quorate/quorate/blob/main/docs/monitoring.md#etcdhighfsyncdurations
   - alert: etcdHighCommitDurations
     expr: |-
@@ -170,19 +170,19 @@ groups:
     for: 10m
     labels: {severity: warning}
     annotations:
-      summary: The database is slow.
-      description: 'Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }}: one in a hundred batches takes the database of {{ $labels.instance }} {{ $value | humanizeDuration }} or longer.'
+      summary: Backend commits are slow.
+      description: 'Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }}: the p99 backend commit duration on {{ $labels.instance }} is {{ $value | humanizeDuration }}.'
       runbook_url: https://github.com/quorate/quorate/blob/main/docs/monitoring.md#etcdhighcommitdurations
   - alert: etcdDatabaseQuotaLowSpace
     expr: 100 * etcd_mvcc_db_total_size_in_use_in_bytes{job="quorate"} / (etcd_server_quota_backend_bytes{job="quorate"} > 0) > 95
     for: 10m
     labels: {severity: critical}
     annotations:
-      summary: The quota is nearly used up.
-      description: 'Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }}: {{ $value | humanize }} % of the quota of {{ $labels.instance }} are in use; at 100 % writes are refused.'
+      summary: The storage quota is almost exhausted.
+      description: 'Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }}: {{ $value | humanize }} % of the quota of {{ $labels.instance }} is in use; at 100 % writes are rejected.'
       runbook_url: https://github.com/quorate/quorate/blob/main/docs/monitoring.md#etcddatabasequotalowspace
   - alert: etcdExcessiveDatabaseGrowth
-    # Of all members together, because the data of a new one grow from 0 when it joins. After an import that is over they grow no more.
+    # Uses the maximum over all members, because a new member's data grows from 0 when it joins. The last clause ignores a finished import.
     expr: |-
       predict_linear(
         max by (namespace, cluster) (etcd_mvcc_db_total_size_in_use_in_bytes{job="quorate"} > 0)[4h:1m], 4 * 3600
@@ -191,8 +191,8 @@ groups:
     for: 10m
     labels: {severity: warning}
     annotations:
-      summary: The data grow fast.
-      description: 'Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }}: as the data grow now, they reach the quota within four hours.'
+      summary: The database is growing quickly.
+      description: 'Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }}: at its current growth rate, the database will reach the quota within four hours.'
       runbook_url: https://github.com/quorate/quorate/blob/main/docs/monitoring.md#etcdexcessivedatabasegrowth
   - alert: etcdDatabaseHighFragmentationRatio
     expr: |-
@@ -201,8 +201,8 @@ groups:
     for: 1h
     labels: {severity: warning}
     annotations:
-      summary: The files are much larger than what they hold.
-      description: 'Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }}: {{ $value | humanizePercentage }} of the database files of {{ $labels.instance }} are in use.'
+      summary: The database files are much larger than the data in use.
+      description: 'Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }}: {{ $value | humanizePercentage }} of the space in the database files of {{ $labels.instance }} is in use.'
       runbook_url: https://github.com/quorate/quorate/blob/main/docs/monitoring.md#etcddatabasehighfragmentationratio
 - name: quorate
   rules:
@@ -211,11 +211,11 @@ groups:
     for: 10m
     labels: {severity: warning}
     annotations:
-      summary: The quota will soon be used up.
-      description: 'Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }}: {{ $value | humanize }} % of the quota of {{ $labels.instance }} are in use.'
+      summary: The storage quota will soon be exhausted.
+      description: 'Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }}: {{ $value | humanize }} % of the quota of {{ $labels.instance }} is in use.'
       runbook_url: https://github.com/quorate/quorate/blob/main/docs/monitoring.md#quoratequotanearlyreached
   - alert: QuorateNoSpace
-    # A member whose own disk is full may not hear that the others take writes again.
+    # A member whose own disk is full may not learn that the other members accept writes again.
     expr: |-
       max by (namespace, cluster, server_id) (
         etcd_debugging_server_alarms{job="quorate", alarm_type="NOSPACE"}
@@ -226,20 +226,20 @@ groups:
     for: 0m
     labels: {severity: critical}
     annotations:
-      summary: Writes are refused for lack of space.
-      description: 'Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }}: member {{ $labels.server_id }} raised NOSPACE, and no member takes writes.'
+      summary: Writes are rejected for lack of space.
+      description: 'Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }}: member {{ $labels.server_id }} raised NOSPACE, and no member accepts writes.'
       runbook_url: https://github.com/quorate/quorate/blob/main/docs/monitoring.md#quoratenospace
   - alert: QuorateCorrupt
     expr: max by (namespace, cluster, server_id) (etcd_debugging_server_alarms{job="quorate", alarm_type="CORRUPT"}) == 1
     for: 0m
     labels: {severity: critical}
     annotations:
-      summary: The data of a member are damaged.
-      description: 'Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }}: member {{ $labels.server_id }} raised CORRUPT and serves no data, and no member takes writes.'
+      summary: A member has corrupt data.
+      description: 'Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }}: member {{ $labels.server_id }} raised CORRUPT and serves no data, and no member accepts writes.'
       runbook_url: https://github.com/quorate/quorate/blob/main/docs/monitoring.md#quoratecorrupt
   - alert: QuorateDiskFullSoon
-    # A new member first receives all data at once, also one in the place of another, which is no pace. At one that leaves three days, a twelfth of
-    # the free space goes within six hours.
+    # A new or replacement member receives all data in a burst, which is not a trend. At a rate that fills the disk in three days, a twelfth of
+    # the free space is consumed within six hours.
     expr: |-
       quorate_disk_available_bytes{job="quorate"} / quorate_disk_size_bytes{job="quorate"} < 0.1
         or
@@ -251,7 +251,7 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: A disk will soon be full.
-      description: 'Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }}: {{ $value | humanizePercentage }} of the {{ $labels.disk }} disk of {{ $labels.instance }} are free: less than a tenth, or too little for three days at the present pace.'
+      description: 'Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }}: {{ $value | humanizePercentage }} of the {{ $labels.disk }} disk of {{ $labels.instance }} is free: less than 10 %, or not enough for three days at the current growth rate.'
       runbook_url: https://github.com/quorate/quorate/blob/main/docs/monitoring.md#quoratediskfullsoon
   - alert: QuorateDiskFull
     expr: quorate_disk_full{job="quorate"} == 1
@@ -259,10 +259,10 @@ groups:
     labels: {severity: critical}
     annotations:
       summary: A disk is full.
-      description: 'Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }}: {{ $labels.instance }} cannot store more.'
+      description: 'Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }}: {{ $labels.instance }} has run out of disk space.'
       runbook_url: https://github.com/quorate/quorate/blob/main/docs/monitoring.md#quoratediskfull
   - alert: QuorateMemberLags
-    # A new member, a learner at first, has to receive all data, which takes its time.
+    # Excludes new members, which start as learners and need time to receive all data.
     expr: |-
       max by (namespace, cluster) (etcd_server_proposals_committed_total{job="quorate"} offset 2m)
         - on (namespace, cluster) group_right () (
@@ -274,8 +274,8 @@ groups:
     for: 5m
     labels: {severity: warning}
     annotations:
-      summary: A member lags behind.
-      description: 'Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }}: {{ $labels.instance }} lacks {{ $value | humanize }} entries that the cluster had two minutes ago.'
+      summary: A member is lagging.
+      description: 'Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }}: {{ $labels.instance }} has not applied {{ $value | humanize }} entries that were committed at least two minutes ago.'
       runbook_url: https://github.com/quorate/quorate/blob/main/docs/monitoring.md#quoratememberlags
   - alert: QuorateMemberInAnotherCluster
     expr: |-
@@ -286,7 +286,7 @@ groups:
     labels: {severity: critical}
     annotations:
       summary: A member belongs to another cluster.
-      description: 'The members of {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }} belong to {{ $value }} clusters with data of their own.'
+      description: 'The members of {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }} belong to {{ $value }} different clusters, each with separate data.'
       runbook_url: https://github.com/quorate/quorate/blob/main/docs/monitoring.md#quoratememberinanothercluster
   - alert: QuorateCertificateEndsSoon
     expr: |-
@@ -295,8 +295,8 @@ groups:
     for: 1h
     labels: {severity: warning}
     annotations:
-      summary: A certificate ends soon.
-      description: 'Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }}: the certificate of {{ $labels.instance }} for the {{ $labels.plane }} port ends in {{ $value | humanizeDuration }}.'
+      summary: A certificate expires soon.
+      description: 'Cluster {{ with $labels.namespace }}{{ . }}/{{ end }}{{ $labels.cluster }}: the certificate of {{ $labels.instance }} for the {{ $labels.plane }} port expires in {{ $value | humanizeDuration }}.'
       runbook_url: https://github.com/quorate/quorate/blob/main/docs/monitoring.md#quoratecertificateendssoon
 - name: quorate-operator
   rules:
@@ -308,43 +308,43 @@ groups:
     for: 10m
     labels: {severity: warning}
     annotations:
-      summary: One more loss costs the quorum.
-      description: 'Cluster {{ $labels.namespace }}/{{ $labels.name }} does not survive the loss of another member, or of one node.'
+      summary: One more failure will cause quorum loss.
+      description: 'Cluster {{ $labels.namespace }}/{{ $labels.name }} cannot tolerate the failure of another member, or of one node.'
       runbook_url: https://github.com/quorate/quorate/blob/main/docs/monitoring.md#quorateprotectionreduced
   - alert: QuorateOperatorStalled
     expr: quorate_operator_condition{type="Stalled"} == 1
     for: 5m
     labels: {severity: warning}
     annotations:
-      summary: The operator waits for a person.
-      description: 'The operator cannot go on with {{ $labels.namespace }}/{{ $labels.name }} by itself.'
+      summary: The operator needs manual intervention.
+      description: 'The operator cannot make progress on {{ $labels.namespace }}/{{ $labels.name }} without an administrator.'
       runbook_url: https://github.com/quorate/quorate/blob/main/docs/monitoring.md#quorateoperatorstalled
   - alert: QuorateBackupUnhealthy
     expr: quorate_operator_condition{type="BackupHealthy"} == 0
     for: 1h
     labels: {severity: warning}
     annotations:
-      summary: There is no recent good backup.
-      description: 'The last backup of {{ $labels.namespace }}/{{ $labels.name }} failed or is late, none was ever good, or later changes are not stored.'
+      summary: There is no recent successful backup.
+      description: 'The last backup of {{ $labels.namespace }}/{{ $labels.name }} failed or is overdue, no backup has ever succeeded, or continuous backup is not storing changes.'
       runbook_url: https://github.com/quorate/quorate/blob/main/docs/monitoring.md#quoratebackupunhealthy
   - alert: QuorateContinuousBackupBehind
-    # The condition says what is wrong.
+    # The BackupHealthy condition gives the cause.
     expr: |-
       quorate_operator_continuous_backup_behind_seconds > 60
         and on (namespace, name) quorate_operator_condition{type="BackupHealthy"} == 0
     for: 5m
     labels: {severity: warning}
     annotations:
-      summary: Changes are missing in the backups.
-      description: 'If {{ $labels.namespace }}/{{ $labels.name }} lost all disks now, the changes of up to {{ $value | humanizeDuration }} would be gone.'
+      summary: Continuous backup is lagging.
+      description: 'If {{ $labels.namespace }}/{{ $labels.name }} lost all its volumes now, up to {{ $value | humanizeDuration }} of changes would be lost.'
       runbook_url: https://github.com/quorate/quorate/blob/main/docs/monitoring.md#quoratecontinuousbackupbehind
   - alert: QuorateOperatorFailing
     expr: sum by (job, error) (increase(quorate_operator_reconcile_failures_total[5m])) >= 2
     for: 15m
     labels: {severity: warning}
     annotations:
-      summary: The operator fails again and again.
-      description: '{{ $value | humanize }} rounds of the operator failed within five minutes, with errors of the kind {{ $labels.error }}.'
+      summary: Reconciles are failing repeatedly.
+      description: '{{ $value | humanize }} reconciles failed in the last five minutes, with errors of kind {{ $labels.error }}.'
       runbook_url: https://github.com/quorate/quorate/blob/main/docs/monitoring.md#quorateoperatorfailing
   - alert: QuorateOperatorAway
     expr: |-
@@ -353,6 +353,6 @@ groups:
     for: 5m
     labels: {severity: warning}
     annotations:
-      summary: No operator acts.
-      description: Clusters serve on, but nobody heals or updates them or renews their certificates.
+      summary: No operator is active.
+      description: Clusters keep serving, but they are not repaired or updated, and their certificates are not renewed.
       runbook_url: https://github.com/quorate/quorate/blob/main/docs/monitoring.md#quorateoperatoraway

@@ -223,7 +223,7 @@ spec:
                 description: Human-readable explanation of the reason, with the remedy.
                 type: string
               phase:
-                description: The phase of an operation.
+                description: 'Phase of the operation. Waiting: it has not started. Running: it is in progress. Complete and Failed are final.'
                 enum:
                 - Waiting
                 - Running
@@ -247,7 +247,7 @@ spec:
         title: QuorateOperation
         type: object
         x-kubernetes-validations:
-        - message: spec must hold exactly one of moveLeader, restart, replaceMember, defragment, compact, finalizeUpgrade, fence and recoverQuorum
+        - message: spec must set exactly one of moveLeader, restart, replaceMember, defragment, compact, finalizeUpgrade, fence and recoverQuorum
           rule: '[has(self.spec.moveLeader), has(self.spec.restart), has(self.spec.replaceMember), has(self.spec.defragment), has(self.spec.compact), has(self.spec.finalizeUpgrade), has(self.spec.fence), has(self.spec.recoverQuorum)].exists_one(one, one)'
         - message: 'spec cannot be changed after creation: create another QuorateOperation'
           rule: self.spec == oldSelf.spec
