@@ -19,6 +19,10 @@ pub struct TraceContext(SpanContext);
 impl TraceContext {
     /// Parses the value of a `traceparent` header. Returns `None` if it is invalid.
     pub fn parse(traceparent: &str) -> Option<TraceContext> {
+        // The propagator accepts fields of any width, which W3C forbids.
+        if !traceparent.split('-').map(str::len).take(4).eq([2, 32, 16, 2]) {
+            return None;
+        }
         let headers = HashMap::from([(TRACEPARENT.to_owned(), traceparent.to_owned())]);
         TraceContext::within(&TraceContextPropagator::new().extract_with_context(&Context::new(), &headers))
     }
