@@ -6,6 +6,7 @@
 //! - [`Member`] has an admin listener and is started by the test, for tests of bootstrap, membership and recovery.
 
 mod cluster;
+mod collector;
 mod flags;
 mod member;
 mod paths;
@@ -15,6 +16,7 @@ mod server;
 mod small_disk;
 
 pub use cluster::Cluster;
+pub use collector::Collector;
 pub use flags::{PEER, STEADY, single_member_flags};
 pub use member::{Member, authorized};
 pub use paths::{binary, cached, etcd_path, quorate_path, repository, target_tmpdir, tool_path};

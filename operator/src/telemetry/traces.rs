@@ -67,14 +67,13 @@ mod tests {
 
     use k8s_openapi::api::core::v1::Secret;
     use quorate_api::otlp;
-    use quorate_api::otlp::trace_service_server::{TraceService, TraceServiceServer};
+    use quorate_testkit::Collector;
     use quorate_trace::{MILLION, Settings, TRACEPARENT};
     use tokio::net::TcpListener;
-    use tokio::sync::mpsc;
     use tonic::service::InterceptorLayer;
     use tonic::transport::server::TcpIncoming;
     use tonic::transport::{Endpoint, Server};
-    use tonic::{Request, Response, Status};
+    use tonic::{Request, Status};
     use tracing::Instrument as _;
     use tracing_subscriber::layer::SubscriberExt as _;
 
@@ -83,20 +82,6 @@ mod tests {
 
     /// OTLP's number for the span kind `CLIENT`.
     const CLIENT: i32 = 3;
-
-    struct Collector(mpsc::Sender<otlp::Span>);
-
-    #[tonic::async_trait]
-    impl TraceService for Collector {
-        async fn export(
-            &self,
-            request: Request<otlp::ExportTraceServiceRequest>,
-        ) -> Result<Response<otlp::ExportTraceServiceResponse>, Status> {
-            let scopes = request.into_inner().resource_spans.into_iter().flat_map(|resource| resource.scope_spans);
-            scopes.flat_map(|scope| scope.spans).for_each(|span| self.0.try_send(span).unwrap());
-            Ok(Response::new(otlp::ExportTraceServiceResponse {}))
-        }
-    }
 
     /// A client of an API server that has no objects.
     async fn api_server() -> kube::Api<Secret> {
@@ -113,7 +98,7 @@ mod tests {
         // The collector also stands in for a member that implements no call.
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        let (sender, mut exported) = mpsc::channel(1000);
+        let (service, mut exported) = Collector::service();
         let traceparents = Arc::new(Mutex::new(Vec::new()));
         let received = traceparents.clone();
         let note = InterceptorLayer::new(move |request: Request<()>| {
@@ -121,7 +106,7 @@ mod tests {
             received.lock().unwrap().extend(value);
             Ok::<_, Status>(request)
         });
-        let server = Server::builder().layer(note).add_service(TraceServiceServer::new(Collector(sender)));
+        let server = Server::builder().layer(note).add_service(service);
         tokio::spawn(server.serve_with_incoming(TcpIncoming::from(listener)));
         let settings =
             Settings { address: &address, service_name: "op", instance_id: "", sampled_per_million: MILLION };

@@ -5,38 +5,22 @@ use std::collections::BTreeMap;
 use quorate_api::etcdserverpb::PutRequest;
 use quorate_api::etcdserverpb::kv_client::KvClient;
 use quorate_api::otlp;
-use quorate_api::otlp::trace_service_server::{TraceService, TraceServiceServer};
-use quorate_testkit::{Cluster, PATIENCE};
+use quorate_testkit::{Cluster, Collector, PATIENCE};
 use tokio::net::TcpListener;
-use tokio::sync::mpsc;
+use tonic::Request;
 use tonic::transport::Server;
 use tonic::transport::server::TcpIncoming;
-use tonic::{Request, Response, Status};
 
 const TRACE: u128 = 0x4bf9_2f35_77b3_4da6_a3ce_929d_0e0e_4736;
 const CALLER: u64 = 0x00f0_67aa_0ba9_02b7;
 const PUT: &str = "etcdserverpb.KV/Put";
 
-struct Collector(mpsc::Sender<otlp::Span>);
-
-#[tonic::async_trait]
-impl TraceService for Collector {
-    async fn export(
-        &self,
-        request: Request<otlp::ExportTraceServiceRequest>,
-    ) -> Result<Response<otlp::ExportTraceServiceResponse>, Status> {
-        let scopes = request.into_inner().resource_spans.into_iter().flat_map(|resource| resource.scope_spans);
-        scopes.flat_map(|scope| scope.spans).for_each(|span| self.0.try_send(span).unwrap());
-        Ok(Response::new(otlp::ExportTraceServiceResponse {}))
-    }
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn a_put_at_a_follower_joins_the_callers_trace_with_spans_from_all_three_members() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = format!("--distributed-tracing-address={}", listener.local_addr().unwrap());
-    let (sender, mut exported) = mpsc::channel(1000);
-    let collector = Server::builder().add_service(TraceServiceServer::new(Collector(sender)));
+    let (service, mut exported) = Collector::service();
+    let collector = Server::builder().add_service(service);
     tokio::spawn(collector.serve_with_incoming(TcpIncoming::from(listener)));
     let cluster = Cluster::start(3, &["--enable-distributed-tracing", &address]);
     let put = || Request::new(PutRequest { key: "key".into(), value: "hunter2".into(), ..PutRequest::default() });
