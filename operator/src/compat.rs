@@ -47,11 +47,6 @@ pub(crate) mod in_backup {
     pub use crate::observed::failure;
 }
 
-/// Re-exported by `desired`.
-pub(crate) mod in_desired {
-    pub use crate::crd::raft::Timers;
-}
-
 /// Re-exported by `observed`.
 pub(crate) mod in_observed {
     pub use crate::observed::ObservedCa as AuthoritySeen;
@@ -79,7 +74,6 @@ pub(crate) mod in_record {
 
 /// Re-exported by `act`.
 pub(crate) mod in_act {
-    pub use crate::kubernetes::FIELD_MANAGER;
     pub mod orders {
         pub use crate::act::requests::report_no_cluster as tell_of_no_cluster;
         pub use crate::act::requests::*;
@@ -104,21 +98,8 @@ pub(crate) mod in_plan {
 
 /// Re-exported by `render::job`.
 pub(crate) mod in_render_job {
-    pub use crate::desired::restore::restore_made_of;
-    pub use crate::desired::restore::restore_name;
     pub use crate::desired::restore::source;
     pub use crate::render::job::set_archive as tell_archive;
-}
-
-/// Re-exported by `render`.
-pub(crate) mod in_render {
-    pub use crate::observed::Child;
-    pub use crate::observed::Drift;
-}
-
-/// Re-exported by `status::events`.
-pub(crate) mod in_status_events {
-    pub use crate::reason::NewEvent;
 }
 
 /// Re-exported by `status`.

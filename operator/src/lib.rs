@@ -5,6 +5,7 @@
 //! each is for.
 
 // The API, and access to Kubernetes.
+mod compat;
 pub mod reason;
 
 pub mod crd;
@@ -40,3 +41,5 @@ pub mod act;
 pub mod telemetry;
 
 pub mod controller;
+
+pub use compat::*;

@@ -17,12 +17,15 @@ use kube::Client;
 use kube::api::{DeleteParams, PatchParams, Preconditions};
 
 use crate::desired::Desired;
-use crate::kubernetes::{self, FIELD_MANAGER};
+use crate::kubernetes;
 use crate::observe::Observation;
 use crate::observed::Tracked;
 use crate::plan::Action;
 use crate::{member_client, tls};
 
+pub use crate::compat::in_act::*;
+// Public because earlier releases had this path.
+pub use crate::kubernetes::FIELD_MANAGER;
 pub use secrets::replaced;
 
 /// Parameters of a write that makes the operator the owner of the written fields.

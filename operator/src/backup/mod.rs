@@ -27,6 +27,7 @@ use crate::observed::{ObjectKey, Observed, ObservedBackup, ObservedJob, Observed
 use crate::plan::{Facts, is_hibernating};
 use crate::reason::{BackupReason, EventReason, NewEvent};
 
+pub use crate::compat::in_backup::*;
 pub use health::{Health, health};
 pub(crate) use inventory::missing;
 pub use run::refused;

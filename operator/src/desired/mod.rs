@@ -24,7 +24,6 @@ use crate::crd::bootstrap::BootstrapSpec;
 use crate::crd::id::{Id, InvalidId};
 use crate::crd::pods::is_reserved;
 use crate::crd::quantity;
-use crate::crd::raft::Timers;
 use crate::crd::{
     ANNOTATION_ADOPT, ANNOTATION_PAUSED, ANNOTATION_PLAINTEXT_PEERS, Finalize, ImageSpec, PodsSpec, QuorateCluster,
     RaftProfile, RaftSpec, TlsMode, TracingSpec, UpdateStrategy, VolumePolicy,
@@ -32,8 +31,10 @@ use crate::crd::{
 use crate::desired::claim::Claim;
 use crate::kubernetes::platform::{Platform, parse_domain};
 
+// Public because earlier releases had this path.
 pub(crate) use crate::crd::quantity::compare as compare_quantities;
 pub use crate::crd::quantity::{InvalidQuantity, bytes as quantity_bytes, is_same as is_same_quantity};
+pub use crate::crd::raft::Timers;
 pub(crate) use hash::hash;
 pub use maintenance::Maintenance;
 pub use schedule::InvalidSchedule;

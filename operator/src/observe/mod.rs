@@ -31,6 +31,7 @@ use crate::observed::{MemberPhase, Observed, ObservedMember, ObservedRecord, Tra
 use crate::record::{Record, Work};
 use crate::render::LABEL_TRACKING;
 
+pub use crate::compat::in_observe::*;
 pub use pods::{is_ready, is_serving};
 pub use secrets::{Credentials, LEAF_CERTIFICATE, PRIVATE_KEY, REPLACED_AT, Secrets, TOKEN, TRUST};
 

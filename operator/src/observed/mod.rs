@@ -17,6 +17,7 @@ use crate::desired::claim::Claim;
 use crate::desired::{Limits, quantity_bytes};
 use crate::record::Record;
 
+pub use crate::compat::in_observed::*;
 pub use backups::{
     BackupListError, FollowReport, JobState, ObjectKey, ObservedBackup, ObservedContinuousBackup, ObservedJob,
     ObservedSchedule,

@@ -58,6 +58,7 @@ use jiff::Timestamp;
 use crate::desired::Desired;
 use crate::observed::Observed;
 
+pub use crate::compat::in_plan::*;
 pub use action::{Action, Decision, MembershipChange, Stall, Step};
 pub use children::retry as retry_pods;
 pub(crate) use delete::DELETED_WITH_LAG;

@@ -14,6 +14,7 @@ use crate::crd::raft::Timers;
 use crate::desired::claim::Claim;
 use crate::desired::{Limits, TEMPLATE_EPOCH, Template};
 
+pub use crate::compat::in_record::*;
 pub use operation::{Operation, RemovalReason, Work};
 pub use template_revision::{Finalized, PodReplacement, TemplateRevision, TemplateRevisions};
 

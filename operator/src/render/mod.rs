@@ -13,9 +13,11 @@ use serde_json::{Value, json};
 use crate::crd::{GROUP, LABEL_CLUSTER};
 use crate::desired::claim::Claim;
 use crate::desired::{Desired, Template, is_same_quantity, quantity_bytes};
-use crate::observed::{Child, Drift, Observed, ObservedVolume};
+use crate::observed::{Observed, ObservedVolume};
 use crate::plan;
 
+// Public because earlier releases had this path.
+pub use crate::observed::{Child, Drift};
 pub use compare::holds;
 pub use statefulset::{METRICS_PORT, claims_of, edition, is_lenient, made_of, patch as statefulset_patch};
 

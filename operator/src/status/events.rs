@@ -1,11 +1,14 @@
 //! Builds the Kubernetes events that `kubectl describe qc` shows. Pure, like the rest of `status`.
 
+// Public because earlier releases had this path.
+pub use crate::reason::NewEvent;
+
 use crate::crd::QuorateClusterStatus;
 use crate::crd::operation::OperationPhase;
 use crate::desired::Desired;
 use crate::observed::ObservedRecord;
 use crate::plan::{Action, MembershipChange};
-use crate::reason::{BackupReason, EventReason, NewEvent};
+use crate::reason::{BackupReason, EventReason};
 use crate::record::{Operation, Phase, Record};
 use crate::tls::{LeafKind, Plane, SecretKind};
 

@@ -22,6 +22,7 @@ use serde_json::json;
 
 use crate::crd::{GROUP, QuorateCluster, QuorateClusterStatus};
 
+pub use crate::compat::in_status::*;
 pub use changes::is_significant_change;
 pub use conditions::invalid;
 pub use view::{View, view};

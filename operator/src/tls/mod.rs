@@ -15,6 +15,7 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 
 use crate::desired::Desired;
 
+pub use crate::compat::in_tls::*;
 pub use issue::{Authority, Pair, authority, leaf, operator_client, token};
 pub use rotation::{Held, outdated, rotate, signer, spent, trusts, worn};
 

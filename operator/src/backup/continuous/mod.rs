@@ -3,6 +3,8 @@
 //!
 //! Continuous backup starts after the first full backup, which fails if another cluster owns the destination.
 
+pub use crate::compat::in_backup_continuous::*;
+
 use jiff::SignedDuration;
 use quorate_api::backup::FailureReason;
 use serde_json::Value;

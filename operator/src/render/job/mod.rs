@@ -3,6 +3,10 @@
 
 pub mod continuous;
 
+pub use crate::compat::in_render_job::*;
+// Public because earlier releases had this path.
+pub use crate::desired::restore::{restore_made_of, restore_name};
+
 use k8s_openapi::api::batch::v1::Job;
 use kube::ResourceExt as _;
 use serde_json::{Value, json};
@@ -14,7 +18,6 @@ use crate::crd::destination::DestinationSpec;
 use crate::crd::pods::{QuantityText, ResourcesSpec};
 use crate::crd::verification::VerificationSpec;
 use crate::desired::claim::Claim;
-use crate::desired::restore::{restore_made_of, restore_name};
 use crate::desired::{Desired, Template, hash, quantity_bytes};
 use crate::observed::ObservedBackup;
 use crate::tls::{LeafKind, SecretKind};
