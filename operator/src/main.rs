@@ -69,7 +69,7 @@ async fn main() -> ExitCode {
     let exporter = match (!settings.address.is_empty()).then(|| Exporter::start(settings)).transpose() {
         Ok(exporter) => exporter,
         Err(error) => {
-            eprintln!("--tracing-address: {error}");
+            eprintln!("{error}");
             return ExitCode::FAILURE;
         }
     };

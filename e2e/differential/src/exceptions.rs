@@ -1,5 +1,6 @@
-//! Everything that the comparison ignores. Each rule is a row of docs/compatibility.md ("What the comparison leaves
-//! out"). Nothing else in a response is changed, and no other request is withheld.
+//! Everything that the comparison ignores. Each rule is a row of
+//! docs/compatibility.md ("What the comparison leaves out").
+//! Nothing else in a response is changed, and no other request is withheld.
 
 /// A rule; see [`Rule::text`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -28,6 +28,7 @@ rbac: {aggregate: false}
 serviceAccount: {create: false, name: own, annotations: {role: reader}}
 clusterDomain: k8s.example.org
 logLevel: debug,kube=info
+tracing: {address: 'otel.example.org:4317', samplingRatePerMillion: 500}
 extraEnv: [{name: POD_USERS, value: fixed}]
 extraEnvFrom: [{configMapRef: {name: proxy}}]
 resources: {limits: {memory: 1Gi}}
@@ -306,6 +307,8 @@ fn check_pod(deployment: &Value) -> Outcome {
         ("WATCH_NAMESPACES", "red,blue"),
         ("LOG_LEVEL", "debug,kube=info"),
         ("CLUSTER_DOMAIN", "k8s.example.org"),
+        ("TRACING_ADDRESS", "otel.example.org:4317"),
+        ("TRACING_SAMPLING_RATE", "500"),
         ("POD_USERS", "fixed"),
     ] {
         assert!(environment.contains(&json!({"name": name, "value": value})), "{name}: {environment:?}");

@@ -47,7 +47,8 @@ pub async fn defragmentation(world: &World) -> Outcome {
     let messages = defragmentations(world).await?;
     assert_eq!(messages.len(), 3, "{messages:?}");
     // On a busy machine there can be an election meanwhile.
-    assert!(!changes.is_empty() || messages[2].starts_with(&leader), "the leader {leader} is last: {messages:?}");
+    let of_leader = format!("defragmenting {leader}:");
+    assert!(!changes.is_empty() || messages[2].starts_with(&of_leader), "the leader {leader} is last: {messages:?}");
     assert_eq!(world.pod_uids("main").await?, uids, "without another pod");
     assert_eq!(world.all_restarts("main").await?, restarts, "without a restart");
     ask(world, Value::Null).await?;

@@ -78,7 +78,7 @@ shown=$(dpkg --install /mnt/new/*.deb)
 [ "$(systemctl is-active quorate)" = inactive ]
 if systemctl start etcd; then exit 1; fi
 refusal=$(quorate --config-file=/etc/quorate/quorate.yaml 2>&1) && exit 1
-grep 'etcd_data_not_moved says how to go on' <<<"$refusal"
+grep 'etcd_data_not_moved explains how to continue' <<<"$refusal"
 bash -euxc "$(sed -n 's/^    //p' <<<"$shown")"
 [ "$(systemctl is-enabled quorate)" = enabled ]
 [ "$(value etcdctl)" = hello ]

@@ -221,9 +221,9 @@ mod tests {
         assert_eq!(asks("2Gi", &observed), Some(grows));
         observed.wal_volumes.get_mut(&0).unwrap().request = "2Gi".to_owned();
         assert_eq!(asks("2Gi", &observed), None, "it is being given");
-        let why = "it was not expanded to  2Gi, and spec.storage.walStorage.size is 1Gi again";
+        let why = "it was not expanded to 2Gi, and spec.storage.walStorage.size is 1Gi again";
         assert_eq!(asks("1Gi", &observed), Some((Claim::Wal, "1025Mi".to_owned(), why.to_owned())));
-        let why = "it was not expanded to  2Gi, and spec.storage.walStorage.size is 1.5Gi again";
+        let why = "it was not expanded to 2Gi, and spec.storage.walStorage.size is 1.5Gi again";
         assert_eq!(asks("1.5Gi", &observed), Some((Claim::Wal, "1.5Gi".to_owned(), why.to_owned())));
         observed.wal_volumes.get_mut(&0).unwrap().request = "1025Mi".to_owned();
         assert_eq!(asks("1Gi", &observed), None, "as little is neither waited for nor taken back");

@@ -1,5 +1,5 @@
 //! Performs the node's effects in the same order as the server's driver: `raft/driver/mod.rs`, `apply.rs`, `install.rs`,
-//! `log_thread.rs`.
+//! `wal_thread.rs`.
 
 use bytes::{Bytes, BytesMut};
 use quorate_core::log::{Entry, SnapshotMeta};

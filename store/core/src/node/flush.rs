@@ -1,5 +1,5 @@
 //! Decides when the database is flushed. A flush bounds the replay after a restart, and allows the log to be truncated
-//! (`cut.rs`).
+//! (`truncate.rs`).
 
 use super::{Effect, Node};
 use crate::log::Index;

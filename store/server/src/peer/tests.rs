@@ -2,6 +2,7 @@
 //! and when only one can dial the other.
 
 use std::net::TcpListener as StdListener;
+use std::time::Instant;
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;

@@ -69,7 +69,7 @@ fn a_panic_in_any_thread_is_logged_and_aborts_the_process() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("log");
     let output = std::process::Command::new(std::env::current_exe().unwrap())
-        .args(["--ignored", "--exact", "logging::tests::panics_in_a_thread"])
+        .args(["--ignored", "--exact", "telemetry::logging::tests::panics_in_a_thread"])
         .env("QUORATE_TEST_LOG", &path)
         .output()
         .unwrap();
