@@ -11,6 +11,11 @@ use tracing_opentelemetry::OpenTelemetrySpanExt;
 
 /// The HTTP header and gRPC metadata key that carries a [`TraceContext`].
 pub const TRACEPARENT: &str = "traceparent";
+/// The header that carries vendor-specific state along with [`TRACEPARENT`].
+pub const TRACESTATE: &str = "tracestate";
+
+/// The size that W3C requires to be propagated. Every span of the trace holds a copy.
+const STATE_BYTES_MAX: usize = 512;
 
 /// The trace id, span id and sampling decision of a span.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -19,12 +24,20 @@ pub struct TraceContext(SpanContext);
 impl TraceContext {
     /// Parses the value of a `traceparent` header. Returns `None` if it is invalid.
     pub fn parse(traceparent: &str) -> Option<TraceContext> {
-        // The propagator accepts fields of any width, which W3C forbids.
-        if !traceparent.split('-').map(str::len).take(4).eq([2, 32, 16, 2]) {
+        // The propagator accepts fields of any width and with a sign, which W3C forbids.
+        let digits = |field: &str| field.bytes().all(|byte| byte.is_ascii_hexdigit()).then_some(field.len());
+        if !traceparent.split('-').map(digits).take(4).eq([2, 32, 16, 2].map(Some)) {
             return None;
         }
         let headers = HashMap::from([(TRACEPARENT.to_owned(), traceparent.to_owned())]);
         TraceContext::within(&TraceContextPropagator::new().extract_with_context(&Context::new(), &headers))
+    }
+
+    /// Adds the value of a `tracestate` header, which child spans inherit. An invalid or oversized value is ignored.
+    pub fn with_state(self, tracestate: &str) -> TraceContext {
+        let state = (tracestate.len() <= STATE_BYTES_MAX).then(|| tracestate.parse().ok()).flatten();
+        let (trace, span, flags) = (self.0.trace_id(), self.0.span_id(), self.0.trace_flags());
+        TraceContext(SpanContext::new(trace, span, flags, self.0.is_remote(), state.unwrap_or_default()))
     }
 
     /// The context of a span. Returns `None` if no [`Exporter`](crate::Exporter) receives the span.
@@ -76,7 +89,8 @@ mod tests {
     #[test]
     fn an_invalid_traceparent_is_ignored() {
         let (version, zero) = (format!("ff-{TRACE}-00f067aa0ba902b7-01"), format!("00-{TRACE}-{:016}-01", 0));
-        for header in ["", "00", "00-1-2-3", &version, &zero] {
+        let signed = format!("00-{TRACE}-+0f067aa0ba902b7-01");
+        for header in ["", "00", "00-1-2-3", &version, &zero, &signed] {
             assert_eq!(TraceContext::parse(header), None, "{header:?}");
         }
     }

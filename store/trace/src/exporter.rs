@@ -1,6 +1,7 @@
 //! Exports spans to a collector, with OTLP over gRPC. Spans are sent in batches from a bounded queue, so a slow or
 //! unreachable collector loses spans and never delays the traced work.
 
+use std::num::NonZeroU16;
 use std::time::Duration;
 
 use opentelemetry::KeyValue;
@@ -11,6 +12,8 @@ use opentelemetry_sdk::trace::{Sampler, SdkTracerProvider};
 use tracing::Subscriber;
 use tracing_subscriber::Layer;
 use tracing_subscriber::registry::LookupSpan;
+
+use crate::failures::Logged;
 
 /// The sampling rate that records every trace. etcd and Kubernetes also count per million.
 pub const MILLION: u32 = 1_000_000;
@@ -35,7 +38,24 @@ pub struct Settings<'a> {
 #[error("cannot export traces to {address:?}: {source}. Use the host:port of a collector that accepts OTLP over gRPC")]
 pub struct Error {
     address: String,
-    source: ExporterBuildError,
+    source: Cause,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum Cause {
+    #[error("the address needs a port from 1 to 65535, and TLS is not supported")]
+    Address,
+    #[error(transparent)]
+    Build(ExporterBuildError),
+}
+
+/// The URL for a collector's address. As in Go's gRPC, the address may start with `dns:///`, and an empty host means
+/// localhost. `http://`, the usual spelling for OTLP, is accepted too.
+fn endpoint(address: &str) -> Option<String> {
+    let address = ["dns:///", "http://"].iter().find_map(|scheme| address.strip_prefix(scheme)).unwrap_or(address);
+    let (host, port) = address.rsplit_once(':').filter(|(host, _)| !host.contains('/'))?;
+    let port: NonZeroU16 = port.parse().ok()?;
+    Some(format!("http://{}:{port}", if host.is_empty() { "localhost" } else { host }))
 }
 
 /// A running exporter. Cheap to clone.
@@ -49,15 +69,17 @@ impl Exporter {
     /// The address, or an `OTEL_EXPORTER_OTLP_*` environment variable, is invalid.
     pub fn start(settings: Settings<'_>) -> Result<Exporter, Error> {
         let Settings { address, service_name, instance_id, sampled_per_million } = settings;
-        let exporter = SpanExporter::builder().with_tonic().with_endpoint(format!("http://{address}")).build();
-        let exporter = exporter.map_err(|source| Error { address: address.to_owned(), source })?;
+        let error = |source| Error { address: address.to_owned(), source };
+        let endpoint = endpoint(address).ok_or_else(|| error(Cause::Address))?;
+        let exporter = SpanExporter::builder().with_tonic().with_endpoint(endpoint).build();
+        let exporter = exporter.map_err(|source| error(Cause::Build(source)))?;
         let instance = (!instance_id.is_empty()).then(|| KeyValue::new("service.instance.id", instance_id.to_owned()));
         let resource = Resource::builder().with_service_name(service_name.to_owned()).with_attributes(instance).build();
         let roots = Sampler::TraceIdRatioBased(f64::from(sampled_per_million) / f64::from(MILLION));
         let provider = SdkTracerProvider::builder()
             .with_resource(resource)
             .with_sampler(Sampler::ParentBased(Box::new(roots)))
-            .with_batch_exporter(exporter);
+            .with_batch_exporter(Logged::new(exporter, address));
         Ok(Exporter(provider.build()))
     }
 
@@ -70,7 +92,7 @@ impl Exporter {
     /// Sends the queued spans and stops the exporter, within [`FLUSH_TIMEOUT`].
     pub async fn shutdown(&self) {
         let provider = self.0.clone();
-        // The SDK blocks until the export, which runs in this runtime, has finished. It logs its own failures.
+        // The SDK blocks until the export, which runs in this runtime, has finished. `Logged` logs a failed export.
         let _ = tokio::task::spawn_blocking(move || provider.shutdown_with_timeout(FLUSH_TIMEOUT)).await;
     }
 }
@@ -78,6 +100,17 @@ impl Exporter {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_address_forms_of_etcd_are_accepted_and_unusable_ones_are_not() {
+        for address in ["localhost:4317", ":4317", "dns:///localhost:4317", "http://localhost:4317"] {
+            assert_eq!(endpoint(address).as_deref(), Some("http://localhost:4317"), "{address}");
+        }
+        assert_eq!(endpoint("[::1]:4317").as_deref(), Some("http://[::1]:4317"));
+        for address in ["", "localhost", "localhost:0", "localhost:99999", "https://localhost:4317"] {
+            assert_eq!(endpoint(address), None, "{address}");
+        }
+    }
 
     #[tokio::test]
     async fn an_invalid_address_is_named_in_the_error() {

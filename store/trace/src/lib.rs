@@ -3,6 +3,7 @@
 
 mod context;
 mod exporter;
+mod failures;
 
-pub use context::{TRACEPARENT, TraceContext};
+pub use context::{TRACEPARENT, TRACESTATE, TraceContext};
 pub use exporter::{Error, Exporter, MILLION, Settings};

@@ -6,7 +6,7 @@
 use std::sync::{Arc, Mutex, PoisonError};
 
 use http::HeaderMap;
-use quorate_trace::{Exporter, MILLION, Settings, TRACEPARENT, TraceContext};
+use quorate_trace::{Exporter, MILLION, Settings, TRACEPARENT, TRACESTATE, TraceContext};
 use tonic::Code;
 use tracing::field::Empty;
 use tracing::{Dispatch, info_span};
@@ -15,6 +15,27 @@ use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::{Layer, Registry};
 
 use crate::config::Traces;
+
+/// gRPC's names of its status codes, by number.
+const CODE_NAMES: [&str; 17] = [
+    "OK",
+    "CANCELLED",
+    "UNKNOWN",
+    "INVALID_ARGUMENT",
+    "DEADLINE_EXCEEDED",
+    "NOT_FOUND",
+    "ALREADY_EXISTS",
+    "PERMISSION_DENIED",
+    "RESOURCE_EXHAUSTED",
+    "FAILED_PRECONDITION",
+    "ABORTED",
+    "OUT_OF_RANGE",
+    "UNIMPLEMENTED",
+    "INTERNAL",
+    "UNAVAILABLE",
+    "DATA_LOSS",
+    "UNAUTHENTICATED",
+];
 
 tokio::task_local! {
     static CALL: Arc<Call>;
@@ -32,8 +53,11 @@ pub struct Tracer {
     sampled_per_million: u32,
 }
 
-/// The span of a running call.
-pub struct Span(Arc<Call>);
+/// The span of a running call. A call whose span is dropped before [`Span::end`] was canceled.
+pub struct Span {
+    call: Arc<Call>,
+    code: Code,
+}
 
 /// Makes a traced call the parent of the proposals that its handler makes.
 pub(crate) struct Scope(Arc<Call>);
@@ -52,6 +76,9 @@ impl Tracer {
         let Traces { address, service_name, instance_id, sampled_per_million } = settings;
         let exporter = Exporter::start(Settings { address, service_name, instance_id, sampled_per_million: MILLION });
         let exporter = exporter.inspect_err(|error| tracing::error!(%error, "tracing is disabled")).ok();
+        if exporter.is_some() {
+            tracing::info!(address, service_name, instance_id, sampled_per_million, "distributed tracing is enabled");
+        }
         let own = filter_fn(|site| site.is_span() && site.target().starts_with("quorate::"));
         let layer = exporter.as_ref().map(Exporter::layer).with_filter(own.with_max_level_hint(tracing::Level::INFO));
         let subscriber = Dispatch::new(Registry::default().with(layer));
@@ -65,6 +92,8 @@ impl Tracer {
         if !parent.as_ref().map_or_else(draw, TraceContext::is_sampled) {
             return None;
         }
+        let state = headers.get(TRACESTATE).and_then(|value| value.to_str().ok());
+        let parent = parent.map(|parent| parent.with_state(state.unwrap_or_default()));
         let name = path.trim_start_matches('/');
         let (service, method) = name.split_once('/').unwrap_or((name, ""));
         let span = self.child(parent.as_ref(), || {
@@ -73,15 +102,17 @@ impl Tracer {
                 "call",
                 otel.name = name,
                 otel.kind = "server",
-                otel.status_code = Empty,
+                otel.status_description = Empty,
                 rpc.system = "grpc",
+                rpc.system.name = "grpc",
                 rpc.service = service,
                 rpc.method = method,
                 rpc.grpc.status_code = Empty,
+                rpc.response.status_code = Empty,
             )
         });
         let context = TraceContext::of(&span)?;
-        Some(Span(Arc::new(Call { responding: Mutex::default(), span, context })))
+        Some(Span { call: Arc::new(Call { responding: Mutex::default(), span, context }), code: Code::Cancelled })
     }
 
     /// Creates a span in this tracer's subscriber.
@@ -101,15 +132,24 @@ impl Tracer {
 
 impl Span {
     pub(crate) fn scope(&self) -> Scope {
-        Scope(self.0.clone())
+        Scope(self.call.clone())
     }
 
     /// Ends the call with this gRPC status code.
-    pub fn end(self, code: i32) {
-        self.0.span.record("rpc.grpc.status_code", i64::from(code));
-        // By OpenTelemetry's conventions, a client's mistake is not an error of the server.
+    pub fn end(mut self, code: i32) {
+        self.code = Code::from_i32(code);
+    }
+}
+
+impl Drop for Span {
+    fn drop(&mut self) {
+        self.call.span.record("rpc.grpc.status_code", self.code as i64);
+        let name = CODE_NAMES[self.code as usize];
+        self.call.span.record("rpc.response.status_code", name);
+        // By OpenTelemetry's conventions, a client's mistake is not an error of the server. A description
+        // gives the span the status `error`.
         if matches!(
-            Code::from_i32(code),
+            self.code,
             Code::Unknown
                 | Code::DeadlineExceeded
                 | Code::Unimplemented
@@ -117,7 +157,7 @@ impl Span {
                 | Code::Unavailable
                 | Code::DataLoss
         ) {
-            self.0.span.record("otel.status_code", "error");
+            self.call.span.record("otel.status_description", name);
         }
     }
 }

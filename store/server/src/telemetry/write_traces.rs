@@ -72,14 +72,14 @@ impl Step {
 impl Drop for Step {
     fn drop(&mut self) {
         if let Some(span) = &self.0 {
-            span.record("otel.status_code", "error");
+            span.record("otel.status_description", "timed out, canceled, or overwritten by a new leader");
         }
     }
 }
 
 macro_rules! step {
     ($traces:expr, $parent:expr, $name:literal $(, $($fields:tt)*)?) => {{
-        let create = || info_span!(parent: None, $name, otel.status_code = Empty $(, $($fields)*)?);
+        let create = || info_span!(parent: None, $name, otel.status_description = Empty $(, $($fields)*)?);
         Step(Some($traces.tracer.child(Some($parent), create)))
     }};
 }

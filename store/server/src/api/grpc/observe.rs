@@ -24,8 +24,6 @@ pub struct Observation {
     pub(super) method: Arc<Method>,
     at: Instant,
     warning: Duration,
-    /// The span of a traced call, until the call ends.
-    span: Option<Span>,
     /// The client's address and its request, for the log.
     remote: Option<Arc<str>>,
     received: Option<Arc<Received>>,
@@ -35,14 +33,13 @@ pub struct Observation {
 }
 
 impl Observation {
-    pub fn start(method: Arc<Method>, warning_unary: Duration, span: Option<Span>) -> Observation {
+    pub fn start(method: Arc<Method>, warning_unary: Duration) -> Observation {
         method.started();
         let at = Instant::now();
         Observation {
             method,
             at,
             warning: warning_unary,
-            span,
             remote: None,
             received: None,
             sent: Messages::default(),
@@ -62,9 +59,6 @@ impl Observation {
             return;
         }
         self.ended = true;
-        if let Some(span) = self.span.take() {
-            span.end(code);
-        }
         let took = self.at.elapsed();
         self.method.handled(code, took.as_secs_f64());
         if self.method.kind() != Kind::Unary {
@@ -92,6 +86,8 @@ impl Drop for Observation {
 pub struct Call {
     state: State,
     observation: Option<Observation>,
+    /// The span of a traced call, until the call ends.
+    span: Option<Span>,
     held: Option<Held>,
     deadline: Option<Deadline>,
 }
@@ -115,7 +111,7 @@ impl Call {
         observation: Option<Observation>,
         held: Option<Held>,
     ) -> Call {
-        Call { state: State::Accepted(answer), observation, held, deadline: None }
+        Call { state: State::Accepted(answer), observation, span: None, held, deadline: None }
     }
 
     /// Ends a stream when its client's timeout has passed.
@@ -125,10 +121,15 @@ impl Call {
         self
     }
 
+    /// Ends this span with the call's status.
+    pub(super) fn traced(self, span: Option<Span>) -> Call {
+        Call { span, ..self }
+    }
+
     /// A call that fails without reaching its service.
     pub fn refused(observation: Option<Observation>, status: &Status) -> Call {
         let state = State::Refused { response: Some(status.clone().into_http()), unread: None };
-        Call { state, observation, held: None, deadline: None }
+        Call { state, observation, span: None, held: None, deadline: None }
     }
 
     /// Delays the response to a rejected call until its request has ended, as for any other call. Otherwise the stream
@@ -164,11 +165,14 @@ impl Future for Call {
             if let Some(observation) = &mut observation {
                 observation.end(code);
             }
+            if let Some(span) = this.span.take() {
+                span.end(code);
+            }
         }
         this.held.as_ref().inspect(|held| held.responds());
         let built = response.extensions_mut().remove::<Built>();
-        let (held, deadline) = (this.held.take(), this.deadline.take());
-        Poll::Ready(response.map(|body| Outbound { body, observation, held, deadline, built }))
+        let (span, held, deadline) = (this.span.take(), this.held.take(), this.deadline.take());
+        Poll::Ready(response.map(|body| Outbound { body, observation, span, held, deadline, built }))
     }
 }
 
@@ -199,6 +203,8 @@ fn rewrite_size_error(code: i32, headers: &mut HeaderMap) -> i32 {
 pub struct Outbound {
     body: tonic::body::Body,
     observation: Option<Observation>,
+    /// The span of a traced call, until the call ends.
+    span: Option<Span>,
     held: Option<Held>,
     deadline: Option<Deadline>,
     /// The charge for a large response, until it is encoded.
@@ -226,20 +232,25 @@ impl Body for Outbound {
         {
             rewrite_size_error(code, trailers);
         }
+        let status = match &frame {
+            Some(Ok(frame)) => frame.trailers_ref().map(|trailers| code(trailers).unwrap_or(Code::Unknown as i32)),
+            Some(Err(status)) => Some(status.code() as i32),
+            None => None,
+        };
         if let Some(observation) = &mut this.observation {
-            match &frame {
-                Some(Ok(frame)) => {
-                    if let Some(trailers) = frame.trailers_ref() {
-                        observation.end(code(trailers).unwrap_or(Code::Unknown as i32));
-                    } else if observation.method.kind() != Kind::Unary
-                        && let Some(data) = frame.data_ref()
-                    {
-                        observation.method.sent(observation.sent.count(data));
-                    }
-                }
-                Some(Err(status)) => observation.end(status.code() as i32),
-                None => {}
+            if let Some(code) = status {
+                observation.end(code);
+            } else if observation.method.kind() != Kind::Unary
+                && let Some(Ok(frame)) = &frame
+                && let Some(data) = frame.data_ref()
+            {
+                observation.method.sent(observation.sent.count(data));
             }
+        }
+        if let Some(code) = status
+            && let Some(span) = this.span.take()
+        {
+            span.end(code);
         }
         let held = this.held.as_ref();
         let sent = |data: Bytes| match held {

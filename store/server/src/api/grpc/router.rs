@@ -151,28 +151,28 @@ impl Router {
         }
         let span = self.tracer.as_ref().and_then(|tracer| tracer.span(path, &parts.headers));
         let traced = span.as_ref().map(Span::scope);
-        let observation = counters.map(|counters| Observation::start(counters.clone(), self.warning_unary, span));
+        let observation = counters.map(|counters| Observation::start(counters.clone(), self.warning_unary));
         let has_one_request = counters.is_none_or(|method| method.kind() != Kind::BidiStream);
-        let refuse = |observation, status: &Status, requests: Requests| {
-            let call = Call::refused(observation, status);
+        let refuse = |observation, span, status: &Status, requests: Requests| {
+            let call = Call::refused(observation, status).traced(span);
             if has_one_request { call.after(requests) } else { call }
         };
         if let Err(status) = (self.gate)(&parts, named) {
-            return refuse(observation, &status, body);
+            return refuse(observation, span, &status, body);
         }
         let (share, is_always_admitted) = (Share::current(), is_always_admitted(path));
         // The calls that the budget never rejects are limited in number.
         let open = if has_one_request { Share::open_reserved_call } else { Share::open_stream };
         let stream = match share.as_ref().filter(|_| is_always_admitted).cloned().map(open).transpose() {
             Ok(stream) => stream,
-            Err(limit) => return refuse(observation, &Status::resource_exhausted(limit.to_string()), body),
+            Err(limit) => return refuse(observation, span, &Status::resource_exhausted(limit.to_string()), body),
         };
         if let Some(budget) = &self.budget
             && !is_always_admitted
             && !is_admitted
             && !budget.admits()
         {
-            return refuse(observation, &Error::RequestTooManyRequests.into(), body);
+            return refuse(observation, span, &Error::RequestTooManyRequests.into(), body);
         }
         if let Some(remote) = remote.as_ref().filter(|_| path == AUTHENTICATE) {
             parts.extensions.insert(Remote(remote.clone()));
@@ -207,7 +207,7 @@ impl Router {
             Some(timeout) => Box::pin(with_timeout(timeout, answer)),
             None => answer,
         };
-        Call::accepted(answer, observation, held).within(timeout)
+        Call::accepted(answer, observation, held).traced(span).within(timeout)
     }
 }
 
