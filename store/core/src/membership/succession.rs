@@ -3,15 +3,15 @@
 use super::Membership;
 use crate::log::{MemberId, Progress};
 
-/// Like `best_successor`, among the voters that are not leaving. `is_wrong` identifies members whose data is known to
-/// be corrupt. Only the leader has `progress`, so other members get `None`.
+/// Like `best_successor`, among the voters that are not leaving. A corrupt or disconnected member should be the last
+/// choice. Only the leader has `progress`, so other members get `None`.
 pub fn successor(
     progress: &[Progress],
     membership: &Membership,
     this: MemberId,
-    is_wrong: impl Fn(MemberId) -> bool,
+    is_last_choice: impl Fn(MemberId) -> bool,
 ) -> Option<MemberId> {
-    best_successor(progress, this, |id| membership.is_lasting_voter(id), is_wrong)
+    best_successor(progress, this, |id| membership.is_lasting_voter(id), is_last_choice)
 }
 
 /// The best leader to replace `this`: the eligible, recently active member with the longest log. A member for which

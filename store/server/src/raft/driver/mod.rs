@@ -410,7 +410,10 @@ impl Loop {
         let store = &self.store;
         let (membership, status) = (store.membership(), store.status_ref());
         let this = store.identity().member_id;
-        membership::successor(&self.driver.node.progress(), &membership, this, |id| status.alarms.is_corrupt(id))
+        // Raft counts a member that has just stopped as active for another election timeout.
+        let connected = store.peers().connected();
+        let is_last_choice = |id| status.alarms.is_corrupt(id) || !connected.contains_key(&id);
+        membership::successor(&self.driver.node.progress(), &membership, this, is_last_choice)
     }
 
     fn ended(&mut self) -> Option<Ended> {
