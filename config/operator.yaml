@@ -1,11 +1,11 @@
-# The operator: namespace, identity, least rights, Deployment. Apply after the CRDs in crds/.
+# The operator: namespace, service account, least-privilege RBAC, Deployment. Apply after the CRDs in crds/.
 apiVersion: v1
 kind: Namespace
 metadata:
   name: quorate-system
   labels:
     pod-security.kubernetes.io/enforce: restricted
-  # All that is in a namespace is deleted with it, also clusters. So GitOps tools leave it when they delete the operator.
+  # Deleting a namespace deletes everything in it, including clusters. So GitOps tools must keep it when they delete the operator.
   annotations:
     argocd.argoproj.io/sync-options: Prune=false,Delete=false
     kustomize.toolkit.fluxcd.io/prune: disabled
@@ -21,22 +21,22 @@ kind: ClusterRole
 metadata:
   name: quorate-operator
 rules:
-# Its own objects: read, finalizer (a patch of metadata) and status. It never writes a spec.
+# QuorateClusters: read, set the finalizer (a metadata patch) and write the status. The operator never writes a spec.
 - apiGroups: [quorate.io]
   resources: [quorateclusters]
   verbs: [get, list, watch, patch]
 - apiGroups: [quorate.io]
   resources: [quorateclusters/status]
   verbs: [get, patch]
-# What people ask for once: read, owned by its cluster, told how far it is, and deleted some time after its end.
+# QuorateOperations: read, set the cluster as owner, report progress in the status, and delete some time after completion.
 - apiGroups: [quorate.io]
   resources: [quorateoperations]
   verbs: [list, watch, patch, delete]
 - apiGroups: [quorate.io]
   resources: [quorateoperations/status]
   verbs: [patch]
-# Backups: created when they are due, told how far they are, and deleted with what is no longer kept. Jobs make, verify and restore them, and a
-# Deployment ships what is written in between.
+# Backups: create on schedule, report progress in the status, and delete when retention expires. Jobs take, verify and restore backups, and a
+# Deployment runs the continuous backup.
 - apiGroups: [quorate.io]
   resources: [quoratebackups]
   verbs: [list, watch, create, delete]
@@ -52,11 +52,11 @@ rules:
 - apiGroups: [apps]
   resources: [deployments]
   verbs: [get, list, watch, create, patch, delete]
-# For clusters that forbid blockOwnerDeletion without it.
+# For Kubernetes clusters that deny blockOwnerDeletion without this permission.
 - apiGroups: [quorate.io]
   resources: [quorateclusters/finalizers]
   verbs: [update]
-# Children. ConfigMaps are read by name only: no list, no watch.
+# Owned objects. ConfigMaps are read by name only: no list, no watch.
 - apiGroups: [apps]
   resources: [statefulsets]
   verbs: [get, list, watch, create, patch, delete]
@@ -75,27 +75,27 @@ rules:
 - apiGroups: [""]
   resources: [persistentvolumeclaims]
   verbs: [get, list, watch, create, patch, delete]
-# For spec.repair.lostNodeSeconds: whether the node of a member's volume was deleted.
+# For spec.repair.lostNodeSeconds: detects that the node of a member's volume was deleted.
 - apiGroups: [""]
   resources: [persistentvolumes]
   verbs: [get]
 - apiGroups: [""]
   resources: [nodes]
   verbs: [list]
-# What the StatefulSet's controller says of pods and claims that it cannot make.
+# The StatefulSet controller's events about pods and PVCs that it cannot create.
 - apiGroups: [""]
   resources: [events]
   verbs: [list]
 - apiGroups: [events.k8s.io]
   resources: [events]
   verbs: [create, patch]
-# The policies that keep the definition of QuorateClusters, and with it all of them, from being deleted by mistake, and protected clusters.
+# The admission policies that prevent accidental deletion of protected clusters, and of the QuorateCluster CRD (which would delete all clusters).
 - apiGroups: [admissionregistration.k8s.io]
   resources: [validatingadmissionpolicies, validatingadmissionpolicybindings]
   resourceNames: [quorate-definition, quorate-clusters]
   verbs: [create, patch]
-# Secrets are used only beside a QuorateCluster: for each such namespace the operator binds this role to itself. Other roles could be bound only if they
-# had no more than the operator's own rights.
+# Secrets are accessed only in namespaces with a QuorateCluster: in each, the operator binds this role to itself. It could bind another role only if
+# that role granted no more than the operator's own permissions.
 - apiGroups: [rbac.authorization.k8s.io]
   resources: [clusterroles]
   resourceNames: [quorate-operator-secrets]
@@ -107,7 +107,7 @@ rules:
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
-  # The operator finds it by this name: that of its account, with -secrets behind.
+  # The operator finds this role by name: its service account's name with the suffix -secrets.
   name: quorate-operator-secrets
 rules:
 # By name only: no list, no watch.
@@ -115,7 +115,7 @@ rules:
   resources: [secrets]
   verbs: [get, create, patch, delete]
 ---
-# Who may view a namespace may view its clusters, who may edit it may edit them: Kubernetes adds these roles to its own view, edit and admin.
+# Users who can view or edit a namespace can do the same with its clusters: Kubernetes aggregates these roles into view, edit and admin.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -183,7 +183,7 @@ metadata:
   labels:
     app.kubernetes.io/name: quorate-operator
 spec:
-  # The second replica waits for the lease of the first, and acts 15 s after the first has died.
+  # The second replica waits for the leader election lease, and takes over 15 s after the first dies.
   replicas: 2
   selector:
     matchLabels:
@@ -202,7 +202,7 @@ spec:
         labelSelector:
           matchLabels:
             app.kubernetes.io/name: quorate-operator
-      # Kubernetes would leave a replica on a lost node for 300 s, and both may be on one after a drain.
+      # By default Kubernetes leaves a replica on a lost node for 300 s, and both replicas may share a node after a drain.
       tolerations:
       - key: node.kubernetes.io/unreachable
         operator: Exists
@@ -212,7 +212,7 @@ spec:
         operator: Exists
         effect: NoExecute
         tolerationSeconds: 30
-      # The user is that of the image, or the one that OpenShift chooses.
+      # The user comes from the image, or is assigned by OpenShift.
       securityContext:
         runAsNonRoot: true
         seccompProfile:

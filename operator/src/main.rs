@@ -77,6 +77,10 @@ async fn main() -> ExitCode {
         eprintln!("--log-level {:?}: {error}", flags.log_level);
         return ExitCode::FAILURE;
     }
+    if exporter.is_some() {
+        let (address, sampled_per_million) = (&flags.tracing_address, flags.tracing_sampling_rate);
+        tracing::info!(address, sampled_per_million, "distributed tracing is enabled");
+    }
     let code = run(flags).await.unwrap_or_else(|error| {
         tracing::error!(error = format!("{error:#}"), "the operator is exiting on an error");
         ExitCode::FAILURE

@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 struct Case {
     name: String,
     #[serde(default)]
-    founded: bool,
+    bootstrapped: bool,
     /// Size of the WAL volume before the change, if there is one.
     #[serde(rename = "walStorage")]
     wal_storage: Option<String>,
@@ -67,7 +67,7 @@ fn updates_reject_immutable_changes_and_allow_status_writes() {
             if let Some(size) = &case.wal_storage {
                 object["spec"]["storage"]["walStorage"] = json!({"size": size});
             }
-            if case.founded {
+            if case.bootstrapped {
                 let storage = json!({"minCapacity": "768Mi", "minWalCapacity": "768Mi", "resizing": []});
                 object["status"] =
                     json!({"clusterID": "8f3a91c0d2e4b617", "storage": storage, "versions": ["0.1", "0.2"]});

@@ -3,7 +3,7 @@ Name of the objects: that of the release. It must not change, or an upgrade woul
 */ -}}
 {{- define "quorate-operator.fullname" -}}
 {{- if not (hasKey .Values "serviceAccount") }}
-{{- fail "the values of the release are those of an earlier chart alone: use --reset-then-reuse-values in the place of --reuse-values" }}
+{{- fail "the release has only an earlier chart's values: use --reset-then-reuse-values instead of --reuse-values" }}
 {{- end }}
 {{- default .Release.Name .Values.fullnameOverride | trunc 63 | trimSuffix "-" }}
 {{- end }}

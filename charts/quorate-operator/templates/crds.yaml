@@ -1344,7 +1344,7 @@ spec:
                         maxLength: 260
                         type: string
                         x-kubernetes-validations:
-                        - message: observability.tracing.address must be host:port without a scheme, such as otel-collector.monitoring:4317
+                        - message: observability.tracing.address must be host:port with a port from 1 to 65535 and no scheme, such as otel-collector.monitoring:4317
                           rule: self.matches('^([A-Za-z0-9][-A-Za-z0-9.]*|\\[[0-9A-Fa-f:.]+\\]):([1-9][0-9]{0,3}|[1-5][0-9]{4}|6[0-4][0-9]{3}|65[0-4][0-9]{2}|655[0-2][0-9]|6553[0-5])$')
                       samplingRatePerMillion:
                         default: 0
@@ -2744,7 +2744,7 @@ spec:
                       description: StatefulSet revision from which the member's pod was created.
                       type: string
                     role:
-                      description: Raft role (Leader, Follower, Candidate or Learner), or the phase of a member that is not taking part in Raft.
+                      description: Raft role (Leader, Follower, Candidate or Learner), the phase of a member that is not taking part in Raft, or Silent if the member does not respond to the operator.
                       type: string
                     rttMilliseconds:
                       description: Round-trip time from the leader, rounded up to a power of two. Absent for the leader.

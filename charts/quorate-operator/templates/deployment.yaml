@@ -90,8 +90,10 @@ spec:
         {{- if .address }}
         - name: TRACING_ADDRESS
           value: {{ .address | quote }}
+        {{- if not (kindIs "invalid" .samplingRatePerMillion) }}
         - name: TRACING_SAMPLING_RATE
           value: {{ .samplingRatePerMillion | int | quote }}
+        {{- end }}
         {{- end }}
         {{- end }}
         {{- with .Values.extraEnv }}

@@ -19,7 +19,7 @@ spec:
       resourceNames: [quorateclusters.quorate.io]
   validations:
   - expression: "has(oldObject.metadata.annotations) && 'quorate.io/delete-clusters' in oldObject.metadata.annotations && oldObject.metadata.annotations['quorate.io/delete-clusters'] == 'true'"
-    message: "every QuorateCluster would be deleted with this definition. To uninstall the operator alone, and leave the clusters running: kubectl delete -f config/operator.yaml --selector='!pod-security.kubernetes.io/enforce'. To delete them all: kubectl annotate crd quorateclusters.quorate.io quorate.io/delete-clusters=true, then delete it while the operator runs"
+    message: "every QuorateCluster would be deleted with this CRD. To uninstall the operator alone, and leave the clusters running: kubectl delete -f config/operator.yaml --selector='!pod-security.kubernetes.io/enforce'. To delete them all: kubectl annotate crd quorateclusters.quorate.io quorate.io/delete-clusters=true, then delete it while the operator runs"
     reason: Forbidden
 ---
 apiVersion: admissionregistration.k8s.io/v1

@@ -1,5 +1,5 @@
-//! Tests a time without any operator. It is uninstalled with the files that installed it. Meanwhile all pods die, a record is lost, and
-//! somebody wants to delete a protected cluster. Then it is installed again.
+//! Tests a period without any operator. It is uninstalled with the files that installed it. While it is absent, all
+//! pods die, a record is lost, and a user tries to delete a protected cluster. Then it is installed again.
 
 use std::path::Path;
 
@@ -34,8 +34,8 @@ pub async fn while_it_is(world: &World) -> Outcome {
     let mut session = world.session("main", 0).await?;
     session.put("alone", "served").await?;
     assert_eq!(session.get("alone").await?.as_deref(), Some("served"));
-    // A GitOps tool deletes the record. A claim gets the label that an earlier operator gave it. By this label such a tool would delete the
-    // claim, too.
+    // A GitOps tool deletes the record. A PVC gets the label that an earlier operator gave it. By this label such a
+    // tool would delete the PVC, too.
     let records: Api<ConfigMap> = Api::default_namespaced(world.client.clone());
     records.delete("main-latch", &DeleteParams::default()).await?;
     let claims: Api<PersistentVolumeClaim> = Api::default_namespaced(world.client.clone());
@@ -77,14 +77,14 @@ async fn delete_dry(world: &World) -> Outcome {
     Ok(())
 }
 
-/// Deleting the definition would delete every cluster. This part of the command is refused each time.
+/// Deleting the CRD would delete every cluster. This part of the command is denied each time.
 fn uninstall(world: &World) -> Outcome {
     let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let [definitions, operator] = ["crds", "config/operator.yaml"].map(|path| sources.join(path).display().to_string());
     for _ in 0..2 {
         let delete = ["delete", "--ignore-not-found", "-f", &definitions, "-f", &operator];
         let refused = world.cluster.kubectl(delete).err().ok_or("the definition was deleted")?.to_string();
-        if !refused.contains("every QuorateCluster would be deleted with this definition") {
+        if !refused.contains("every QuorateCluster would be deleted with this CRD") {
             return Err(Error::from(refused));
         }
     }

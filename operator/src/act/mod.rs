@@ -42,7 +42,7 @@ fn only(uid: &str, version: Option<&str>) -> DeleteParams {
 /// Why an action was not performed.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("Kubernetes: {0}")]
+    #[error("Kubernetes: {}", crate::kubernetes::plain(.0))]
     Kubernetes(#[from] kube::Error),
     #[error("{pod}: {source}")]
     Member { pod: String, source: member_client::Error },

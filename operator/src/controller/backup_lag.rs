@@ -123,7 +123,7 @@ mod tests {
             observed.continuous.map(|seen| seen.behind.as_secs())
         };
         let behind = |second, seen| behind_of(&desired, second, seen);
-        let told = |seconds| {
+        let reported = |seconds| {
             let (reason, message) = (String::new(), String::new());
             let report =
                 FollowReport { behind_revisions: 0, behind_seconds: seconds, reason, message, inventory: None };
@@ -132,9 +132,9 @@ mod tests {
         let silent = || Some(ObservedContinuousBackup::default());
         assert_eq!(behind(1_000, silent()), Some(0), "nothing is known yet");
         assert_eq!(behind(1_100, silent()), Some(100));
-        assert_eq!(behind(1_200, told(Some(3))), Some(3));
+        assert_eq!(behind(1_200, reported(Some(3))), Some(3));
         assert_eq!(behind(1_260, silent()), Some(63));
-        assert_eq!(behind(1_270, told(None)), Some(73), "it was started again, and has not caught up");
+        assert_eq!(behind(1_270, reported(None)), Some(73), "it was started again, and has not caught up");
         let reached_by_its_kubelet =
             Some(ObservedContinuousBackup { is_ready: true, ..ObservedContinuousBackup::default() });
         assert_eq!(behind(1_300, reached_by_its_kubelet), Some(0));

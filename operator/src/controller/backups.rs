@@ -23,6 +23,7 @@ use crate::crd::backup::QuorateBackup;
 use crate::crd::schedule::QuorateBackupSchedule;
 use crate::crd::{GROUP, LABEL_CLUSTER, QuorateCluster};
 use crate::desired::Desired;
+use crate::kubernetes::plain;
 use crate::observed::Failure;
 use crate::reason::BackupReason;
 use crate::{act, observe};
@@ -184,7 +185,7 @@ pub(super) async fn run_workers(shared: Arc<Shared>) {
 /// Runs one pass over a cluster's backups. Returns the delay until the next, or `None` if it has no backups.
 pub(super) async fn look(shared: &Shared, cluster: &str) -> Option<Duration> {
     round(shared, cluster).await.unwrap_or_else(|error| {
-        tracing::warn!(%cluster, %error, "backup reconcile failed");
+        tracing::warn!(%cluster, error = plain(&error), "backup reconcile failed");
         shared.metrics.failure("backups");
         Some(RETRY)
     })
@@ -303,7 +304,7 @@ async fn perform(
             Ok(None)
         }
         Err(error) if error.is_stale() => {
-            tracing::info!(namespace, action = name, %error, "the observed state is stale; replanning");
+            tracing::info!(namespace, action = name, error = plain(&error), "the observed state is stale; replanning");
             shared.metrics.action(name, "stale");
             Ok(Some(RETRY))
         }

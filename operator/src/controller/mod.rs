@@ -44,6 +44,7 @@ use crate::act;
 use crate::controller::leader::OwnLease;
 use crate::crd::{ANNOTATION_RETRIED_AT, LABEL_CLUSTER, QuorateCluster};
 use crate::desired::Desired;
+use crate::kubernetes::plain;
 use crate::kubernetes::platform::Platform;
 use crate::kubernetes::protection;
 use crate::observe::Credentials;
@@ -252,7 +253,7 @@ async fn run_scope(shared: Arc<Shared>, scope: Option<&str>, stop: impl Future<O
         .for_each(|ended| {
             match ended {
                 Err(ControllerError::QueueError(error)) => {
-                    tracing::warn!(%error, "watch failed; retrying");
+                    tracing::warn!(error = plain(&error), "watch failed; retrying");
                     metrics.failure("watch");
                     others.idle.doubt_all(scope, Instant::now());
                 }
@@ -317,7 +318,7 @@ fn after_failure(object: Arc<Trigger>, error: &Error, shared: Arc<Shared>) -> Ne
     let count = failures.entry(uid).or_insert(0);
     *count = count.saturating_add(1);
     let delay = requeue::after_failures(*count);
-    tracing::warn!(cluster = %name_of(&*object), %error, retry_milliseconds = delay.as_millis(), "reconcile failed");
+    tracing::warn!(cluster = %name_of(&*object), error = plain(&error), retry_milliseconds = delay.as_millis(), "reconcile failed");
     Next::requeue(delay)
 }
 

@@ -18,6 +18,7 @@ use super::watches::{self, Read};
 use super::{Shared, Trigger};
 use crate::crd::QuorateCluster;
 use crate::crd::operation::QuorateOperation;
+use crate::kubernetes::plain;
 use crate::{act, observe};
 
 /// Capacity of the queue of clusters with a new operation. On overflow, the periodic reconcile finds the operation a
@@ -132,7 +133,12 @@ pub(super) async fn watch(
 pub(super) async fn report_missing_clusters(shared: &Shared, client: &Client, mut missing: Receiver<(String, String)>) {
     while let Some((namespace, cluster)) = missing.next().await {
         if let Err(error) = report_missing_cluster(shared, client, &namespace, &cluster).await {
-            tracing::warn!(%error, namespace, cluster, "cannot report the missing cluster in the status of its QuorateOperations");
+            tracing::warn!(
+                error = plain(&error),
+                namespace,
+                cluster,
+                "cannot report the missing cluster in the status of its QuorateOperations"
+            );
         }
     }
 }
@@ -227,14 +233,14 @@ mod tests {
     #[test]
     fn cluster_is_triggered_when_an_operation_is_created_or_deleted_but_not_changed() {
         let orders = OpenRequests::default();
-        let told = |name: &str, status: Value| {
+        let reported = |name: &str, status: Value| {
             let order = order(name, json!({"cluster": "main"}), status);
             orders.note(None, Event::Apply(order))
         };
         for name in ["first", "second"] {
-            assert_eq!(told(name, Value::Null), Some(ObjectRef::new("main").within("team")), "{name}");
-            assert_eq!(told(name, json!({"phase": "Running"})), None, "{name} is known");
-            assert_eq!(told(name, json!({"finishedAt": "1970-01-01T00:01:00Z"})), None, "{name} is over");
+            assert_eq!(reported(name, Value::Null), Some(ObjectRef::new("main").within("team")), "{name}");
+            assert_eq!(reported(name, json!({"phase": "Running"})), None, "{name} is known");
+            assert_eq!(reported(name, json!({"finishedAt": "1970-01-01T00:01:00Z"})), None, "{name} is over");
         }
         let deleted = |status: Value| {
             orders.note(None, Event::Apply(order("fence", json!({"cluster": "main"}), status)));
@@ -261,10 +267,10 @@ mod tests {
         let written: Arc<Mutex<Vec<(String, Value)>>> = Arc::default();
         let writes = written.clone();
         let answer = move |method: Method, uri: Uri, body: Bytes| async move {
-            let told = json!({"phase": "Waiting", "reason": "Paused", "message": ""});
+            let reported = json!({"phase": "Waiting", "reason": "Paused", "message": ""});
             let orders = [
                 order("new", json!({"cluster": "gone"}), Value::Null),
-                order("told", json!({"cluster": "gone"}), told),
+                order("told", json!({"cluster": "gone"}), reported),
             ];
             if method == Method::PATCH {
                 let body: Value = serde_json::from_slice(&body).unwrap();

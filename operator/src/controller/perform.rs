@@ -7,7 +7,9 @@ use tokio::time::Instant;
 
 use crate::act::{self, Context};
 use crate::crd::QuorateCluster;
-use crate::plan::Action;
+use crate::desired::Desired;
+use crate::kubernetes::plain;
+use crate::plan::{Action, MembershipChange};
 use crate::status::events;
 
 use super::report::{about, publish};
@@ -30,7 +32,7 @@ pub(super) async fn perform(
     shared.check_lease()?;
     match act::act(context, action).await {
         Ok(()) => {
-            tracing::info!(%cluster, action = name, detail = ?Brief(action), why, "done");
+            tracing::info!(%cluster, action = name, detail = target(context.desired, action), why, "done");
             shared.metrics.action(name, "done");
             shared.rejections.end(&context.desired.uid);
             let event = match act::replaced(context, action) {
@@ -50,7 +52,7 @@ pub(super) async fn perform(
             Ok(None)
         }
         Err(error) if error.is_stale() && !(error.is_refused() && applies_the_spec(action)) => {
-            tracing::info!(%cluster, action = name, %error, "the observed state is stale; replanning");
+            tracing::info!(%cluster, action = name, error = plain(&error), "the observed state is stale; replanning");
             shared.metrics.action(name, "stale");
             Ok(Some(Next::requeue(shared.rejections.note(&context.desired.uid, name, &error, Instant::now()))))
         }
@@ -66,16 +68,43 @@ fn applies_the_spec(action: &Action) -> bool {
     matches!(action, Action::Apply(_) | Action::ProposeTemplate { .. } | Action::ResizeVolume { .. } | Action::Restore)
 }
 
-/// Formats an action for the log without the whole record.
-struct Brief<'a>(&'a Action);
-
-impl std::fmt::Debug for Brief<'_> {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self.0 {
-            Action::CreateRecord(record) | Action::RestoreRecord(record) => write!(f, "cluster {}", record.cluster_id),
-            Action::WriteRecord { what, .. } => write!(f, "{what}"),
-            Action::ProposeTemplate { .. } => write!(f, "new template revision"),
-            other => write!(f, "{other:?}"),
+/// What an action applies to, for the log. `None` means the cluster itself. No spec is included, because it may hold
+/// credentials.
+fn target(desired: &Desired, action: &Action) -> Option<String> {
+    Some(match action {
+        Action::CreateRecord(record) | Action::RestoreRecord(record) => format!("cluster {}", record.cluster_id),
+        Action::WriteRecord { what, .. } => (*what).to_owned(),
+        Action::Apply(child) => child.name(desired),
+        Action::Found { ordinal, .. }
+        | Action::Admit { ordinal, .. }
+        | Action::Adopt { ordinal, .. }
+        | Action::SetAside { ordinal, .. }
+        | Action::Drain { ordinal, .. }
+        | Action::Fence { ordinal, .. }
+        | Action::Recover { ordinal, .. }
+        | Action::SetTimers { ordinal, .. }
+        | Action::SetLimits { ordinal, .. }
+        | Action::Defragment { ordinal }
+        | Action::DeletePod { ordinal, .. }
+        | Action::ForceDeletePod { ordinal, .. } => desired.pod(*ordinal),
+        Action::MarkVolume { claim, ordinal, .. }
+        | Action::ResizeVolume { claim, ordinal, .. }
+        | Action::DeleteVolume { claim, ordinal, .. } => format!("{}-{}", claim.name(), desired.pod(*ordinal)),
+        Action::ChangeMembership { change: MembershipChange::AddLearner(member), .. } => {
+            format!("member {}", member.id)
         }
-    }
+        Action::ChangeMembership { change: MembershipChange::Promote(id) | MembershipChange::Remove(id), .. }
+        | Action::HandOver { to: id }
+        | Action::Disarm { member: id } => format!("member {id}"),
+        Action::Compact { revision } => format!("revision {revision}"),
+        Action::RaiseFeatureLevel { level } => format!("feature level {level}"),
+        Action::SetServing { pod: name, .. }
+        | Action::OwnOrder { name, .. }
+        | Action::WriteOrderStatus { name, .. }
+        | Action::DeleteOrder { name, .. }
+        | Action::DeleteAuthority { name, .. }
+        | Action::AskBackup { name, .. }
+        | Action::DeleteRestoration { name, .. } => name.clone(),
+        _ => return None,
+    })
 }

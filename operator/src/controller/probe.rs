@@ -19,6 +19,7 @@ use super::{Shared, Trigger, name_of, of_label};
 use crate::act::Context;
 use crate::crd::{LABEL_CLUSTER, QuorateCluster, QuorateClusterStatus};
 use crate::desired::Desired;
+use crate::kubernetes::plain;
 use crate::observe::http::PodConnection;
 use crate::observe::{Observation, is_ready, is_serving};
 use crate::observed::ObservedPod;
@@ -248,7 +249,7 @@ async fn probe(shared: Arc<Shared>, known: Arc<Known>, mut lines: Lines) {
     let before = shared.clusters.heard(&desired.uid, &uids, &heard);
     for action in plan::unheard(desired, &observation.observed, &shared.clusters.pods(&known), &heard, &before) {
         if let Err(error) = remove_from_service(&shared, &known, &action, REMOVAL_TIMEOUT).await {
-            tracing::warn!(cluster = %name_of(&known.object), %error, "cannot remove an unresponsive member from the client Service");
+            tracing::warn!(cluster = %name_of(&known.object), error = plain(&error), "cannot remove an unresponsive member from the client Service");
         }
     }
     shared.clusters.end(&desired.uid, lines);

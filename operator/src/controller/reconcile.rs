@@ -15,6 +15,7 @@ use crate::act::{self, Context};
 use crate::controller::rbac::{self, Obtained};
 use crate::crd::{QuorateCluster, Stored};
 use crate::desired::Desired;
+use crate::kubernetes::plain;
 use crate::observe::{self, Extras, Observation};
 use crate::plan::{self, Decision, Stall, Step};
 use crate::status::{events, rejection};
@@ -76,7 +77,7 @@ async fn show_failure(shared: &Shared, object: &QuorateCluster, error: &Error) {
         return;
     };
     if let Err(error) = write_status(shared, object, object.status.as_ref(), &status).await {
-        tracing::warn!(cluster = %name_of(object), %error, "cannot report the failure in the status");
+        tracing::warn!(cluster = %name_of(object), error = plain(&error), "cannot report the failure in the status");
     }
 }
 
@@ -222,7 +223,7 @@ async fn perform_extras(
     let retried = plan::retry_pods(desired, observed, decision, now);
     for (action, why) in plan::report_requests(desired, observed, decision, now).into_iter().chain(retried) {
         if let Err(error) = perform(shared, object, context, &action, &why).await {
-            tracing::warn!(cluster = %name_of(object), %error, "action failed; a later reconcile retries it");
+            tracing::warn!(cluster = %name_of(object), error = plain(&error), "action failed; a later reconcile retries it");
         }
     }
 }
@@ -240,7 +241,7 @@ async fn act_on_other_lanes(
         match perform(shared, object, context, action, why).await {
             Ok(_) => return (true, refused),
             Err(error) => {
-                tracing::warn!(cluster = %name_of(object), %error, "the action of another lane also failed");
+                tracing::warn!(cluster = %name_of(object), error = plain(&error), "the action of another lane also failed");
                 if let Error::Act { action, source } = &error {
                     refused.extend(act::rejection::stall(action, source, shared.tries(object)));
                 }

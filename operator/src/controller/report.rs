@@ -8,6 +8,7 @@ use sha2::{Digest as _, Sha256};
 
 use crate::crd::{QuorateCluster, QuorateClusterStatus};
 use crate::desired::Desired;
+use crate::kubernetes::plain;
 use crate::observe::Secrets;
 use crate::observed::Observed;
 use crate::plan::{Action, Decision, Stall, Step};
@@ -75,7 +76,7 @@ pub(super) async fn publish(shared: &Shared, about: &ObjectReference, event: &Ne
         secondary: None,
     };
     if let Err(error) = shared.recorder.publish(&event, about).await {
-        tracing::warn!(about = about.name.as_deref(), %error, "cannot record an event");
+        tracing::warn!(about = about.name.as_deref(), error = plain(&error), "cannot record an event");
     }
 }
 
@@ -172,11 +173,11 @@ mod tests {
             let event = NewEvent { warning: true, reason, subject, note: note.to_owned() };
             publish(&shared, &about, &event, "Plan").await;
         }
-        let told = |method, note: &str| (method, note.to_owned());
+        let reported = |method, note: &str| (method, note.to_owned());
         let expected = [
-            told(Method::POST, "Insufficient memory"),
-            told(Method::POST, "OOMKilled"),
-            told(Method::PATCH, "OOMKilled"),
+            reported(Method::POST, "Insufficient memory"),
+            reported(Method::POST, "OOMKilled"),
+            reported(Method::PATCH, "OOMKilled"),
         ];
         assert_eq!(*heard.lock().unwrap(), expected);
     }

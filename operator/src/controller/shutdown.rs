@@ -15,6 +15,7 @@ use super::probe::Known;
 use super::{Error, Shared, name_of};
 use crate::act::Context;
 use crate::desired::Desired;
+use crate::kubernetes::plain;
 use crate::observe::{self, Extras};
 use crate::plan::{self, Step};
 
@@ -48,7 +49,7 @@ fn has_begun(Known { desired, observation, .. }: &Known) -> bool {
 
 async fn revert(shared: &Shared, known: &Known) {
     if let Err(error) = act(shared, known).await {
-        tracing::warn!(cluster = %name_of(&known.object), %error, "cannot revert an unfinished pod replacement");
+        tracing::warn!(cluster = %name_of(&known.object), error = plain(&error), "cannot revert an unfinished pod replacement");
     }
 }
 

@@ -12,6 +12,7 @@ use tokio::time::Instant;
 
 use super::{Shared, requeue};
 use crate::crd::LABEL_CLUSTER;
+use crate::kubernetes::plain;
 
 /// A watch that fails after this long is assumed to have worked, even without events. A request times out sooner.
 const WORKS_MIN: Duration = Duration::from_secs(120);
@@ -108,7 +109,7 @@ impl<'a, F: FnMut(Event<DynamicObject>)> Watch<'a, F> {
         let is_missing =
             matches!(error, Error::InitialListFailed(kube::Error::Api(status)) if matches!(status.code, 403 | 404));
         if !is_missing {
-            tracing::warn!(%error, kind = self.kind, "watch failed; retrying");
+            tracing::warn!(error = plain(&error), kind = self.kind, "watch failed; retrying");
             self.shared.metrics.failure("watch");
             if self.read != Read::Nothing {
                 self.shared.idle.doubt_all(self.scope, now);

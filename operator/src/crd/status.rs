@@ -179,7 +179,7 @@ pub struct MemberStatus {
     /// Member ID, as 16 hex digits. Absent until the member is added.
     #[serde(rename = "memberID", default, skip_serializing_if = "Option::is_none")]
     pub member_id: Option<String>,
-    /// Raft role (Leader, Follower, Candidate or Learner), or the phase of a member that is not taking part in Raft.
+    /// Raft role (Leader, Follower, Candidate or Learner), the phase of a member that is not taking part in Raft, or Silent if the member does not respond to the operator.
     pub role: String,
     /// Whether the member is a voter.
     pub voter: bool,

@@ -230,7 +230,7 @@ pub enum Error {
     #[error("spec.tls.serverNames contains {name:?}: only lower-case DNS names and IP addresses are allowed")]
     ServerName { name: String },
     #[error(
-        "spec.observability.tracing.address is {address:?}: use host:port without a scheme, such as \
+        "spec.observability.tracing.address is {address:?}: use host:port with a port from 1 to 65535 and no scheme, such as \
          otel-collector.monitoring:4317"
     )]
     CollectorAddress { address: String },

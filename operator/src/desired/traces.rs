@@ -1,7 +1,5 @@
 //! Validates `spec.observability.tracing`.
 
-use std::net::Ipv6Addr;
-
 use quorate_trace::MILLION;
 
 use crate::crd::pods::FLAGS;
@@ -35,10 +33,15 @@ pub(super) fn parse(spec: &QuorateClusterSpec) -> Result<Option<TracingSpec>, Er
 }
 
 /// Whether the text is a DNS name, an IPv4 address or a bracketed IPv6 address, followed by a port.
+///
+/// Invariant: it accepts all that the CRD accepts, because an invalid spec stops repairs. A member with an unusable address
+/// only disables tracing.
 pub(crate) fn is_host_and_port(text: &str) -> bool {
     let Some((host, port)) = text.rsplit_once(':') else { return false };
     let is_host = match host.strip_prefix('[').and_then(|host| host.strip_suffix(']')) {
-        Some(address) => address.parse::<Ipv6Addr>().is_ok(),
+        Some(address) => {
+            !address.is_empty() && address.bytes().all(|byte| byte.is_ascii_hexdigit() || b":.".contains(&byte))
+        }
         None => {
             host.starts_with(|first: char| first.is_ascii_alphanumeric())
                 && host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-.".contains(&byte))

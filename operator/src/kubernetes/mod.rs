@@ -20,6 +20,12 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(70);
 /// Read timeout of a connection. The API server closes a watch after 290 s, and sends a bookmark before that.
 const READ_TIMEOUT: Duration = Duration::from_secs(330);
 
+/// An error's text without the `Debug` dump that kube appends to every response of the API server.
+pub(crate) fn plain(error: &impl std::fmt::Display) -> String {
+    let text = error.to_string();
+    text.split_once(" (Status { ").map_or(text.as_str(), |(plain, _)| plain).replace("ApiError: ", "")
+}
+
 /// A request timed out.
 #[derive(Debug, thiserror::Error)]
 #[error("the API server did not respond within {} s", .0.as_secs())]
@@ -99,6 +105,12 @@ mod tests {
     use tokio::net::TcpListener;
 
     use super::*;
+
+    #[test]
+    fn an_api_error_is_shown_without_debug_output() {
+        let status = kube::core::Status::failure("the object has been modified", "Conflict");
+        assert_eq!(plain(&kube::Error::Api(Box::new(status))), "the object has been modified: Conflict");
+    }
 
     #[tokio::test]
     async fn request_without_a_response_times_out() {

@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use kube::Client;
 
+use super::plain;
+
 /// The domain of most clusters.
 const DOMAIN_DEFAULT: &str = "cluster.local";
 /// The kubelet writes the domain into this file of each pod.
@@ -66,7 +68,7 @@ async fn is_openshift(client: &Client) -> bool {
             Ok(found) => return found.groups.iter().any(|group| group.name == OPENSHIFT),
             // OpenShift lets every account list them.
             Err(kube::Error::Api(status)) if status.is_forbidden() => return false,
-            Err(error) => tracing::warn!(%error, "cannot list the API groups; retrying"),
+            Err(error) => tracing::warn!(error = plain(&error), "cannot list the API groups; retrying"),
         }
         tokio::time::sleep(PAUSE).await;
     }

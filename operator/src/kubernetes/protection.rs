@@ -13,6 +13,7 @@ use kube::api::{Patch, PatchParams};
 use kube::{Api, Client};
 use serde_json::{Value, json};
 
+use super::plain;
 use crate::crd::GROUP;
 use crate::kubernetes::FIELD_MANAGER;
 
@@ -76,7 +77,7 @@ fn definition() -> Policy {
             "has(oldObject.metadata.annotations) && '{CONSENT}' in oldObject.metadata.annotations && oldObject.metadata.annotations['{CONSENT}'] == 'true'"
         ),
         message: format!(
-            "every QuorateCluster would be deleted with this definition. To uninstall the operator alone, and leave the clusters running: kubectl delete -f config/operator.yaml --selector='!pod-security.kubernetes.io/enforce'. To delete them all: kubectl annotate crd {DEFINITION} {CONSENT}=true, then delete it while the operator runs"
+            "every QuorateCluster would be deleted with this CRD. To uninstall the operator alone, and leave the clusters running: kubectl delete -f config/operator.yaml --selector='!pod-security.kubernetes.io/enforce'. To delete them all: kubectl annotate crd {DEFINITION} {CONSENT}=true, then delete it while the operator runs"
         ),
     }
 }
@@ -126,7 +127,7 @@ impl Policy {
                 Some(false)
             }
             Err(error) => {
-                tracing::warn!(%error, "cannot apply the admission policy {name}; retrying");
+                tracing::warn!(error = plain(&error), "cannot apply the admission policy {name}; retrying");
                 None
             }
         }

@@ -7,6 +7,7 @@ use serde_json::Value;
 use crate::crd::backup::{QuorateBackup, QuorateBackupSpec, QuorateBackupStatus};
 use crate::crd::schedule::{QuorateBackupSchedule, QuorateBackupScheduleSpec, QuorateBackupScheduleStatus};
 use crate::desired::Desired;
+use crate::kubernetes::plain;
 use crate::observed::{BackupListError, Failure, ObservedBackup, ObservedSchedule};
 use crate::reason::BackupReason;
 
@@ -31,7 +32,7 @@ pub async fn seen(client: &Client, desired: &Desired) -> (Vec<ObservedBackup>, O
     match all {
         Ok(all) => (in_order(all, &desired.name), None),
         Err(error) => {
-            tracing::warn!(cluster = %desired.owner_name(), %error, "cannot list the cluster's backups");
+            tracing::warn!(cluster = %desired.owner_name(), error = plain(&error), "cannot list the cluster's backups");
             (Vec::new(), Some(unread(&error)))
         }
     }

@@ -14,6 +14,7 @@ use serde_json::json;
 use tokio::time::timeout;
 
 use crate::desired::Desired;
+use crate::kubernetes::plain;
 use crate::observed::{Failure, FollowReport, ObservedContinuousBackup, failure};
 use crate::reason::BackupReason;
 use crate::render;
@@ -43,7 +44,7 @@ pub async fn seen(client: &Client, desired: &Desired) -> Option<ObservedContinuo
         return None;
     }
     read(client, desired).await.unwrap_or_else(|error| {
-        tracing::warn!(cluster = %desired.owner_name(), %error, "cannot read the state of continuous backup");
+        tracing::warn!(cluster = %desired.owner_name(), error = plain(&error), "cannot read the state of continuous backup");
         let trouble = Failure::new(
             FailureReason::NoAnswer,
             "cannot read the state of the continuous backup pod from the API server",

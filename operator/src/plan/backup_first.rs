@@ -50,7 +50,7 @@ pub(super) fn delays_hibernation(desired: &Desired, observed: &Observed) -> bool
 fn hibernation<'a>(desired: &'a Desired, observed: &'a Observed) -> Option<RequiredBackup<'a>> {
     let spec = desired.backup.as_ref().filter(|backup| backup.before_hibernation && desired.hibernated)?;
     observed.statefulset.as_ref().filter(|set| set.replicas > 0)?;
-    let (key, next) = (format!("hibernation {}", desired.generation), "the cluster is hibernated");
+    let (key, next) = (format!("hibernation {}", desired.generation), "the cluster will hibernate");
     Some(RequiredBackup { desired, observed, spec, field: OF_HIBERNATION, key, next })
 }
 
@@ -105,6 +105,9 @@ impl RequiredBackup<'_> {
                      QuorateBackup to retry, or set {field} to false"
                 ),
             )),
+            _ if said.is_empty() => {
+                Some(Step::wait(WaitReason::AwaitBackup, format!("{next} after the backup {name}")))
+            }
             _ => Some(Step::wait(WaitReason::AwaitBackup, format!("{next} after the backup {name}: {said}"))),
         }
     }
@@ -211,13 +214,13 @@ mod tests {
             status: None,
         });
         ask(&desired, &mut observed);
-        let told = |observed: &Observed| match decide(&desired, observed) {
+        let reported = |observed: &Observed| match decide(&desired, observed) {
             Step::Act { action: Action::WriteOrderStatus { status, .. }, .. } => status.reason,
             other => panic!("{other:?}"),
         };
-        assert_eq!(told(&observed), "Waiting");
+        assert_eq!(reported(&observed), "Waiting");
         set_phase(&mut observed, BackupPhase::Complete);
-        assert_eq!(told(&observed), "Begun");
+        assert_eq!(reported(&observed), "Begun");
     }
 
     #[test]

@@ -40,7 +40,7 @@ fn drain(context: Context<'_>, operation: &Operation, id: Id, why: &'static str)
     waits.then(|| {
         Step::wait(
             WaitReason::AwaitDrain,
-            format!("{} client connections to {pod} are still open", state.client_connections),
+            format!("{pod} still has open client connections: {}", state.client_connections),
         )
     })
 }

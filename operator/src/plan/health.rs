@@ -49,7 +49,7 @@ pub(super) fn await_member(context: Context<'_>, ordinal: u32) -> Step {
             None => "its pod does not exist".to_owned(),
         },
     };
-    Step::wait(WaitReason::AwaitMember, format!("no other member is updated until {pod} serves: {why}"))
+    Step::wait(WaitReason::AwaitMember, format!("the rolling update waits until {pod} serves: {why}"))
 }
 
 /// Why a pod is not running, unless it is ready or merely starting.

@@ -140,7 +140,7 @@ impl<'a> Join<'a> {
             None => operation::advance(self.context, self.operation, work),
             Some(_) => operation::try_again(self.operation, work),
         };
-        self.write(Some(operation), "the disk of the joining member is recorded")
+        self.write(Some(operation), "the joining member's data directory is recorded")
     }
 
     fn add_learner(&self, disk: &Disk) -> Step {
@@ -176,7 +176,7 @@ impl<'a> Join<'a> {
                     disk_id: state.disk_id.clone(),
                     configuration: self.configuration.clone(),
                 },
-                "the configuration names its disk",
+                "the membership includes the joining member's data directory",
             ),
             MemberPhase::AwaitingAdmission => {
                 self.roll_back(disk, "the learner's disk is lost, and its pod has a new one")
@@ -216,7 +216,7 @@ impl<'a> Join<'a> {
             Err(refusal) if !is_removed(Guard::Votes) => {
                 Step::wait(WaitReason::AwaitVoters, format!("{} is not promoted: {refusal}", learner.name))
             }
-            _ => self.change(MembershipChange::Promote(learner.id), "it has caught up"),
+            _ => self.change(MembershipChange::Promote(learner.id), "the learner has caught up"),
         }
     }
 

@@ -150,12 +150,12 @@ mod tests {
             kept: None,
             status: None,
         });
-        let told = |observed: &Observed, seconds| match step(&desired, observed, seconds) {
+        let reported = |observed: &Observed, seconds| match step(&desired, observed, seconds) {
             Step::Act { action: Action::WriteOrderStatus { status, .. }, .. } => Some(*status),
             _ => None,
         };
-        assert_eq!(told(&observed, 59), None);
-        let begun = told(&observed, 60);
+        assert_eq!(reported(&observed, 59), None);
+        let begun = reported(&observed, 60);
         assert_eq!(begun.as_ref().map(|status| status.reason.as_str()), Some("Begun"));
         observed.orders[0].status = begun;
         let leaves = step(&desired, &observed, 60);

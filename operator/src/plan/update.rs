@@ -164,7 +164,7 @@ impl Update<'_> {
         };
         let pod = match observed.pods.get(&ordinal) {
             Some(pod) if pod.edition == edition && is_whole(context, ordinal) => {
-                return self.write(over, "it votes, and has caught up", |record| record.operation = None);
+                return self.write(over, "the member votes and has caught up", |record| record.operation = None);
             }
             Some(pod) if pod.edition != edition && !pod.deleting => pod,
             _ => return await_member(context, ordinal),
@@ -183,7 +183,7 @@ impl Update<'_> {
             return step;
         }
         let turn = template::turn(context, ordinal, edition);
-        let why = "it is drained and is not the leader";
+        let why = "its member is drained and is not the leader";
         self.write("a pod is being recreated", why, |record| record.editions.turn = Some(turn))
     }
 

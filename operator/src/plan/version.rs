@@ -218,9 +218,9 @@ mod tests {
         let (mut desired, mut observed) = members("0.2.0", "0.1.0");
         assert_eq!(possible(&desired, &observed), ["0.1", "0.2", "0.3"]);
         record(&mut observed).editions.finalized = Some(Finalized { version: "0.2.0".to_owned(), level: 3 });
-        let mut told = observed.clone();
-        states(&mut told).for_each(|state| state.known_feature_level = 3);
-        assert_eq!(possible(&desired, &told), ["0.2", "0.3"], "the members are about to use new features");
+        let mut reported = observed.clone();
+        states(&mut reported).for_each(|state| state.known_feature_level = 3);
+        assert_eq!(possible(&desired, &reported), ["0.2", "0.3"], "the members are about to use new features");
         let mut silent = observed.clone();
         silent.members.insert(1, ObservedMember::Silent { reason: "refused".to_owned() });
         assert!(refusal(&desired, &silent, "0.1.0").is_some(), "nobody knows what is on its disk");

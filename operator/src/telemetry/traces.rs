@@ -24,7 +24,7 @@ pub fn parse_address(text: &str) -> Result<String, String> {
     if text.is_empty() || is_host_and_port(text) {
         return Ok(text.to_owned());
     }
-    Err("use host:port without a scheme, such as otel-collector.monitoring:4317".to_owned())
+    Err("use host:port with a port from 1 to 65535 and no scheme, such as otel-collector.monitoring:4317".to_owned())
 }
 
 /// The span of one reconcile. The reconcile records its `action`, if it has one.

@@ -28,8 +28,8 @@ fn act(seen: &Backups, hours: i64) -> Option<Act> {
 /// Applies the next status write, as the next pass would observe it.
 fn apply_status(seen: &mut Backups) -> QuorateBackupStatus {
     let Some(Act::WriteStatus { backup, status }) = act(seen, 0) else { panic!("{:?}", act(seen, 0)) };
-    let told = seen.made.iter_mut().find(|one| one.name == backup.name).unwrap();
-    told.status = (*status).clone();
+    let reported = seen.made.iter_mut().find(|one| one.name == backup.name).unwrap();
+    reported.status = (*status).clone();
     *status
 }
 

@@ -18,6 +18,7 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use crate::kubernetes::parameters;
+use crate::kubernetes::plain;
 use object::{Sighting, Verdict};
 pub use own_lease::OwnLease;
 
@@ -76,7 +77,7 @@ impl Settings {
 /// Why an attempt failed.
 #[derive(Debug, thiserror::Error)]
 enum Error {
-    #[error("Kubernetes: {0}")]
+    #[error("Kubernetes: {}", plain(.0))]
     Kubernetes(#[from] kube::Error),
     #[error("no response within {} ms", .0.as_millis())]
     Timeout(Duration),
@@ -106,7 +107,7 @@ pub async fn acquire(client: Client, settings: &Settings) -> Held {
             }
             Ok(Outcome::Moved) => settings.retry_period(),
             Err(error) => {
-                tracing::warn!(%error, lease = settings.lease, "cannot acquire the lease; retrying");
+                tracing::warn!(error = plain(&error), lease = settings.lease, "cannot acquire the lease; retrying");
                 settings.pause_after(&error)
             }
         };
@@ -141,7 +142,7 @@ impl Held {
         // The task has ended only if the lease was lost, and then there is nothing to release.
         let _ = self.stop.send(());
         if let Err(error) = self.task.await {
-            tracing::warn!(%error, "the lease was not released and will expire");
+            tracing::warn!(error = plain(&error), "the lease was not released and will expire");
         }
     }
 }
@@ -232,7 +233,7 @@ impl Candidate {
                     return false;
                 }
                 Err(error) => {
-                    tracing::warn!(%error, "cannot renew the lease; retrying");
+                    tracing::warn!(error = plain(&error), "cannot renew the lease; retrying");
                     self.settings.pause_after(&error)
                 }
             };
@@ -251,7 +252,7 @@ impl Candidate {
         };
         match tokio::time::timeout(self.settings.retry_period(), released).await {
             Ok(Ok(())) => tracing::info!("lease released"),
-            Ok(Err(error)) => tracing::warn!(%error, "the lease was not released and will expire"),
+            Ok(Err(error)) => tracing::warn!(error = plain(&error), "the lease was not released and will expire"),
             Err(_) => tracing::warn!("the API server did not respond; the lease will expire"),
         }
         true

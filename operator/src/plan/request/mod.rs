@@ -112,7 +112,7 @@ impl Request<'_> {
             let (name, uid, resource_version) = self.seen.key();
             return Some(Step::act(
                 Action::OwnOrder { name, uid, resource_version },
-                "it is to be deleted with its cluster",
+                "making the cluster the owner of a QuorateOperation",
             ));
         }
         // Operations on joining and leaving members come first.

@@ -83,11 +83,21 @@ impl View<'_> {
         (all.first().map_or(ConditionReason::Steady.as_str(), |(reason, _)| *reason), messages.join("; "))
     }
 
-    /// Why an action is performed, and its persistent rejection if any.
+    /// What an action does and why, and its persistent rejection if any.
     fn why(&self, action: &Action, why: &str) -> String {
+        let pod = |ordinal: &u32| self.desired.pod(*ordinal);
+        let why = match action {
+            Action::WriteRecord { what, .. } => format!("{what}: {why}"),
+            Action::Apply(_) => format!("applying the desired state: {why}"),
+            Action::SetServing { pod, serving: true, .. } => format!("routing clients to {pod}: {why}"),
+            Action::SetServing { pod, serving: false, .. } => format!("routing clients away from {pod}: {why}"),
+            Action::Drain { ordinal, draining: true } => format!("draining {}: {why}", pod(ordinal)),
+            Action::DeletePod { ordinal, .. } => format!("deleting pod {}: {why}", pod(ordinal)),
+            _ => why.to_owned(),
+        };
         match self.refusal.filter(|refusal| refusal.action == action.name()) {
             Some(refusal) => format!("{why}; it was rejected: {}", refusal.said),
-            None => why.to_owned(),
+            None => why,
         }
     }
 

@@ -111,7 +111,7 @@ impl World {
                 }
             }
             Action::WriteOrderStatus { uid, resource_version, status, .. } => {
-                world.tell_order(uid, resource_version, status);
+                world.write_request_status(uid, resource_version, status);
             }
             _ => world.call(planned)?,
         }

@@ -50,7 +50,7 @@ impl World {
         self.volumes.iter().any(is_it)
     }
 
-    pub(super) fn tell_order(&mut self, uid: &str, version: &str, status: &OperationRequestStatus) {
+    pub(super) fn write_request_status(&mut self, uid: &str, version: &str, status: &OperationRequestStatus) {
         let is_it = |one: &&mut OperationRequest| one.uid == uid && one.resource_version == version;
         if let Some(order) = self.orders.iter_mut().find(is_it) {
             order.status = Some(status.clone());
